@@ -29,7 +29,8 @@ impl fmt::Debug for Credential<'_> {
 /// start with `#` are ignored.
 ///
 /// # Errors
-/// Returns an error message if the file has no credentials, since such a file would admit either nobody or everybody.
+/// Returns an error message if the file has no credentials, because a server with no credentials would either refuse
+/// every client or admit every client.
 pub fn read(text: &str) -> Result<Vec<Credential<'_>>, &'static str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = (1..).zip(text.lines().map(str::trim));

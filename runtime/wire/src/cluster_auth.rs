@@ -1,8 +1,8 @@
 //! Proves that both ends of a link know the cluster key, without sending it. Each end puts a challenge in its hello,
 //! and then sends a proof, which is an HMAC (RFC 2104) over both hellos.
 //!
-//! A proof covers both challenges, both nodes and cores, the system, the version and the sender's role. It therefore
-//! cannot be replayed on another link or reflected back to its sender. Later traffic is neither encrypted nor
+//! A proof covers both challenges, both nodes and cores, the system, the version and the sender's role. A proof
+//! therefore cannot be replayed on another link or reflected back to its sender. Later traffic is neither encrypted nor
 //! authenticated, so an attacker on the network path can read and modify it.
 //!
 //! The dialler sends its hello, the acceptor replies with its hello and proof, and the dialler sends its proof.

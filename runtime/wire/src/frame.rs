@@ -15,7 +15,8 @@ use std::fmt;
 /// The size of a frame's length prefix in bytes.
 pub const HEADER: usize = 4;
 
-/// The room for a frame's text besides the key and value, such as `put ` and a space, or a reply's `FAILURE `.
+/// The number of bytes allowed in a frame's text in addition to the key and value. They cover `put ` and the separating
+/// space in a request, or `FAILURE ` in a reply.
 const TEXT_OVERHEAD: usize = 16;
 
 /// Returns the maximum length of a frame's text, in bytes. It has room for the longest key together with the longest value.
@@ -40,7 +41,8 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// A client's request. A value is always at the end of its frame, so it is the last `value.len()` of the `used` bytes.
+/// A client's request. A value is always at the end of its frame, so it occupies the last `value.len()` bytes of the
+/// consumed input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request<'a> {
     /// `put <key> <value>`; the value may hold spaces and may be empty.
@@ -95,7 +97,7 @@ fn split_word(text: &[u8]) -> (&[u8], Option<&[u8]>) {
 pub enum Reply<'a> {
     /// `SUCCESS`: a `put` or `rem` succeeded.
     Success,
-    /// `NONE`: no such key, or no such verb.
+    /// `NONE`: the key does not exist, or the verb is unknown.
     None,
     /// `FAILURE <reason>`
     Failure(&'a [u8]),

@@ -5,9 +5,9 @@
 //! message, a request for more input, or an error.
 //!
 //! Input may be fragmented at any byte, and a malicious peer may send it slowly. Every reader therefore follows the
-//! same rules. Incomplete input is never an error, every length is checked against a limit before it is used, and
-//! announcing a length does not allocate memory. Parsing a message in a thousand pieces costs about as much as parsing
-//! it whole.
+//! same rules. Incomplete input is never an error, every length is checked against a limit before it is used, and no
+//! memory is allocated merely because a peer announces a length. Parsing a message in a thousand pieces costs about as
+//! much as parsing it whole.
 #![forbid(unsafe_code)]
 
 pub mod auth;

@@ -4,12 +4,14 @@
 //! another version or another system, or may not be a node at all. A link therefore starts with a magic number, the
 //! system name and the version, and a mismatch produces a [`Refusal`] that explains the problem.
 //!
-//! The hello uses big-endian numbers, with these sizes in bytes: `RWLK`, version (2), node (2), core (2), length of the
-//! system name (1), the name, and flags (1). Flag 1 adds a challenge (32), and flag 2 adds the link number (8).
+//! A hello consists of `RWLK`, the version (2 bytes), the node (2 bytes), the core (2 bytes), the length of the system
+//! name (1 byte), the name, and flags (1 byte). If flag 1 is set, a 32-byte challenge follows. If flag 2 is set, an
+//! 8-byte link number follows. All numbers in a hello are big-endian.
 //!
-//! With challenges, both ends prove that they know the cluster key before any message is read (see
+//! If the hellos contain challenges, both ends prove that they know the cluster key before any message is read (see
 //! [`cluster_auth`](crate::cluster_auth)). The dialler gives its links increasing numbers, so that late data from an
-//! old link can be recognized. The first release has no link numbers and refuses a hello that contains one.
+//! old link can be recognized. Nodes that run the first release of Ringwise do not support link numbers, and refuse a
+//! hello that contains one.
 //!
 //! A message consists of a 16-byte little-endian header, the archive and the blob:
 //!
@@ -21,7 +23,7 @@
 //! | 10..12 | flags: 1 = a blob follows (it may be empty) |
 //! | 12..16 | reserved, zero |
 //!
-//! The blob comes last so that a large one can be received into its own buffer. A stream does not preserve alignment,
+//! The blob comes last so that a large blob can be received into its own buffer. A stream does not preserve alignment,
 //! so the archive is copied into a [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry).
 
 use crate::Outcome;
@@ -227,8 +229,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Allows archives of 4 MiB and blobs of 17 MiB. These fit the largest ledger entry and the largest value (16 MiB)
-    /// respectively, with room for metadata.
+    /// Allows archives of 4 MiB and blobs of 17 MiB. The archive limit fits the largest ledger entry, and the blob
+    /// limit fits the largest value (16 MiB). Both leave room for metadata.
     fn default() -> Self {
         Limits { archive_max: 4 * 1024 * 1024, blob_max: 17 * 1024 * 1024 }
     }
@@ -264,7 +266,7 @@ impl std::error::Error for ParseError {}
 pub struct Message<'a> {
     /// The destination core. The receiver must check that it exists.
     pub to: u16,
-    /// The archive, at any alignment.
+    /// The archive, which is not necessarily aligned in memory.
     pub archive: &'a [u8],
     /// The attached blob, if any, which occupies the last bytes of the message.
     pub blob: Option<&'a [u8]>,

@@ -1,9 +1,9 @@
 //! The Redis protocols RESP2 and RESP3, for both clients and servers.
 //!
 //! Servers use [`Reader`] and [`Writer`]. Clients, such as the load generator or a forwarding node, use [`Replies`] and
-//! [`write_request`]. The module follows <https://redis.io/docs/latest/develop/reference/protocol-spec/>, and
-//! redis-server 7 where the specification is silent. Clients match the exact text of errors and rely on input that
-//! Redis happens to accept, so the parser is exactly as strict as Redis.
+//! [`write_request`]. The module follows <https://redis.io/docs/latest/develop/reference/protocol-spec/>. Where that
+//! specification is silent, the module behaves like redis-server 7. Clients match the exact text of errors and rely on
+//! input that Redis happens to accept, so the parser is exactly as strict as Redis.
 
 mod double;
 mod error;
@@ -26,7 +26,7 @@ pub use writer::{Writer, write_request};
 /// The protocol version of a connection. Connections start with RESP2 and switch with `HELLO 3`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// RESP2: five types, null as a length of -1.
+    /// RESP2: has five types, and encodes null as a length of -1.
     #[default]
     Two,
     /// RESP3: adds maps, sets, pushes, doubles, booleans and a null type.

@@ -8,7 +8,7 @@ pub const MEDIA_TYPE: &str = "text/event-stream";
 pub const SILENCE: &[u8] = b":\n\n";
 
 /// Appends one event. `kind` is the event type, from which line endings are removed. An empty `kind` means the default
-/// type `message`. The data may contain any line endings, and the client receives each as `\n`.
+/// type `message`. The data may contain line endings of any style, and the client receives each line ending as `\n`.
 pub fn event(kind: &str, data: &str, into: &mut Vec<u8>) {
     if !kind.is_empty() {
         into.extend_from_slice(b"event: ");

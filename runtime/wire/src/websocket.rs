@@ -1,9 +1,9 @@
 //! The WebSocket protocol (RFC 6455) for clients and servers, without I/O. It turns input bytes into messages and
 //! produces the required control replies.
 //!
-//! tungstenite implements framing, masking, fragmentation, UTF-8 validation and the closing handshake, here on top of
-//! in-memory buffers. It reserves space for a frame as soon as its length is announced, so `message_max` also limits
-//! that reservation and should be small.
+//! The tungstenite crate implements framing, masking, fragmentation, UTF-8 validation and the closing handshake. This
+//! module runs it on in-memory buffers. tungstenite reserves memory for a frame as soon as the frame's length is
+//! announced. `message_max` is the only limit on that reservation, so it should be small.
 
 #[doc(hidden)]
 pub use crate::released::websocket::Heard;
@@ -16,7 +16,7 @@ use tungstenite::protocol::frame::Utf8Bytes;
 use tungstenite::protocol::frame::coding::CloseCode;
 use tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig, WebSocketContext};
 
-/// The size of the read buffer in bytes, which an idle socket also keeps allocated.
+/// The size of the read buffer in bytes. The buffer stays allocated while the socket is idle.
 const READ_BYTES: usize = 4 * 1024;
 
 /// The GUID that is appended to the handshake key (RFC 6455, section 1.3).

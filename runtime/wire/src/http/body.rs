@@ -1,4 +1,4 @@
-//! A streaming parser for message bodies, which locates the payload in each piece of input and finds the body's end.
+//! A streaming parser for message bodies. It locates the payload in each piece of input and finds the body's end.
 //!
 //! It copies nothing and keeps only counters, so a body of any length can pass through a buffer of any size. Chunk
 //! lines are parsed strictly, because parsers that disagree on a chunk's size allow request smuggling. A size consists

@@ -79,7 +79,8 @@ faults! {
     HostInvalid => 400, 9112, "3.2", "the host or port is invalid";
     /// Both Content-Length and Transfer-Encoding.
     LengthAndCoding => 400, 9112, "6.1", "both Content-Length and Transfer-Encoding are present";
-    /// There is more than one Content-Length, or it holds a list. A response may repeat the same value.
+    /// There is more than one Content-Length header, or the header holds a list. In a response, this is not an error if
+    /// all values are equal.
     LengthRepeated => 400, 9112, "6.3", "Content-Length appears more than once";
     /// The Content-Length is not a decimal number.
     LengthInvalid => 400, 9110, "8.6", "Content-Length is not a number";
@@ -101,7 +102,7 @@ faults! {
     BodyTooLong => 413, 9110, "15.5.14", "the body is too long";
     /// A chunk size is not a hexadecimal number.
     ChunkSize => 400, 9112, "7.1", "a chunk size is not hexadecimal digits";
-    /// A chunk size over 2^60.
+    /// A chunk size is 2^60 or more.
     ChunkOverflow => 400, 9112, "7.1", "a chunk size is too large";
     /// A chunk line longer than `chunk_line_max`, or chunk extensions whose total size exceeds `extensions_max`.
     ChunkLineTooLong => 400, 9112, "7.1.1", "chunk extensions are too long";

@@ -1,7 +1,7 @@
 //! The header fields of a message, stored as ranges of the input without copying.
 //!
 //! Up to 24 fields need no allocation, and browsers send about 15. Only the parsers can create a [`Field`], so every
-//! `Field` is valid and can be written again without checks.
+//! `Field` is valid and can be forwarded without further checks.
 
 use super::byte::trim;
 use super::framing::{Connection, KnownHeaders};

@@ -105,7 +105,8 @@ struct Codings {
 }
 
 impl<'a> KnownHeaders<'a> {
-    /// Records a header if the parser interprets it. The length and first letter rule out nearly all other headers cheaply.
+    /// Records a header if the parser interprets it. Checking the name's length and first letter is cheap, and rules
+    /// out nearly all other headers.
     #[inline(always)]
     pub(super) fn note(&mut self, name: &'a [u8], value: &'a [u8]) {
         let first = name.first().map_or(0, |byte| byte | 0x20);
@@ -197,7 +198,7 @@ impl Codings {
     fn note(&mut self, value: &[u8]) {
         self.is_present = true;
         for coding in value.split(|&byte| byte == b',') {
-            // Unlike in other lists, an empty element is not skipped. It counts as an unknown coding.
+            // Other list headers skip empty elements, but here an empty element counts as an unknown coding.
             self.ends_chunked = trim(coding).eq_ignore_ascii_case(b"chunked");
             self.chunked = self.chunked.saturating_add(u16::from(self.ends_chunked));
             self.others |= !self.ends_chunked;
@@ -214,7 +215,8 @@ impl Codings {
     }
 }
 
-/// The largest accepted length. Many other programs store lengths as signed 64-bit integers.
+/// The largest accepted length. Many other programs store lengths as signed 64-bit integers and would misread a larger
+/// value.
 const LENGTH_MAX: u64 = i64::MAX as u64;
 
 /// Parses `1*DIGIT`. A list gets a different error from other invalid text, so that the response names the problem.

@@ -1,6 +1,6 @@
 //! Size limits for HTTP messages.
 
-/// The hard limit on the size of a head in bytes, which lets offsets into it fit in 16 bits.
+/// The hard limit on the size of a head, in bytes. It ensures that every offset within a head fits in 16 bits.
 pub const HEAD_CEILING: usize = 65_535;
 /// The hard limit on the number of fields in a head. Each field needs eight bytes of bookkeeping.
 pub const FIELDS_CEILING: usize = 1_024;

@@ -76,7 +76,8 @@ impl<'a> Method<'a> {
     }
 }
 
-/// The kind of a request, as far as it affects the framing of the response. A client keeps one per request in flight.
+/// Classifies a request by how it affects the framing of the response. A client keeps one value for each request in
+/// flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Asked {
     /// A HEAD request. The response has no body, regardless of its headers.

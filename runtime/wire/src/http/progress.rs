@@ -1,7 +1,7 @@
 //! The strict, incremental parser for heads. It processes one byte at a time and reports the first invalid byte.
 //!
-//! `fast_path` handles only complete, ordinary heads and reports no errors, so everything else comes here. Both parsers
-//! must give the same result. The tests check this by splitting each head at every position.
+//! `fast_path` handles only complete, ordinary heads and reports no errors, so all other input is handled by this
+//! parser. Both parsers must give the same result. The tests check this by splitting each head at every position.
 
 use super::byte::{is_target, is_token, is_value};
 use super::error::ParseError;

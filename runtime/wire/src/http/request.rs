@@ -34,8 +34,9 @@ pub struct RequestHead<'a> {
     /// Whether the client waits for a 100 response before it sends the body (RFC 9110 section 10.1.1). Do not send that
     /// response if the body has already started to arrive.
     pub expects_continue: bool,
-    /// The authority from the target if it has one, and otherwise the Host header. It is `None` if an HTTP/1.0 client
-    /// sent neither, and empty if the Host header was empty.
+    /// The host and optional port that the request is for. They come from the target if the target includes them, and
+    /// otherwise from the Host header. It is `None` if an HTTP/1.0 client sent neither, and an empty string if the Host
+    /// header was empty.
     pub host: Option<&'a str>,
     /// The protocols in the Upgrade header, if Connection also lists `upgrade` and the version is 1.1 (RFC 9110 section
     /// 7.8). The protocol changes only after a 101 response. An offer that includes `h2c` is ignored, because that
@@ -125,8 +126,8 @@ fn host<'a>(
 
 /// Parses request heads from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
-/// that follow the head and its body.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, the next call must pass
+/// the bytes that follow the head and its body.
 #[derive(Debug)]
 pub struct RequestReader {
     limits: Limits,
@@ -140,7 +141,8 @@ impl RequestReader {
         RequestReader { limits: limits.cut(), progress: Progress::new(Role::Request) }
     }
 
-    /// Returns whether part of a head has arrived, so that the timeout for reading the head applies.
+    /// Returns whether part of a head has arrived. From then on, the caller should apply its timeout for reading a
+    /// head.
     #[inline]
     #[must_use]
     pub fn has_begun(&self) -> bool {

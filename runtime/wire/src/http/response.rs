@@ -98,9 +98,9 @@ fn is_unambiguous(framing: Framing, declared: Option<Framing>, status: u16) -> b
 
 /// Parses response heads from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
-/// that follow the head and its body. An interim response is followed by another head for the same request. The number
-/// of interim responses is unlimited, so the caller should apply a timeout.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, the next call must pass
+/// the bytes that follow the head and its body. An interim response is followed by another head for the same request.
+/// The number of interim responses is unlimited, so the caller should apply a timeout.
 #[derive(Debug)]
 pub struct ResponseReader {
     limits: Limits,
@@ -114,7 +114,7 @@ impl ResponseReader {
         ResponseReader { limits: limits.cut(), progress: Progress::new(Role::Response) }
     }
 
-    /// Returns whether part of a head has arrived, after which the request can no longer be retried transparently.
+    /// Returns whether part of a head has arrived. From then on, the request can no longer be retried transparently.
     #[inline]
     #[must_use]
     pub fn has_begun(&self) -> bool {

@@ -1,5 +1,5 @@
-//! Filters the trailers that a proxy forwards. Many applications treat trailers like headers, so fields that must be
-//! known before the body are dropped (RFC 9110 section 6.5.1).
+//! Filters the trailers that a proxy forwards. Many applications treat trailers like headers, so the filter drops every
+//! field that is only valid before the body (RFC 9110 section 6.5.1).
 
 use memchr::memchr;
 
@@ -74,7 +74,7 @@ fn is_allowed_trailer(name: &[u8]) -> bool {
 #[inline]
 #[must_use]
 pub fn is_of_proxy(name: &[u8]) -> bool {
-    // Most names begin with another letter.
+    // Check the first letter first, because most names do not begin with `x`, `f` or `v`.
     match name {
         [b'x' | b'X', ..] => {
             is_read_as(name, "x-real-ip")

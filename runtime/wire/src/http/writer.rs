@@ -130,8 +130,8 @@ impl<'o> HeadWriter<'o> {
         }
     }
 
-    /// Writes `Connection: close` or `Connection: keep-alive` if `persists` differs from the default of the peer's
-    /// version.
+    /// Writes `Connection: close` or `Connection: keep-alive` if `persists` differs from the default behaviour of the
+    /// peer's HTTP version.
     pub fn persistence(&mut self, version: Version, persists: bool) {
         match (version, persists) {
             (Version::Http11, true) | (Version::Http10, false) => {}

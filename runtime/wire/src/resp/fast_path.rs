@@ -27,7 +27,8 @@ const THREE: u64 = u64::from_le_bytes(*b"*3\r\n$3\r\n");
 
 impl<'a> Plain<'a> {
     /// Parses a plain request at the start of `bytes`. Returns `None` if the request is not plain or is incomplete.
-    // Always inlined, because returning the result through memory stalls the caller's loads on the preceding stores.
+    // Always inlined. Otherwise the result is returned through memory, and the caller stalls when it reads the fields
+    // that this function has just stored.
     #[inline(always)]
     #[must_use]
     pub fn read(bytes: &'a [u8], limits: &Limits) -> Option<Self> {
@@ -58,8 +59,8 @@ impl<'a> Plain<'a> {
 /// Splits the request at the front of `bytes` into `words`, and returns the word count and the request's length in bytes.
 ///
 /// Returns `None` unless the request is complete, is an array of at least one word, fits into `words`, and has no word
-/// of 1,000 bytes or more. The [`Reader`](super::Reader) handles all other input. It also handles all input from
-/// unauthenticated clients.
+/// of 1,000 bytes or more. The [`Reader`](super::Reader) handles all other input. Input from unauthenticated clients
+/// must also go to the `Reader`.
 #[inline]
 #[must_use]
 pub fn split_short<'a>(bytes: &'a [u8], limits: &Limits, words: &mut [&'a [u8]]) -> Option<(usize, usize)> {

@@ -5,7 +5,8 @@
 
 use memchr::memchr;
 
-/// The number of digits that cannot overflow an `i64` (10^18 < 2^63), so the fast loop needs no overflow check.
+/// A number with at most this many digits cannot overflow an `i64` (10^18 < 2^63), so the fast loop needs no overflow
+/// check.
 const DIGITS_SAFE: usize = 18;
 
 /// Parses an `i64` in the canonical form of Redis: an optional `-` followed by digits, without leading zeros.

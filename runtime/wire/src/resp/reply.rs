@@ -156,7 +156,8 @@ pub struct Elements<'a> {
     bytes: &'a [u8],
 }
 
-/// The limits for iteration. The real limits were already checked when the list was read.
+/// The limits used when iterating over a list. They allow everything, because the real limits were already checked when
+/// the list was read.
 pub(super) const UNLIMITED: ReplyLimits = ReplyLimits {
     line_max: usize::MAX >> 1,
     bulk_max: usize::MAX >> 1,

@@ -2,11 +2,13 @@
 //! commands.
 //!
 //! Arguments are ranges of the input, so nothing is copied and an ordinary request allocates nothing. For an incomplete
-//! request the reader saves its progress, so each byte is examined at most twice however the input is fragmented. That
-//! state is boxed and exists only while a request is incomplete, so it costs an idle connection eight bytes.
+//! request the reader saves its progress, so each byte is examined at most twice, no matter how the input is
+//! fragmented. That state is boxed and exists only while a request is incomplete, so it costs an idle connection eight
+//! bytes.
 //!
-//! An argument needs eight bytes of bookkeeping and at least six bytes of input. It is recorded only after it has
-//! arrived, so an announced count allocates nothing.
+//! The reader stores eight bytes for each argument, and each argument takes at least six bytes of input, so memory use
+//! is proportional to the input. An argument is recorded only after it has arrived, so announcing a large count
+//! allocates nothing.
 
 mod inline;
 
@@ -160,8 +162,8 @@ impl ExactSizeIterator for Arguments<'_> {}
 
 /// Parses requests from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
-/// after `used`.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, the next call must pass
+/// the input that follows the first `used` bytes.
 #[derive(Debug)]
 pub struct Reader {
     limits: Limits,
@@ -207,9 +209,10 @@ impl Reader {
         self.limits
     }
 
-    /// After `Partial { need }`, returns whether only the rest of a *last* argument of at least [`BLOB_MIN`] bytes is
-    /// missing. `need` is then the exact length of the request, and receiving it into one buffer of that size avoids a
-    /// copy of the value. This does not help for earlier arguments, because the buffer would have to grow again.
+    /// Call this after `Partial { need }`. Returns whether the incomplete argument is the request's *last* argument and
+    /// has at least [`BLOB_MIN`] bytes. `need` is then the exact length of the request, and receiving it into one
+    /// buffer of that size avoids a copy of the value. This does not help for earlier arguments, because the buffer
+    /// would have to grow again.
     pub fn blob_pending(&self) -> bool {
         let last = self.partial.as_ref().filter(|progress| progress.left == 1);
         last.is_some_and(|progress| progress.length >= Some(BLOB_MIN))
@@ -231,8 +234,8 @@ impl Reader {
         self.resume(bytes)
     }
 
-    /// Continues an incomplete request, or starts one that the fast path did not accept. Only the bytes of the first
-    /// call can be examined twice.
+    /// Continues an incomplete request, or starts one that the fast path did not accept. Only the bytes that the fast
+    /// path examined in the first call are examined a second time.
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8]) -> Outcome<Request<'a>, ParseError> {
         let mut progress = self.partial.take().unwrap_or_default();

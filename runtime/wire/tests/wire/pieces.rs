@@ -61,8 +61,9 @@ pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: 
 /// Inputs shorter than this are split at every position, and longer ones at a sample of positions.
 const CUT_EVERYWHERE: usize = 400;
 
-/// Checks that splitting the input does not change the result, and returns that result. The input is split in two and
-/// into single bytes, and short input is also split in three. Each split runs with and without `patient`.
+/// Checks that splitting the input does not change the result, and returns that result. The input is split into two
+/// pieces at many positions, and into single bytes. Short input is also split into three pieces. Each split runs with
+/// and without `patient`.
 pub(crate) fn check_cuts(
     name: &str,
     length: usize,

@@ -1,8 +1,8 @@
 //! The client's parser, which finds the end of a possibly nested reply in fragmented input.
 //!
-//! For an incomplete list, it remembers its position and the number of missing elements at each level. Each element is
-//! therefore scanned once, and an announced count allocates nothing. Attributes (`|`) are parsed and dropped. Streamed
-//! strings and lists (`$?`, `*?`), which Redis never sends, are errors.
+//! For an incomplete list, the parser remembers its position and the number of missing elements at each nesting level.
+//! Each element is therefore scanned once, and no memory is allocated for elements that are only announced. Attributes
+//! (`|`) are parsed and dropped. Streamed strings and lists (`$?`, `*?`), which Redis never sends, are errors.
 
 use super::{Many, Reply, ReplyFault, ReplyLimits, UNLIMITED};
 use crate::Outcome;
@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 
 /// Parses replies from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
-/// after `used`.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, the next call must pass
+/// the input that follows the first `used` bytes.
 #[derive(Debug)]
 pub struct Replies {
     limits: ReplyLimits,

@@ -1,4 +1,4 @@
-//! Checks that each row of the refusal tables yields its status and RFC section, however the input is split.
+//! Checks that each row of the refusal tables yields its status and RFC section, no matter how the input is split.
 
 use super::rows::{Row, rows};
 use super::session::{request_session, response_session, shown_fault};
@@ -14,7 +14,8 @@ fn read_requests(bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     drive(&mut request_session(Limits::default()), bytes, ends, patient)
 }
 
-/// Parses responses to the kind of request in a row's first column. With the suffix `end`, the connection then closes.
+/// Parses responses to the kind of request in a row's first column. If that column ends in `end`, the connection closes
+/// after the input.
 fn read_responses(asked: &str, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     let (asked, end) = asked.split_once(' ').unwrap_or((asked, ""));
     let asked = match asked {
