@@ -1,14 +1,16 @@
 //! Generates a new system to start from.
 //!
-//! The result is a small working service: a line protocol over TCP increments named counters that are sharded across
-//! the cores, and a simulation tests it. Its author can then change one thing at a time and keep the tests passing.
+//! The result is a small working service: clients use a line protocol over TCP to increment named counters, which are
+//! sharded across the cores. A simulation test is included. The developer can then change one thing at a time and keep
+//! the tests passing.
 //!
 //! Two manifests must list the new system. They are edited as text to preserve their comments, and no file is written
 //! until both edits have succeeded.
 
 use std::path::Path;
 
-/// Each template with its destination. `@name@` is replaced by the system's name in both.
+/// The destination path and the text of each template. `@name@` is replaced by the system's name in both the path and
+/// the text.
 const TEMPLATES: &[(&str, &str)] = &[
     ("systems/@name@/Cargo.toml", include_str!("../templates/Cargo.toml.template")),
     ("systems/@name@/src/lib.rs", include_str!("../templates/lib.rs.template")),

@@ -1,4 +1,5 @@
-//! Starts the builds for later parts early. Tests of real processes leave about a fifth of the CPU time unused.
+//! Starts builds in the background for parts of the test suite that run later. This saves time, because the tests that
+//! run real processes leave about a fifth of the CPU time unused.
 //!
 //! The builds run under SCHED_IDLE, so they get only spare CPU time. Errors are ignored here, because a failed build
 //! fails again in its own part and is reported there.

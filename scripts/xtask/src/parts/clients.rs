@@ -1,11 +1,11 @@
 //! Tests our servers with third-party clients: redis-cli, curl, a browser, client libraries for Python, Node and Rust,
 //! and a plain socket. It also compares `dht` with redis-server and runs `loadgen` against third-party web servers.
 //!
-//! Each Python file in scripts/clients/ that is not a helper is a test script. A script takes the program under test as
-//! its argument. The prefix of the script's name selects that program, and the default is `dht`. A script exits with
-//! status 0 if all its checks pass. Scripts start their own servers on free ports and mostly wait, so several run in
-//! parallel. Clients in other languages have their own directories there. They are built under target/, and a helper
-//! starts a server for them.
+//! Each Python file in scripts/clients/ that is not a helper is a test script. A script takes the path of the program
+//! under test as its argument. The prefix of the script's name selects that program, and the default is `dht`. A script
+//! exits with status 0 if all its checks pass. Scripts start their own servers on free ports and mostly wait, so
+//! several run in parallel. Clients in other languages have their own subdirectories of scripts/clients/. These clients
+//! are built under target/, and `_beside.py` starts a server for each of them.
 
 use super::python;
 use super::test_run::{Output, TestRun, processors, run_parallel};
@@ -32,8 +32,9 @@ const LONG: &[(&str, &str)] = &[
     ("waves_", "waves"),
 ];
 
-/// Name prefixes of the scripts that are only run by hand. They take minutes and need uncommon programs: sshd, or aws
-/// and moto (`pip install "awscli==1.46.3" "moto[ec2,server]==5.2.7"`).
+/// Name prefixes of the scripts that are only run by hand. They take minutes and need programs that are rarely
+/// installed. `scale_ssh` needs sshd, and `scale_ec2` needs aws and moto
+/// (`pip install "awscli==1.46.3" "moto[ec2,server]==5.2.7"`).
 const BY_HAND: &[&str] = &["scale_ec2", "scale_ssh"];
 
 /// The Node tests, as arguments for `_beside.py`, which starts a server for each.
@@ -41,16 +42,17 @@ const NODE: &[&str] = &[
     "node ioredis.js",
     "node node_redis.js",
     "node sessions.js",
-    // A server bound to 0.0.0.0 advertises an address to cluster clients. Checking that address requires connecting
-    // through an address of the host.
+    // A server bound to 0.0.0.0 advertises an address to cluster clients. To check the advertised address, these runs
+    // connect through one of the host's own addresses.
     "--any-address node ioredis.js",
     "--any-address node node_redis.js",
 ];
 
-/// The seeds for the comparison with redis-server in the long run. The range starts after the short run's seeds.
+/// The seeds with which `scripts/test all` compares `dht` with redis-server. The range starts after the seeds that the
+/// default test run uses.
 const LONG_SEEDS: &str = "3..15";
 
-/// The programs that the long run needs, each with its Debian package.
+/// The programs that `scripts/test all` needs, each with its Debian package.
 const NEEDED: &[(&str, &str)] = &[
     ("node", "nodejs"),
     ("npm", "npm"),
@@ -67,7 +69,7 @@ const NEEDED: &[(&str, &str)] = &[
     ("systemd-nspawn", "systemd-container"),
 ];
 
-/// Runs the scripts of the short run, all of which test `dht`.
+/// Runs the scripts that are not listed in [`LONG`]. All of them test `dht`.
 pub(super) fn run_some(root: &Path) -> Result<(), String> {
     build(root)?;
     let python = python::environment(root)?;
@@ -101,8 +103,9 @@ pub(super) fn build(root: &Path) -> Result<(), String> {
     build_with(root, &[])
 }
 
-/// Like [`build`], with additional targets. All targets are built in one cargo call, because only the examples enable
-/// the features of dev-dependencies. A separate call without the examples would select different features.
+/// Like [`build`], with additional targets. All targets are built in one cargo call, because cargo enables the features
+/// of dev-dependencies only if the call includes an example. A separate call without the examples would select
+/// different features and recompile the dependencies.
 fn build_with(root: &Path, targets: &[&str]) -> Result<(), String> {
     // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the tests.
     const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
@@ -148,7 +151,7 @@ fn node(root: &Path) -> Result<Vec<Vec<String>>, String> {
     Ok(NODE.iter().map(|words| words.split(' ').map(word).collect()).collect())
 }
 
-/// Fails with the install command if any needed program is missing.
+/// Fails if any needed program is missing. The error message gives the command that installs it.
 fn missing(needed: &[(&str, &str)]) -> Result<(), String> {
     // Debian puts these directories only in root's `PATH`.
     let for_root =
@@ -184,7 +187,7 @@ fn is_script(path: &Path) -> bool {
     name.ends_with(".py") && !name.starts_with('_') && !BY_HAND.iter().any(|begins| name.starts_with(begins))
 }
 
-/// Returns the program under test if the script belongs to the long run.
+/// Returns the program under test if the script runs only in `scripts/test all`.
 fn long_program(path: &Path) -> Option<&'static str> {
     let name = path.file_name()?.to_str()?;
     LONG.iter().find(|(begins, _)| name.starts_with(begins)).map(|(_, program)| *program)

@@ -29,7 +29,8 @@ pub(super) fn run_all(root: &Path) -> Result<(), String> {
     run_parallel(runs?, processors())
 }
 
-/// Returns a cargo-fuzz command. It uses 16 codegen units, because the default, one unit, compiles on a single core.
+/// Returns a cargo-fuzz command. It uses 16 codegen units, because with the default of one unit, a crate is compiled on
+/// a single core.
 fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
     let mut command = program(tool);
     command.args(["fuzz", action, "--sanitizer", "none", "--codegen-units", "16"]);

@@ -29,7 +29,8 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     let in_copy =
         |step: &&[&str]| run(with(cargo(&copy, step), |command| command.env("CARGO_TARGET_DIR", &target)));
     let result = steps.iter().try_for_each(in_copy);
-    // The copy's xtask has overwritten ours in the shared target directory, and cargo would not notice.
+    // Building the copy has overwritten this tree's xtask binary in the shared target directory. Cargo would not detect
+    // that, so remove the binary to force a rebuild.
     run(cargo(root, &["clean", "--quiet", "--package", "xtask"]))?;
     result?;
     std::fs::remove_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))

@@ -22,7 +22,7 @@ pub(super) struct Program {
     folder: Utf8PathBuf,
     source: Utf8PathBuf,
     file: Utf8PathBuf,
-    /// Whether it may start real cores and processes, whose timing suffers on a busy machine.
+    /// Whether the program may start real cores and processes. Such tests are sensitive to delays on a busy machine.
     is_real: bool,
 }
 
@@ -61,8 +61,8 @@ impl Program {
     }
 }
 
-/// Runs the compute-only programs in parallel, then those with real cores and processes one at a time. `seeds` is the
-/// value of `RINGWISE_SEEDS`.
+/// Runs the test programs. Programs that only compute run first, in parallel. Programs that start real cores and
+/// processes then run one at a time. `seeds` is the value of `RINGWISE_SEEDS`.
 ///
 /// # Errors
 /// Returns the messages of all programs that failed.

@@ -9,7 +9,8 @@ use xtask::command::{program, run, with};
 /// The packages of the environment, one per line.
 const REQUIREMENTS: &str = "scripts/clients/requirements.txt";
 
-/// Directories of tests and benchmarks. Python files elsewhere are sources, which are also type-checked.
+/// Directories of tests and benchmarks. Files in these directories are only linted. All other Python files are also
+/// type-checked.
 const TESTS: &[&str] = &["scripts/", "tests/"];
 
 /// Checks all Python files except those that `ruff.toml` excludes.

@@ -29,7 +29,8 @@ const LATE_MAX: Duration = Duration::from_secs(2);
 pub(super) enum Output {
     /// The format of Rust's test harness.
     Tests,
-    /// The format of the scripts in scripts/clients. For other output, only the last lines are kept.
+    /// The format of the scripts in scripts/clients. If the output does not follow that format, only its last lines are
+    /// kept.
     Script,
 }
 

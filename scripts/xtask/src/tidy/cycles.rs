@@ -1,7 +1,7 @@
 //! Finds import cycles between the files of a crate.
 //!
-//! Files in a cycle can only be read, tested and changed together. The reported cycles share no imports, so each needs
-//! its own fix. If none is reported, the crate has no cycles.
+//! Files in a cycle can only be read, tested and changed together. No import appears in more than one reported cycle,
+//! so each cycle needs its own fix. If none is reported, the crate has no cycles.
 
 use super::modules::{Crate, Import};
 use std::collections::VecDeque;

@@ -1,8 +1,8 @@
 //! Checks the dependencies between the crates of the workspace.
 //!
-//! The table below defines the architecture: a crate may depend only on the crates in its row. It is compared with
-//! `cargo metadata`, so a dependency cannot be added by accident. To allow a new one, change the table and give the
-//! reason in the commit message.
+//! The table below defines the architecture: a crate may depend only on the crates in its row. The table is compared
+//! with `cargo metadata`, so a dependency cannot be added by accident. To allow a new one, change the table and give
+//! the reason in the commit message.
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use std::path::Path;
@@ -55,8 +55,9 @@ const TABLE: &[Row] = &[
 const SYSTEM: Row =
     Row { name: "a system", may: &["machine", "state", "wire", "web", "consensus"], in_tests: &["sim"] };
 
-/// The row for `serve`, the only crate that may depend on both the reactor and the systems. Every system is allowed
-/// without being listed. Its tests use `sim` to replay transcripts against a real process.
+/// The row for `serve`, the only crate that may depend on both the reactor and the systems. `serve` may depend on every
+/// system, although the row does not list them. The tests of `serve` use `sim` to replay transcripts against a real
+/// process.
 const SERVE: Row = Row { name: "serve", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] };
 
 /// Crates for sockets, rings and threads. Only the reactor may depend on them.

@@ -1,7 +1,8 @@
 //! Checks the layering of the modules within a crate.
 //!
 //! A layer is a file together with the directory of the same name. It may import only itself and earlier layers, so the
-//! crate can be read from the first layer upwards. The crate root is exempt in both directions.
+//! crate can be read from the first layer upwards. The crate root is exempt: it may import any layer, and any layer may
+//! import it.
 
 use super::modules::Crate;
 

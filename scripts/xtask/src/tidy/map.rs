@@ -1,4 +1,4 @@
-//! Checks that every path that ARCHITECTURE.md names in backticks exists.
+//! Checks that all paths written in backticks in ARCHITECTURE.md exist.
 //!
 //! A word in backticks counts as a path if it is relative, consists of path characters, and contains a slash or has a
 //! known file extension.

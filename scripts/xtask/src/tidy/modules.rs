@@ -1,8 +1,9 @@
 //! Builds the graph of imports between the files of a crate.
 //!
-//! Modules are followed from the crate root, as the compiler does, but test modules are skipped. A path refers to the
-//! deepest file that it names, and a re-exported name refers to the file that declares it. Paths through macros and
-//! traits are not detected. A path that resolves to no file is assumed to belong to another crate.
+//! Modules are followed from the crate root, as the compiler does, but test modules are skipped. A path such as
+//! `crate::a::b::C` counts as an import of the innermost module file in that path. A re-exported name counts as an
+//! import of the file that declares the name. Paths through macros and traits are not detected. A path that resolves to
+//! no file is assumed to belong to another crate.
 
 use super::source::{self, Source, Sources, Token};
 
@@ -165,8 +166,8 @@ impl<'a> Crate<'a> {
         if let Some(import) = content.paths.iter().find(|path| path.name == name) {
             return self.resolve(module, &import.parts, hops);
         }
-        // Follow glob imports, but only those within this crate. Resolving a glob of another crate would search all the
-        // other globs again.
+        // Follow glob imports, but only those within this crate. For a glob import from another crate, resolving the
+        // crate's name would search all the other glob imports again.
         let is_ours = |path: &&Path<'_>| match path.parts.first() {
             Some(first) if path.name == "*" => {
                 matches!(*first, "crate" | "self" | "super")

@@ -1,4 +1,4 @@
-//! Prevents obscure names that have been replaced from being declared again.
+//! Checks that obscure names, which have been replaced by clearer ones, are not declared again.
 //!
 //! The table lists each name under the directory where it was used, and the name stays allowed elsewhere. `released.rs`
 //! is exempt, because it keeps the old names for programs written against earlier releases.
