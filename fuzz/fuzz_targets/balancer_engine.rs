@@ -1,5 +1,5 @@
-//! Fuzzes the responses of the Docker Engine, in arbitrary pieces and order. Nothing may panic, and every start and
-//! removal of a container must have exactly one result.
+//! Fuzzes the balancer's Docker client with Docker Engine responses that arrive in arbitrary pieces and in any order.
+//! Nothing may panic, and every start and removal of a container must have exactly one result.
 #![no_main]
 
 #[path = "../../systems/balancer/tests/partial_input/test_context.rs"]

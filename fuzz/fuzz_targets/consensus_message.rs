@@ -1,6 +1,6 @@
 //! Fuzzes the messages between three members of a consensus group. Messages are corrupted, duplicated, dropped,
-//! reordered and forged. Each must be accepted or refused without a panic. Agreement is not checked, because a node
-//! that has the cluster's key and forges messages can make the members disagree.
+//! reordered and forged. Each message must be accepted or refused without a panic. Agreement is not checked, because a
+//! node that has the cluster's key and forges messages can make the members disagree.
 #![no_main]
 
 use consensus::{Config, Effect, Group, Message, ParseError};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const NODES: u16 = 3;
 
-/// The maximum number of messages in flight. Beyond it, the oldest are dropped.
+/// The maximum number of messages in flight. Beyond this limit, the oldest messages are dropped.
 const IN_FLIGHT_MAX: usize = 64;
 
 struct Node {
@@ -48,7 +48,8 @@ impl Cluster {
         cluster
     }
 
-    /// Carries out a group's pending effects. Log writes become durable only when the fuzz input chooses.
+    /// Carries out a group's pending effects. Log writes become durable only when the fuzz input selects the action
+    /// that reports them as logged.
     fn work(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.is_halted {

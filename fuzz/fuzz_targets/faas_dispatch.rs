@@ -29,7 +29,7 @@ fn check_round_trip(message: &Frame<'_>, bytes: &[u8]) {
             tasks.clone().for_each(|task| frame.push(&task));
             frame.end();
         }
-        // The reader accepts longer text than the writer produces, so only short frames must round-trip.
+        // The reader accepts longer text than the writer produces, so the round trip is checked only for short frames.
         Frame::ResultReady { session, reports } if bytes.len() <= protocol::TEXT_MAX => {
             let mut frame = ReportFrame::begin(&mut written, *session);
             reports.clone().for_each(|report| frame.push(&report));

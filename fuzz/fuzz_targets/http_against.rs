@@ -1,5 +1,6 @@
 //! Differential fuzzing of our HTTP request parser against hyper's server. If both accept a request, they must agree on
-//! its head and body. Any other difference must be one of those explained in this file.
+//! its head and body. If only one of them accepts a request, the difference must be one of the cases that this file
+//! explains.
 #![no_main]
 
 use http_body_util::{BodyExt, Empty};
@@ -20,8 +21,8 @@ use wire::http::{Body, Fault, Limits, RequestReader};
 /// The number of polls within which hyper must finish. Its input never blocks.
 const POLLS_MAX: usize = 10_000;
 
-/// A request in a form that both parsers can produce. Field names are in lower case and sorted, because hyper keeps
-/// them in a map.
+/// A request in a form that both parsers can produce. Field names are in lower case and the fields are sorted, because
+/// hyper stores fields in a map, which loses their original case and order.
 #[derive(Debug, PartialEq, Eq)]
 struct ParsedRequest {
     method: String,
@@ -148,7 +149,8 @@ fn is_stricter(fault: Fault) -> bool {
         | Fault::TargetByte
         // hyper merges repeated equal lengths (allowed by RFC 9112 section 6.3).
         | Fault::LengthRepeated
-        // hyper lets Transfer-Encoding win and drops Content-Length (allowed by section 6.3, with a warning).
+        // If both headers are present, hyper uses Transfer-Encoding and drops Content-Length. RFC 9112 section 6.3
+        // allows this, but warns against it.
         | Fault::LengthAndCoding
         // hyper checks only the last coding, and passes the body on with the other codings still applied.
         | Fault::CodingUnknown | Fault::CodingRepeated

@@ -13,7 +13,7 @@ use web::{BodyRule, HttpConfig, HttpEvent, HttpServer, Message, Method, RequestI
 
 const CONN: ConnId = ConnId(Key { index: 0, generation: 1 });
 const ROOM: usize = 256 * 1024;
-/// The maximum number of deferred requests. Beyond it, the second oldest is answered.
+/// The maximum number of deferred requests. When there are more, the test answers the second oldest request.
 const LATER_MAX: usize = 3;
 
 #[derive(Clone, Copy)]

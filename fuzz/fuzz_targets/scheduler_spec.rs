@@ -1,5 +1,5 @@
-//! Fuzzes job specifications from untrusted clients. Each must be refused, or give a command of bounded size without
-//! NUL bytes.
+//! Fuzzes job specifications from untrusted clients. Each specification must either be refused or produce a command
+//! that has a bounded size and no NUL bytes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
