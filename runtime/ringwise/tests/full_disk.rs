@@ -27,7 +27,7 @@ fn main() {
         Ok(_) => {
             return Runtime::new(arguments[2].parse().unwrap())
                 .data(&arguments[1])
-                .run::<Appender>()
+                .run::<DurableLineAppender>()
                 .unwrap();
         }
         Err(_) => {}
@@ -158,13 +158,15 @@ fn append_until_blocked(disk: &Path) {
 
 /// Appends every line, whatever the state of the disk, and sends a message for each.
 #[derive(Default)]
-struct Appender {
+///
+/// Its name is longer than the 16 bytes that the header of a log stores, which must not matter.
+struct DurableLineAppender {
     appended: LogPosition,
     durable: LogPosition,
     messages: usize,
 }
 
-impl Service for Appender {
+impl Service for DurableLineAppender {
     type Config = SocketAddr;
     type Message = ();
 
@@ -192,7 +194,7 @@ impl Service for Appender {
 }
 
 fn ignoring_service() {
-    sim::seeds(3).run::<Appender>("127.0.0.1:7001".parse().unwrap(), |sim| {
+    sim::seeds(3).run::<DurableLineAppender>("127.0.0.1:7001".parse().unwrap(), |sim| {
         let (node, core, client) = (NodeId(0), CoreId(0), sim.client());
         sim.fill_disk(node);
         for _ in 0..2 {

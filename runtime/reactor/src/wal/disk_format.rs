@@ -24,7 +24,8 @@ pub const RECORD_MAX: usize = (1 << 30) - 1;
 
 const MAGIC: [u8; 8] = *b"RINGWISE";
 const FORMAT: u16 = 2;
-const NAME_MAX: usize = 16;
+/// The header stores at most this many bytes of the system's name.
+pub(super) const NAME_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileKind {

@@ -3,7 +3,9 @@
 //! that the log is damaged, and recovery fails.
 
 use super::aligned_blocks::BLOCK;
-use super::disk_format::{self, FileKind, HEADER, Header, Kind, NOTICE, PREFIX, Prefix, ReadHeader};
+use super::disk_format::{
+    self, FileKind, HEADER, Header, Kind, NAME_MAX, NOTICE, PREFIX, Prefix, ReadHeader,
+};
 use super::file_names::{segment_names, serial_of, snapshot_name, unusable};
 use super::record_reader::{READ_AHEAD, RecordReader};
 use crate::lifecycle::fatal::ExitError;
@@ -70,7 +72,8 @@ pub(super) struct FoundSegment {
 
 impl Source {
     pub(crate) fn new(directory: &Path, shard: ShardInfo, system: &str, version: u32) -> Self {
-        Self { path: directory.to_owned(), shard, system: system.to_owned(), version }
+        let length = (0..=NAME_MAX).rfind(|length| system.is_char_boundary(*length)).unwrap_or(0);
+        Self { path: directory.to_owned(), shard, system: system[..length].to_owned(), version }
     }
 
     /// Reads the log without modifying it. The log must not be appended to meanwhile.
