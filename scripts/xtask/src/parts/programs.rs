@@ -9,7 +9,7 @@ use std::process::Stdio;
 use xtask::command::{cargo, check_status, combined, command_line, program};
 
 /// Text that identifies a source file with seeded simulation tests.
-const TAKES_SEEDS: &str = "for_seeds(";
+const TAKES_SEEDS: &str = "seeds(";
 
 /// Tests of packages that depend on this crate start real cores, processes and sockets.
 const REAL: &str = "reactor";
