@@ -14,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use wire::http::RequestHead;
 
-/// The buffer is flushed when it reaches this size. A timer flushes smaller amounts.
+/// The buffer is flushed when it reaches this size. A timer flushes a buffer that is not full yet.
 const FLUSH_BYTES: usize = 32 * 1024;
 
 /// The format of a log line.
@@ -27,7 +27,7 @@ pub enum AccessLogFormat {
     Json,
 }
 
-/// A function that receives complete log lines. It must never block, and drops lines that it cannot accept.
+/// A function that receives complete log lines. The function must never block, so it must drop any lines that it cannot accept.
 #[derive(Clone)]
 pub struct LogSink(pub Arc<dyn Fn(&[u8]) + Send + Sync>);
 
@@ -64,7 +64,7 @@ pub(crate) struct Entry {
     /// The replica that responded or was tried last.
     pub(crate) replica: Option<Box<str>>,
     pub(crate) retries: u32,
-    /// When the request was sent to that replica.
+    /// When the request was sent to `replica`.
     pub(crate) sent_at: Option<Instant>,
     /// When the first byte of the response arrived.
     pub(crate) responded_at: Option<Instant>,

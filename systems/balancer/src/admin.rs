@@ -1,7 +1,7 @@
 //! The routes of the admin port and their handlers.
 //!
-//! Most reports cover all cores, so they wait until every core has sent its metrics. Shares, loads and replica choices
-//! come from core 0, which serves the port.
+//! Most reports cover all cores, so they wait until every core has sent its metrics. Key shares, replica loads and
+//! replica choices come from core 0 alone, which is the core that serves the admin port.
 
 mod algorithm_shares;
 mod explain;

@@ -10,7 +10,7 @@ use wire::http;
 /// The lower bound on the default value of [`Settings::restart_after`].
 const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 
-/// Returns the limits for replica responses, which allow the largest heads that the parser supports.
+/// Returns the parser limits for responses from replicas. The limits allow the largest heads that the parser supports.
 pub(crate) fn response_limits() -> http::Limits {
     http::Limits { head_max: http::HEAD_CEILING, fields_max: http::FIELDS_CEILING, ..http::Limits::default() }
 }
@@ -47,8 +47,8 @@ pub enum Driver {
         /// The inclusive range of ports that may be assigned to replicas.
         ports: (u16, u16),
     },
-    /// The replicas are managed externally. Each IP address is one replica, including each address that a host name
-    /// resolves to.
+    /// The replicas are managed externally. Each IP address is one replica. A host name that resolves to several
+    /// addresses therefore stands for several replicas.
     Static(Vec<Address>),
     /// A Docker Engine runs them as containers.
     Docker(Docker),
@@ -72,14 +72,14 @@ pub struct Docker {
     pub network: Box<str>,
     /// The port on which a replica listens in its container.
     pub port: u16,
-    /// The label by which the balancer finds its containers after a restart. Its value is the network's name.
+    /// The label by which the balancer finds its containers after a restart. The label's value is the network's name.
     pub label: Box<str>,
-    /// The text of a seccomp profile, or `unconfined`, to replace the engine's default. From Docker 25 on, the default
-    /// profile forbids io_uring.
+    /// The seccomp profile that replaces the engine's default. The value is either the text of a profile or
+    /// `unconfined`. From Docker 25 on, the default profile forbids io_uring.
     pub seccomp: Option<Box<str>>,
 }
 
-/// Which headers are added about the client and the proxy.
+/// Selects the headers that the balancer adds to describe the client and the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ForwardedHeaders {
     /// `X-Forwarded-For`, `-Proto` and `-Host`.
@@ -167,9 +167,9 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
-    /// A replica is ejected after this many consecutive failed connections on one core. 0 disables this.
+    /// A replica is ejected after this many consecutive failed connections on one core. The value 0 disables this rule.
     pub eject_after: u32,
-    /// A replica is ejected after this many consecutive 5xx responses on one core. 0 disables this.
+    /// A replica is ejected after this many consecutive 5xx responses on one core. The value 0 disables this rule.
     pub eject_after_5xx: u32,
     /// The duration of the first ejection. The nth ejection lasts n times as long, with n capped at 30.
     pub eject_for: Duration,
@@ -203,7 +203,8 @@ pub struct Config {
     pub key: KeyFrom,
     /// The algorithm that assigns keys to replicas.
     pub algorithm: Algorithm,
-    /// A replica's maximum load as a multiple of the mean, in thousandths. 0 disables the bound.
+    /// A replica's maximum load, in thousandths of the mean load. For example, 1250 allows 1.25 times the mean. The
+    /// value 0 disables the bound.
     pub load_factor: u32,
     /// The initial number of replicas.
     pub replicas: usize,
@@ -215,7 +216,7 @@ pub struct Config {
     pub driver: Driver,
     /// The environment variables of replica processes, in addition to `PORT` and `HOST`.
     pub replica_env: Vec<(Box<str>, Box<str>)>,
-    /// Whether replica processes write their output to the program's standard error. Otherwise the output is discarded.
+    /// Whether replica processes write their output to the balancer's standard error. If false, the output is discarded.
     pub shows_output: bool,
     /// How often the names of static replicas are looked up again.
     pub resolve_interval: Duration,
@@ -283,12 +284,12 @@ pub struct Settings {
     pub health_timeout: Duration,
     /// How long a process or container may stay unhealthy before it is drained and restarted. `None` disables these restarts.
     ///
-    /// A replica that serves one request at a time cannot answer checks while it works. The default is therefore the response
-    /// timeout, and at least a minute.
+    /// A replica that serves one request at a time cannot answer checks while it works. The default is therefore the
+    /// response timeout or one minute, whichever is longer.
     pub restart_after: Option<Duration>,
-    /// How long requests may continue during a shutdown. After that, their clients are disconnected and the replicas are
-    /// stopped. By default, requests may run until the shutdown deadline, and the replicas are stopped in the last second
-    /// before that deadline.
+    /// How long requests may continue during a shutdown. After this time, the remaining clients are disconnected and
+    /// the replicas are stopped. By default, requests may run until the shutdown deadline, and the replicas are stopped
+    /// in the last second before that deadline.
     pub shutdown_drain: Option<Duration>,
     /// Receives the lines that containers print. By default, container output is not read.
     pub container_output: Option<LogSink>,

@@ -1,5 +1,5 @@
-//! The control plane on core 0. It executes the actions of the [`ReplicaRegistry`] and reports their results back to
-//! it.
+//! The control plane on core 0. The controller executes the actions of the [`ReplicaRegistry`] and reports their
+//! results back to the registry.
 
 use crate::config::{Config, Driver, Settings};
 use crate::control::after_upgrade::Forwarding;
@@ -11,7 +11,7 @@ use crate::replica_id::ReplicaInstance;
 use crate::replicas::{Action, ReplicaRegistry};
 use machine::{Command, ConnId, CoreId, Input, Instant, Limit, Seed, ShardInfo};
 
-/// The registry, together with the clients that perform its I/O.
+/// The registry, together with the components that perform its I/O, such as the probes and the Docker client.
 #[derive(Debug)]
 pub(crate) struct Controller {
     shard: ShardInfo,
@@ -182,7 +182,7 @@ impl Controller {
         self.registry.next_tick().into_iter().chain(engine).min()
     }
 
-    /// Executes the registry's actions, including any that they trigger.
+    /// Executes the registry's actions, including any further actions that result from them.
     pub(crate) fn execute_actions(&mut self, cx: &mut impl Context) {
         loop {
             let actions = self.registry.take_actions();

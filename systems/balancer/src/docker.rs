@@ -1,12 +1,13 @@
 //! Runs replicas as containers, using the Docker Engine API over its Unix socket.
 //!
-//! Starting a container takes three calls: create, start, and inspect for its address. Stopping it takes two: stop with
-//! a grace period, and remove. If a start fails partway, the container is removed. The engine's event stream reports
-//! container exits immediately.
+//! Starting a container takes three calls: `create`, `start`, and then `inspect` to learn the container's address.
+//! Stopping a container takes two calls: `stop` with a grace period, and then `remove`. If a start fails partway, the
+//! container is removed. The engine's event stream reports container exits immediately.
 //!
-//! Containers and their network carry a label with the network's name. Labelled containers left over from an earlier
-//! run are removed before the first start, because their state is unknown and a new container starts in about a second. A
-//! container without the label is never touched, even if its name matches.
+//! Containers and their network carry a label with the network's name. Before the balancer starts its first container,
+//! it removes any labelled containers that are left over from an earlier run. They are not reused, because their state
+//! is unknown and a new container starts in about a second. A container without the label is never touched, even if its
+//! name matches.
 //!
 //! Responses from the engine have size and time limits. An unexpected response becomes an error message.
 
@@ -96,7 +97,7 @@ struct NewContainer {
     is_name_cleared: bool,
 }
 
-/// The progress of the setup that precedes the first start.
+/// The progress of the setup, which must finish before the first container is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Setup {
     NotBegun,
@@ -129,7 +130,8 @@ pub struct Engine {
     events: Vec<ContainerEvent>,
 }
 
-// Earlier releases implemented these auto traits. The closure in `output` would remove them, so they are implemented explicitly.
+// Earlier releases implemented these auto traits. `Engine` would lose them because `output` holds a closure, so they
+// are implemented explicitly.
 impl std::panic::UnwindSafe for Engine {}
 impl std::panic::RefUnwindSafe for Engine {}
 
@@ -329,7 +331,8 @@ impl Engine {
         self.events_missed_since = Some(now.wall.millis() / 1000);
     }
 
-    /// Records the end of a setup call. After the last one, it starts the waiting containers or reports their failure.
+    /// Records the end of a setup call. After the last call, starts the waiting containers, or reports them as failed
+    /// if the setup failed.
     fn end_setup_call(&mut self, cx: &mut impl Context) {
         match &mut self.setup {
             Setup::Pending(calls) if *calls > 1 => return *calls -= 1,

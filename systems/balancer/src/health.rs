@@ -40,7 +40,7 @@ impl FailureCounts {
     }
 }
 
-/// Counts a failure. At the limit, it resets the count and returns true.
+/// Counts a failure. If the count reaches `limit`, resets the count and returns true.
 fn count(failures: &mut u32, limit: u32) -> bool {
     *failures = failures.saturating_add(1);
     // A reload may have lowered the limit below the count.
@@ -51,12 +51,12 @@ fn count(failures: &mut u32, limit: u32) -> bool {
     is_reached
 }
 
-/// Whether one more replica can be ejected without exceeding half of `replicas`.
+/// Whether one more replica can be ejected. At most half of the `replicas` may be ejected at a time.
 pub(crate) fn can_eject(ejected: usize, replicas: usize) -> bool {
     (ejected + 1) * 2 <= replicas
 }
 
-/// Counts another ejection of a replica and returns its duration.
+/// Counts another ejection of a replica, and returns how long this ejection lasts.
 pub(crate) fn ejection_time(ejections: &mut u32, config: &HealthConfig) -> Duration {
     *ejections = (*ejections + 1).min(EJECTIONS_COUNTED_MAX);
     config.eject_for.saturating_mul(*ejections)
@@ -90,7 +90,7 @@ impl CheckSchedule {
         }
     }
 
-    /// Records the start of a check that fails at `deadline`.
+    /// Records the start of a check that times out at `deadline`.
     pub(crate) fn begin(&mut self, now: Instant, deadline: Instant) {
         (self.next_tick, self.begun_at) = (deadline, Some(now));
     }
@@ -119,8 +119,8 @@ impl CheckSchedule {
 
 /// Returns the interval between checks of a starting replica.
 ///
-/// A process usually listens within milliseconds, so early checks are frequent to put it into service quickly. The
-/// interval then grows for replicas that start slowly.
+/// A process usually listens within milliseconds, so the first checks are frequent and the replica enters service
+/// quickly. The interval then grows for replicas that start slowly.
 pub(crate) fn start_interval(since_start: Duration) -> Duration {
     match since_start.as_millis() {
         0..200 => Duration::from_millis(2),

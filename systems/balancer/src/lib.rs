@@ -1,9 +1,9 @@
 //! An HTTP/1.1 load balancer that starts and replaces its replicas.
 //!
-//! It starts replicas as processes or containers, checks their health, replaces dead ones under the same names, and
-//! spreads requests over them by consistent hashing. Each core proxies its own clients independently, using a copy of
-//! the replica table and its portion of each replica's in-flight limit. Core 0 owns the registry and sends every change
-//! to all cores, in order.
+//! The balancer starts replicas as processes or containers, and spreads requests over them by consistent hashing. It
+//! checks their health, and replaces a dead replica with a new one of the same name. Each core proxies its own clients
+//! independently, using a copy of the replica table and its portion of each replica's in-flight limit. Core 0 owns the
+//! registry and sends every change to all cores, in order.
 //!
 //! Invariants:
 //! - a request goes to a replica that has passed a health check, and never to one that is being removed;

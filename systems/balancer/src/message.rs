@@ -15,21 +15,22 @@ pub enum Message {
     /// From core 0 to all cores: a change to a replica. `number` is its sequence number, from 0.
     ReplicaChanged { number: u64, index: u16, id: u32, change: ReplicaChange },
     /// From core 0 to all cores, in order with the changes: whether any replica is serving or expected to serve soon.
-    /// If so, requests wait for a replica instead of failing. The initial value is true.
+    /// If so, requests wait for a replica instead of failing. Until the first such message arrives, a core assumes
+    /// true.
     ReplicasExpected { is_expected: bool },
-    /// To core 0: the sender has no more requests in flight to a draining replica.
+    /// To core 0: the sending core has no more requests in flight to a draining replica.
     ReplicaIdle { index: u16, id: u32 },
-    /// To core 0: the replica has reached the limit of consecutive failures on the sender.
+    /// To core 0: the replica has reached the limit of consecutive failures on the sending core.
     ReplicaFailing { index: u16, id: u32 },
     /// To core 0: a client's request that only the registry can answer.
     ControlRequest { conn: u64, action: ControlAction, is_json: bool, body: Vec<u8> },
     /// From core 0: the response to a control request.
     ControlResponse { conn: u64, status: u16, body: String },
-    /// To core 0: the sender is shutting down and has no clients left.
+    /// To core 0: the sending core is shutting down and has no clients left.
     ClientsGone,
 }
 
-/// The context of the balancer's events.
+/// The runtime's context, specialized to the balancer's messages.
 pub trait Context: machine::Context<Message = Message> {}
 
 impl<C: machine::Context<Message = Message>> Context for C {}

@@ -34,7 +34,8 @@ const LONGEST_US: u64 = 300_000_000;
 /// How many former replicas keep a counter of their own. The counts of older replicas are added to [`FORGOTTEN`].
 const FORMER_MAX: usize = 1024;
 
-/// The label for the combined count of evicted replicas. It is not a valid replica name, so it cannot collide with one.
+/// The label for the combined count of the former replicas that no longer have a counter of their own. The label is not
+/// a valid replica name, so it cannot collide with a real name.
 const FORGOTTEN: &str = "(removed)";
 
 /// The counters of one core. Requests to the balancer itself are not counted.
@@ -48,7 +49,8 @@ pub(crate) struct RequestMetrics {
     errors: [u64; 3],
     /// The name and response count of the latest replica at each index. The count continues when a replica is replaced.
     responses: Vec<(Box<str>, u64)>,
-    /// The counters of replicas whose index was reused, oldest first. A replica of the same name continues its counter.
+    /// The counters of replicas whose index was reused, oldest first. If a new replica has the name of one of these, it
+    /// continues that counter.
     former: VecDeque<(Box<str>, u64)>,
     /// Responses of the replicas that were evicted from `former`.
     forgotten: u64,
@@ -76,7 +78,7 @@ impl RequestMetrics {
         }
     }
 
-    /// Counts the responses at `index` under `name` from now on. The counter of a name never decreases.
+    /// From now on, counts the responses from the replica at `index` under `name`. The counter of a name never decreases.
     pub(crate) fn add_replica(&mut self, index: ReplicaIndex, name: &str) {
         if self.responses.len() <= index.as_usize() {
             self.responses.resize(index.as_usize() + 1, (Box::default(), 0));
@@ -103,7 +105,8 @@ impl RequestMetrics {
         }
     }
 
-    /// Sums the responses by name. A name has two indices if it was added again while the old replica of that name was draining.
+    /// Sums the responses by name. Two indices can have the same name, if a replica was added while an older replica of
+    /// that name was still draining.
     fn responses_by_name(&self) -> BTreeMap<&str, u64> {
         let mut sums = BTreeMap::new();
         for (name, count) in self.responses.iter().chain(&self.former).filter(|(name, _)| !name.is_empty()) {

@@ -1,8 +1,8 @@
 //! One core's proxy, which forwards requests to replicas and responses to clients.
 //!
-//! Each client connection and each replica connection has one request in progress at a time. Pipelined requests wait
-//! unread. A request needs no allocation: heads are rewritten into per-connection buffers, and bodies are re-framed and
-//! forwarded as they arrive.
+//! Each client connection and each replica connection has one request in progress at a time. Pipelined requests stay in
+//! the input buffer until their turn. A request needs no allocation: heads are rewritten into per-connection buffers,
+//! and bodies are re-framed and forwarded as they arrive.
 //!
 //! Either side can disconnect at any moment. A request ends in one of three places: [`Proxy::finish_response`] when the
 //! response is complete, [`Proxy::fail_upstream`] when the replica's side fails, and [`Proxy::close_client`] when the
@@ -60,8 +60,8 @@ pub(crate) struct Proxy {
     pub(crate) access_log: AccessLog,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
-    /// The connection and ticket of each request for which no replica is available. Other requests wait in their
-    /// replica's queue.
+    /// The requests for which no replica is available, each with its connection and queue ticket. A request that
+    /// already has a replica waits in that replica's queue instead.
     unplaced: VecDeque<(ConnId, u64)>,
     /// Replicas that have gained capacity, so their queues must be checked.
     freed: Vec<ReplicaIndex>,
@@ -142,8 +142,9 @@ impl Proxy {
 
     /// Begins the shutdown: each connection closes after its current request.
     ///
-    /// After a hot upgrade, an idle connection stays open for [`LINGER`] to accept one last request. Closing it
-    /// immediately could race with a request and lose it, whereas a response can announce the close safely.
+    /// After a hot upgrade, an idle connection stays open for [`LINGER`] to accept one last request. If the connection
+    /// were closed immediately, a request that the client is just sending could be lost. A response, in contrast, can
+    /// announce the close safely.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
         self.is_shutting_down = true;
         let is_idle = |client: &Client| client.phase == Phase::Idle && !client.reader.has_begun();

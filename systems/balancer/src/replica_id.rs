@@ -25,7 +25,7 @@ pub struct ReplicaInstance {
 }
 
 impl ReplicaInstance {
-    /// The run `id` of the replica at `index`.
+    /// Creates the identifier for the replica at `index` and its run with the number `id`.
     #[must_use]
     pub const fn new(index: u16, id: u32) -> Self {
         Self { index: ReplicaIndex(index), id }

@@ -1,11 +1,11 @@
 //! The registry of replicas, kept by core 0.
 //!
-//! It receives events, such as a process exit, a failed health check or an `/add` request, and produces [`Action`]s
-//! that must be executed in order.
+//! The registry receives events, such as a process exit, a failed health check or an `/add` request, and produces
+//! [`Action`]s that must be executed in order.
 //!
-//! Operations overlap: a replica can die while it drains, be removed while it starts, or be added while another of the
-//! same name stops. Each replica is therefore a state machine ([`ReplicaState`]), and events from an earlier run are
-//! dropped. [`ReplicaRegistry::tick`] checks the deadlines of all replicas in one pass.
+//! Operations overlap: a replica can die while it drains, be removed while it starts, or be added while another replica
+//! of the same name is stopping. Each replica is therefore a state machine ([`ReplicaState`]), and events from an
+//! earlier run are dropped. [`ReplicaRegistry::tick`] checks the deadlines of all replicas in one pass.
 
 mod addition;
 mod health_checks;
@@ -174,7 +174,7 @@ impl ReplicaRegistry {
         let config = &settings.config;
         self.health_timeout = settings.health_timeout;
         self.restart_after = settings.restart_after;
-        // If the reload shortened an interval, apply it now instead of after the old interval has elapsed.
+        // If the reload shortened an interval, apply the new interval now, without waiting for the old one to elapse.
         for replica in &mut self.replicas {
             replica.checks.schedule_by(now + config.health.interval);
         }
@@ -290,7 +290,8 @@ impl ReplicaRegistry {
 
     /// Returns when [`ReplicaRegistry::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
-        // A replica that is held back by `start_batch` needs no timer, because an event occurs when another replica has started or stopped.
+        // A replica that is held back by `start_batch` needs no timer. It can only proceed once another replica has
+        // started or stopped, and that event causes a tick anyway.
         let (can_start, can_stop) = (self.room() > 0, self.room_to_stop() > 0);
         let of_replicas = self.replicas.iter().filter_map(|replica| {
             let check = replica.state.is_checked().then_some(replica.checks.next_tick);

@@ -99,7 +99,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_listen(&mut self, _: ListenerId, _: Listening, _: &mut impl Context) {
-        // The program reports whether listening succeeded or failed.
+        // There is nothing to do here, because the program that runs this service reports whether listening succeeded.
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context) {

@@ -7,7 +7,7 @@ use wire::http::{Asked, Body, Limits, ParseError, ResponseReader};
 /// A response that is arriving.
 #[derive(Debug)]
 pub(crate) struct WholeResponse {
-    /// 0 before the head has arrived.
+    /// The status code, or 0 if the head has not arrived yet.
     pub(crate) status: u16,
     pub(crate) text: Vec<u8>,
     text_max: usize,

@@ -151,7 +151,8 @@ fn the_default_changes_from_rendezvous_to_maglev_and_stays_fair() {
     }
 }
 
-/// Places `requests` that never finish. Returns each member's load and the number of requests that did not go to their owner.
+/// Places `requests` that never finish. Returns each member's load and the number of requests that did not go to the
+/// owner of their key.
 fn placed(algorithm: Algorithm, members: u16, requests: u32, factor: u32) -> (Vec<Load>, usize) {
     let mut owners = owners(algorithm, members);
     let mut loads = vec![Load { max: u32::MAX, ..Load::NONE }; usize::from(members)];

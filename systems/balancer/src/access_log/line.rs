@@ -8,7 +8,7 @@ use wire::http::{RequestHead, date, timestamp};
 /// Values from the client are truncated to this many bytes.
 const VALUE_MAX: usize = 2048;
 
-/// A field name with its separators, prepared for each format so that writing it takes a single copy.
+/// A field name together with its separators, in each of the two formats. Writing a name therefore takes a single copy.
 #[derive(Clone, Copy)]
 struct Name {
     text: &'static str,

@@ -1,5 +1,5 @@
 //! Computes the share of keys that each algorithm would give the current replicas, so that the admin page can compare
-//! them.
+//! the algorithms.
 
 use crate::balancing::hash_ring::{self, HashPair};
 use crate::balancing::{Algorithm, KeyOwners, MEMBERS_MAX};
@@ -15,7 +15,7 @@ const ALGORITHMS: [(&str, Algorithm); 6] = [
     ("slots512, pair 2", Algorithm::Slots512(HashPair::Sha256)),
 ];
 
-/// Returns the name in `ALGORITHMS` of the algorithm that is in effect for this number of replicas.
+/// Returns the algorithm's name as listed in `ALGORITHMS`. For `Auto`, the name depends on the number of replicas.
 pub(super) fn name(algorithm: Algorithm, replicas: usize) -> &'static str {
     let used = match algorithm {
         Algorithm::Auto if replicas > MEMBERS_MAX => Algorithm::Maglev,

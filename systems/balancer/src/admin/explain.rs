@@ -1,4 +1,4 @@
-//! `/explain`: reports which replica would get a key now, and why.
+//! `/explain`: reports which replica would currently get a request with a given key, and why.
 
 use super::reports::line;
 use crate::balancing::{ChoiceReason, CoreView, Key};

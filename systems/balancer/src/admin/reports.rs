@@ -76,7 +76,7 @@ pub(super) fn replicas(
     let errors: i64 = ERROR_STATUSES.iter().map(|status| sum(cores, &metrics::errors_of(*status))).sum();
     line(&json!({
         "replicas": entries,
-        // With static replicas, `/add` takes addresses and there is no process to kill.
+        // The page needs this flag, because with static replicas `/add` takes addresses and there is no process to kill.
         "static": matches!(config.driver, Driver::Static(_)),
         "ring": algorithm_shares::name(config.algorithm, entries.len()),
         "key": match &config.key {

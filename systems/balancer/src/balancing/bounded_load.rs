@@ -1,7 +1,7 @@
-//! Bounded loads (Mirrokni, Thorup, Zadimoghaddam 2018): no replica takes more than `load_factor` times the mean, so a hot key
-//! cannot overload its owner.
+//! Bounded loads (Mirrokni, Thorup, Zadimoghaddam 2018): no replica takes more than `load_factor` times the mean load,
+//! so a hot key cannot overload its owner.
 //!
-//! Loads are counted per core. Each core enforces the bound independently, so it also holds for their sum.
+//! Loads are counted per core. Each core enforces the bound on its own counts, so the bound also holds for the sum over all cores.
 
 /// The weight of a replica that receives its full share.
 pub const FULL_WEIGHT: u32 = 1000;
@@ -23,8 +23,8 @@ impl Load {
     /// A load with no requests and a limit of zero.
     pub const NONE: Self = Self { in_flight: 0, waiting: 0, max: 0, weight: FULL_WEIGHT };
 
-    /// Returns the number of requests in flight or queued. Queued requests count because otherwise a burst would be
-    /// distributed by replica speed instead of key ownership.
+    /// Returns the number of requests in flight or queued. Queued requests are included, because otherwise the
+    /// replicas' speed, and not the keys, would determine where a burst of requests goes.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.in_flight + self.waiting
@@ -37,7 +37,8 @@ impl Load {
     }
 }
 
-/// Returns the load bound for placing one more request on `members` replicas that have `total` requests.
+/// Returns the highest load that a replica may have once one more request is placed. `members` is the number of
+/// replicas, and `total` is the number of requests that they already have.
 ///
 /// The bound is the mean load including the new request, times `factor` (in thousandths), rounded up. A factor of 0
 /// disables the bound.

@@ -8,7 +8,7 @@ use super::key_owners::{Algorithm, KeyOwners};
 use crate::replica_id::ReplicaIndex;
 use machine::Rng;
 
-/// After this many jumps, the least loaded replica is chosen.
+/// If this many jumps find no replica under its bound, the least loaded replica is chosen.
 pub const JUMPS_MAX: u32 = 16;
 
 /// Why a replica was chosen.
@@ -16,7 +16,7 @@ pub const JUMPS_MAX: u32 = 16;
 pub enum ChoiceReason {
     /// The replica owns the key and is under its bound.
     Owner,
-    /// The owner is at its bound. The chosen replica owns the key after this many jumps.
+    /// The owner is at its bound. The key was rehashed this many times, and the chosen replica owns the result.
     Jumped(u32),
     /// The replica is the less loaded of two random replicas.
     TwoChoices,
@@ -33,7 +33,7 @@ pub struct Choice {
     pub reason: ChoiceReason,
 }
 
-/// Chooses a replica for `key` that is not in `tried`, or returns `None` if there is no such replica.
+/// Chooses a replica for `key`, excluding the replicas in `tried`. Returns `None` if no replica is left.
 ///
 /// `loads` is indexed by replica index, and `total` is the sum of all loads. `factor` is the load factor in thousandths.
 pub fn choose(

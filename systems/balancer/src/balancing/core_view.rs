@@ -40,7 +40,7 @@ pub struct ReplicaView {
     pub(crate) rotation: Rotation,
     /// The pool of idle connections, with the most recently used one last.
     pub(crate) idle: Vec<ConnId>,
-    /// Queued requests in arrival order, each as the client's connection and its queue ticket.
+    /// The queued requests, in arrival order. Each entry holds the client's connection and the request's queue ticket.
     pub(crate) queue: VecDeque<(ConnId, u64)>,
     pub(crate) failures: FailureCounts,
     /// When slow start began, or `None` if the replica receives its full share.
@@ -215,7 +215,7 @@ impl CoreView {
         let index = self.choose(key, tried, rng)?.replica;
         let load = &mut self.loads[index.as_usize()];
         self.total += 1;
-        // Queued requests go first.
+        // A new request must not overtake the requests that are already queued.
         if load.waiting == 0 && load.in_flight < load.max {
             load.in_flight += 1;
             Some(Placement::Send(index))
@@ -225,7 +225,7 @@ impl CoreView {
         }
     }
 
-    /// Counts a queued request as in flight if the replica is under its limit. Returns whether it did.
+    /// If the replica is under its limit, counts one of its queued requests as in flight and returns true.
     pub(crate) fn admit(&mut self, index: ReplicaIndex) -> bool {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
         let is_admitted = load.waiting > 0 && load.in_flight < load.max;
@@ -256,7 +256,8 @@ impl CoreView {
         least.map(|replica| Choice { replica, reason: ChoiceReason::LeastLoaded })
     }
 
-    /// Stops counting a request as in flight. Returns true if the replica is draining and has none left on this core.
+    /// Stops counting a request as in flight. Returns true if the replica is draining and this core has no more
+    /// requests in flight to it.
     pub(crate) fn finish(&mut self, index: ReplicaIndex) -> bool {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
         debug_assert!(load.in_flight > 0, "the request was not counted as in flight");

@@ -1,9 +1,10 @@
 //! The consistent-hash ring of 512 slots (`--ring slots512`): nine virtual servers for each replica, linear probing, and
 //! quadratic hash functions.
 //!
-//! Other programs depend on its exact assignments, which `tests/golden/slots512.json` records as slot tables and
-//! shares. The distribution is poor: squares take few values modulo a power of two, so with pair 0 one of three
-//! replicas gets 83.6 % of all requests. The admin page compares it with the other algorithms.
+//! Other programs depend on the ring's exact assignments, which `tests/golden/slots512.json` records as slot tables and
+//! shares. The distribution is poor, because squares take few values modulo a power of two. With the default hash
+//! functions and three replicas, one replica gets 83.6 % of all requests. The admin page compares this ring with the
+//! other algorithms.
 //!
 //! The owner of a slot depends on the order in which replicas joined and left, so the ring is updated in place and
 //! never rebuilt.
@@ -22,12 +23,12 @@ pub const REPLICAS_MAX: usize = SLOTS / VIRTUAL_SERVERS as usize;
 /// The pair of hash functions for requests and virtual servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum HashPair {
-    /// i² + 2i + 17 and i² + j² + 2j + 25.
+    /// Pair 0. Request i hashes to i² + 2i + 17, and virtual server j of replica i hashes to i² + j² + 2j + 25.
     #[default]
     Plain,
-    /// 1427i² + 2503i + 2003 and 1249i² + 2287j² + 1663j + 2287.
+    /// Pair 1. It uses 1427i² + 2503i + 2003 for requests, and 1249i² + 2287j² + 1663j + 2287 for virtual servers.
     Primes,
-    /// SHA-256 of pair 0's values.
+    /// Pair 2. It applies SHA-256 to the values of pair 0.
     Sha256,
 }
 
@@ -49,7 +50,8 @@ impl HashPair {
         }
     }
 
-    /// Returns the slot at which probing starts for virtual server `copy` of replica `number`. Both count from 1.
+    /// Returns the slot at which probing starts for virtual server `copy` of replica `number`. `copy` and `number` both
+    /// count from 1.
     #[must_use]
     pub fn server(self, number: u64, copy: u64) -> usize {
         let (i, j) = (number, copy);
@@ -65,8 +67,8 @@ fn in_slots(value: u64) -> usize {
     (value % SLOTS as u64) as usize
 }
 
-/// Returns the last eight bytes of the SHA-256 of the value's minimal big-endian bytes. They determine the digest
-/// modulo 512.
+/// Hashes the value's big-endian bytes, without leading zeros, with SHA-256. Returns the last eight bytes of the
+/// digest, which are enough to compute the digest modulo 512.
 fn digest(value: u64) -> u64 {
     let bytes = value.to_be_bytes();
     let minimal = &bytes[(value.leading_zeros() / 8) as usize..];
@@ -93,7 +95,7 @@ impl HashRing {
         Self { pair, slots: Box::new([None; SLOTS]), numbers: Vec::new(), requests }
     }
 
-    /// Assigns a replica the smallest free number and nine slots. Returns false, without changes, if the ring is full.
+    /// Assigns a replica the smallest free number and nine slots. If the ring is full, returns false and changes nothing.
     pub fn join(&mut self, replica: ReplicaIndex) -> bool {
         let free = self.numbers.iter().position(Option::is_none).unwrap_or(self.numbers.len());
         if free >= REPLICAS_MAX {

@@ -1,7 +1,7 @@
 //! Maps keys to the replicas in rotation, using the configured algorithm.
 //!
 //! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building a table is
-//! expensive, so it is deferred until the next lookup. Ten replicas that leave together cause only one rebuild.
+//! expensive, so it is deferred until the next lookup. For example, ten replicas that leave together cause only one rebuild.
 
 use super::hash_ring::{HashPair, HashRing};
 use super::key::{Key, mix};
@@ -9,7 +9,8 @@ use super::maglev::Maglev;
 use crate::replica_id::ReplicaIndex;
 use state::hash::hash64;
 
-/// Up to this many members, scanning all of them costs less than one cache miss in a table.
+/// The largest number of members for which [`Algorithm::Auto`] uses rendezvous hashing. Scanning this many members
+/// costs less than one cache miss in a lookup table.
 pub const MEMBERS_MAX: usize = 64;
 
 /// The algorithm that assigns keys to replicas.
@@ -67,8 +68,8 @@ impl KeyOwners {
         self.algorithm
     }
 
-    /// Adds a member. Its keys depend only on the members' names, except in the 512-slot ring, where the join order
-    /// matters.
+    /// Adds a member. The names of the members determine which keys each member owns. The exception is the 512-slot
+    /// ring, where the join order determines the owners.
     pub fn join(&mut self, name: &str, replica: ReplicaIndex) {
         debug_assert!(
             self.members.iter().all(|member| member.1 != replica),
@@ -76,7 +77,8 @@ impl KeyOwners {
         );
         self.members.push((hash64(name.as_bytes(), 0), replica));
         if let Table::HashRing(ring) = &mut self.table {
-            // `/add` checks for free slots. A member that gets no slots owns no keys and can only be chosen by load.
+            // The result can be ignored, because `/add` has checked for free slots. A member that gets no slots owns no
+            // keys and can only be chosen by load.
             let _ = ring.join(replica);
         }
         self.is_stale = true;

@@ -1,14 +1,14 @@
 //! Maglev hashing (Eisenbud et al. 2016, section 3.4). Members take turns filling a table of 65,537 entries, each
 //! following its own permutation.
 //!
-//! A lookup is one read regardless of the number of members, and shares differ by less than two entries. When a member
-//! leaves, nearly all other keys keep their owners. Filling the table takes up to about 12 steps per entry, or a few
-//! milliseconds, so it is done only when the members change.
+//! A lookup is one read regardless of the number of members, and the members' shares differ by at most one entry. When
+//! a member leaves, nearly all other keys keep their owners. Filling the table takes up to about 12 steps per entry, or
+//! a few milliseconds, so it is done only when the members change.
 
 use super::key::{Key, mix};
 use crate::replica_id::ReplicaIndex;
 
-/// The table size. It is prime, so every smaller step size visits all entries.
+/// The table size. It is prime, so a permutation visits all entries whatever its step size.
 const ENTRIES: usize = 65_537;
 
 const FREE: ReplicaIndex = ReplicaIndex(u16::MAX);
@@ -27,7 +27,7 @@ struct Permutation {
 }
 
 impl Maglev {
-    /// Builds the table from the members' name hashes and indices. Their order must be the same on every core.
+    /// Builds the table from the members' name hashes and indices. The members must be in the same order on every core.
     pub(super) fn new(members: &[(u64, ReplicaIndex)]) -> Self {
         if members.is_empty() {
             return Self::default();

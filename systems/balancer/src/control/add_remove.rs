@@ -10,10 +10,12 @@ use serde_json::Value;
 /// The maximum size of a request body in bytes. It allows a thousand names of 64 bytes each.
 pub const BODY_MAX: usize = 64 * 1024;
 
-/// The maximum number of replicas. Each may be a process, and starting more at once would overwhelm the machine.
+/// The maximum number of replicas. Each replica may be a process, and starting more processes than this at once would
+/// overwhelm the machine.
 pub const REPLICAS_MAX: usize = 1024;
 
-/// Each millisecond has 1,000 possible generated names. After this many attempts, the generator moves on to the next millisecond.
+/// A generated name contains the current millisecond, and only 1,000 names exist for each millisecond. After this many
+/// attempts to find unused names, the generator moves on to the next millisecond.
 const NAMES_TRIED: u64 = 2000;
 
 /// The replicas that a request selects: their number, and optionally some of their names.
@@ -25,7 +27,7 @@ pub struct ReplicaSelection {
     pub hostnames: Vec<String>,
 }
 
-/// The reason for rejecting a request. It follows `<Error> ` in the response.
+/// The reason for rejecting a request. The response shows this text after the prefix `<Error> `.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlError(pub String);
 
@@ -44,8 +46,8 @@ pub fn is_json_type(content_type: Option<&[u8]>) -> bool {
 /// Parses a request body. `N` and `replicas` are aliases for `n` and `hostnames`.
 ///
 /// # Errors
-/// Returns `Payload is empty` if the JSON content type or the body is missing, and otherwise describes the invalid
-/// part.
+/// Returns `Payload is empty` if the JSON content type or the body is missing. Any other error describes the invalid
+/// part of the body.
 pub fn parse(is_json: bool, body: &[u8]) -> Result<ReplicaSelection, ControlError> {
     if !is_json || body.trim_ascii().is_empty() {
         return refuse("Payload is empty");

@@ -9,7 +9,7 @@ use machine::{Rng, WallTime};
 /// The maximum length of a name in bytes. It equals the limit for a host name label (RFC 1123 section 2.1).
 pub const NAME_MAX: usize = 63;
 
-/// The maximum number of characters of a rejected name that an error message quotes.
+/// An error message quotes at most this many characters of a rejected name.
 pub const SHOWN_MAX: usize = 80;
 
 /// Returns the name of an initial replica. `number` counts from 1.

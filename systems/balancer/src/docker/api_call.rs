@@ -1,7 +1,7 @@
 //! One call of the engine's API: its request, and the response as it arrives.
 //!
-//! Calls are rare, so each uses its own connection. Responses have size and time limits. Streams have no time limit,
-//! and only their last incomplete line is buffered.
+//! Calls are rare, so each uses its own connection. Responses have size and time limits. A stream has no time limit,
+//! and only the line that is still arriving is buffered.
 
 use crate::whole_response::WholeResponse;
 use machine::Instant;
@@ -18,8 +18,8 @@ impl ApiVersion {
     /// The oldest supported version. It is also used if the engine reports none.
     const OLDEST: Self = Self(1, 41);
 
-    /// Chooses the API version from the response to `/version`. It picks the oldest one that both sides support, so
-    /// that responses keep the meaning that this code expects.
+    /// Chooses the API version from the response to `/version`. The oldest version that both the balancer and the
+    /// engine support is chosen, so that responses keep the meaning that this code expects.
     pub(super) fn to_use(response: &Value) -> Self {
         let least = response["MinAPIVersion"].as_str().and_then(Self::parse);
         least.map_or(Self::OLDEST, |least| least.max(Self::OLDEST))
@@ -60,7 +60,7 @@ impl<S> Call<S> {
         matches!(self.response.status, 200..=299 | 304)
     }
 
-    /// Parses the body as JSON. Returns null if it is invalid.
+    /// Parses the body as JSON. Returns null if the body is not valid JSON.
     pub(super) fn json(&self) -> Value {
         serde_json::from_slice(&self.response.text).unwrap_or(Value::Null)
     }

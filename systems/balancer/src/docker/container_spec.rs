@@ -4,7 +4,7 @@ use crate::config::Docker;
 use machine::Signal;
 use serde_json::{Value, json};
 
-/// Returns the container description for run `id` of the replica `name`.
+/// Returns the container description for the replica called `name`. `id` identifies this run of the replica.
 pub(super) fn new(config: &Docker, stop_signal: Signal, name: &str, id: u32) -> Value {
     let port = config.port;
     let security: Vec<String> = config.seccomp.iter().map(|profile| format!("seccomp={profile}")).collect();
@@ -23,7 +23,7 @@ pub(super) fn new(config: &Docker, stop_signal: Signal, name: &str, id: u32) -> 
             "NetworkMode": config.network,
             "SecurityOpt": security,
             // io_uring locks memory, and the kernel sums locked memory over all containers of a user. With the usual
-            // limit of 8 MiB, the third replica could not start.
+            // limit of 8 MiB, the third replica could not start. `IPC_LOCK` exempts a container from that limit.
             "CapAdd": ["IPC_LOCK"],
         },
     })

@@ -87,7 +87,7 @@ impl Engine {
             let Some(id) = container["Id"].as_str().filter(|id| is_id(id)) else { continue };
             if self.adopted.iter().any(|adopted| **adopted == *id) {
                 let name = container["Names"][0].as_str().unwrap_or(id).trim_start_matches('/');
-                // The previous process has logged the earlier lines.
+                // Request only new output, because the previous balancer process has already logged the earlier lines.
                 self.follow_output(name, id, "0", cx);
             } else {
                 ids.push(id);

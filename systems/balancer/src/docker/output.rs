@@ -56,7 +56,7 @@ impl OutputLines {
         }
     }
 
-    /// Logs a last line that has no newline, at the end of the stream.
+    /// Handles the end of the stream by logging the last line if it had no newline.
     pub(super) fn finish(&self, sink: Option<&LogSink>) {
         if let Some(sink) = sink.filter(|_| !self.partial.is_empty()) {
             let mut line = Vec::new();
@@ -88,7 +88,7 @@ impl Engine {
         }
     }
 
-    /// Closes the output streams, because the new process logs them after a hot upgrade.
+    /// Closes the output streams, because after a hot upgrade the new process logs the containers' output.
     pub(crate) fn stop_following_output(&mut self, cx: &mut impl Context) {
         self.calls.retain(|conn, call| {
             let is_output = matches!(call.step, Step::FollowOutput(_));

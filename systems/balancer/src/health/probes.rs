@@ -26,7 +26,8 @@ pub enum ProbeResult {
     Health(ReplicaInstance, Result<(), CheckFailure>),
 }
 
-/// Why a health check failed. It displays as the rest of a sentence whose subject is the replica.
+/// Why a health check failed. Its `Display` text is written to follow the replica's name, as in "Server-1 did not
+/// accept a connection".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckFailure {
     /// The action that the replica failed to perform, such as `accept a connection at 127.0.0.1:20001`.
@@ -178,7 +179,8 @@ impl Probes {
         }
     }
 
-    /// Handles an established connection. A finished probe closes gracefully, because simple servers log resets.
+    /// Handles an established connection. A finished probe closes its connection gracefully, because simple servers
+    /// write a log message when a connection is reset.
     pub fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) -> Option<ProbeResult> {
         let probe = self.by_conn.get_mut(&conn)?;
         let replica = probe.replica;
@@ -192,7 +194,8 @@ impl Probes {
         };
         self.by_conn.remove(&conn);
         cx.close(conn);
-        // The port is in use if either connection succeeds, so the other one is cancelled.
+        // A port check connects over both IPv4 and IPv6. One success shows that the port is in use, so the other
+        // connection is cancelled.
         self.cancel(replica, cx);
         Some(result)
     }

@@ -30,7 +30,7 @@ pub(super) enum Phase {
     Idle,
     /// The request is waiting for a replica.
     Queued,
-    /// The request was sent to a replica, possibly with part of its body outstanding. No response has arrived yet.
+    /// The request's head was sent to a replica, but part of the body may still have to be sent. No response has arrived yet.
     Sent,
     /// The response is being passed on.
     Responding,
@@ -59,7 +59,8 @@ pub(super) struct Client {
     pub(super) phase: Phase,
     /// Whether the current request is for the replicas. Only such requests appear in the metrics.
     pub(super) is_traffic: bool,
-    /// The head for the replica, kept for retries. For a request to the balancer itself, it holds the body instead.
+    /// The request head to send to the replica, which is kept for retries. For a request to the balancer itself, this
+    /// buffer holds the request body instead.
     pub(super) buffer: Vec<u8>,
     pub(super) own_request: Option<OwnRequest>,
     /// The value of the `Allow` header, for a request to the balancer itself.
@@ -70,7 +71,8 @@ pub(super) struct Client {
     pub(super) version: Version,
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
-    /// The client would mistake a FIN for the normal end of the response.
+    /// Whether the client would mistake a FIN for the normal end of the response. If so, a truncated response must end
+    /// with a reset.
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) body: Body,
@@ -81,7 +83,8 @@ pub(super) struct Client {
     pub(super) is_body_sent: bool,
     pub(super) tried: [ReplicaIndex; ATTEMPTS_MAX],
     pub(super) attempts: usize,
-    /// The number of leading entries in `tried` that a retry need not avoid, for example because those replicas may have been replaced.
+    /// A retry may use the replicas in the first `attempts_forgiven` entries of `tried` again, for example because
+    /// those replicas may have been replaced since.
     pub(super) attempts_forgiven: usize,
     pub(super) upstream: Option<ConnId>,
     /// The client's input is left unread until [`Client::resume`].
@@ -99,7 +102,8 @@ pub(super) struct Client {
     pub(super) probe_at: Option<Instant>,
     /// When the current phase times out.
     pub(super) deadline: Instant,
-    /// The read progress of the peer that the proxy is writing to.
+    /// Tracks how much of the proxy's output has been read: by the replica during the request, and by the client during
+    /// the response.
     pub(super) reading: Reader,
     /// When the timer fires. This is never later than `deadline` or `probe_at`.
     pub(super) timer_at: Option<Instant>,

@@ -1,4 +1,4 @@
-//! A map from connections to values, indexed by the connection id's index.
+//! A map from connections to values. It is stored as a vector, in which `ConnId::index` is a connection's position.
 
 use machine::ConnId;
 

@@ -35,7 +35,7 @@ impl Proxy {
         self.await_request(conn, cx);
     }
 
-    /// Sends an error and closes the connection, because the start of the next request is unknown.
+    /// Sends an error and closes the connection, because the proxy cannot tell where in the input the next request would begin.
     pub(super) fn reject(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         if client.is_traffic {

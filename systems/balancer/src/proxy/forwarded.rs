@@ -1,8 +1,8 @@
 //! The forwarding headers: `X-Forwarded-*`, `Forwarded` and `Via`.
 //!
 //! Any client can send these headers, so their values are kept and extended only if they come from a trusted proxy.
-//! Otherwise they are replaced. Applications rely on them for the scheme and their public host name, which a
-//! TLS-terminating proxy knows but the balancer behind it does not.
+//! Otherwise they are replaced. Applications rely on these headers to learn the URL scheme and the public host name. A
+//! TLS-terminating proxy knows both, but the balancer behind that proxy does not.
 
 use crate::config::{ForwardedHeaders, Network};
 use machine::Address;
@@ -38,7 +38,7 @@ impl ClientAddress {
         self.is_trusted = self.ip.is_some_and(|ip| is_one_of(trusted, ip));
     }
 
-    /// Returns the address of the original client, as reported by trusted proxies, or else the peer's address.
+    /// Returns the address of the original client as reported by trusted proxies. If they report none, returns the peer's address.
     pub(super) fn origin<'a>(&'a self, fields: &Fields<'a>, trusted: &[Network]) -> &'a str {
         let address = if self.is_trusted { Origin::find(fields, trusted).address } else { None };
         address.unwrap_or(&self.text)
@@ -93,8 +93,8 @@ fn is_one_of(networks: &[Network], ip: IpAddr) -> bool {
 
 /// A parameter in an element of `Forwarded` (RFC 7239 section 4).
 fn parameter<'a>(element: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    // An unbalanced quote means that a client put a comma into a value, such as the host. The fragment cannot be
-    // trusted.
+    // The header was split into elements at commas. An unbalanced quote therefore means that a client put a comma into
+    // a quoted value, such as the host. This element is then only a fragment and cannot be trusted.
     if element.iter().filter(|byte| **byte == b'"').count() % 2 == 1 {
         return None;
     }
@@ -174,7 +174,7 @@ impl Received {
 }
 
 /// Writes the forwarding headers with the received values and our own. Applications read either `X-Forwarded-*` or
-/// `Forwarded`, so the two must agree.
+/// `Forwarded`, so both kinds of header must carry the same information.
 pub(super) fn write(
     writer: &mut HeadWriter<'_>,
     head: &RequestHead<'_>,
@@ -223,8 +223,8 @@ fn if_on(is_on: bool, own: &str) -> &str {
     if is_on { own } else { "" }
 }
 
-/// Writes a list header with all received values followed by ours. It uses one line, because many applications read
-/// only one.
+/// Writes a list header with all received values followed by ours. All values go on one line, because many applications
+/// read only one line of a repeated header.
 fn write_list(
     writer: &mut HeadWriter<'_>,
     head: &RequestHead<'_>,
@@ -243,7 +243,8 @@ fn write_list(
     }
 }
 
-/// Writes a value that only the first proxy knows. The received value takes precedence over ours.
+/// Writes a single-valued header, such as the scheme, whose true value only the first proxy knows. The received value
+/// takes precedence over ours.
 fn write_single(
     writer: &mut HeadWriter<'_>,
     header: ProxyHeader,

@@ -1,11 +1,11 @@
 //! Detects clients that have disconnected, so that their replicas can stop working on the request.
 //!
-//! A FIN is ambiguous: the client may have closed only its sending side and still be waiting for the response. A fully
-//! closed socket answers any write with a reset, so after a short delay the proxy writes bytes that every client
-//! ignores.
+//! A FIN is ambiguous: the client may have closed only its sending side and still be waiting for the response. To tell
+//! the two cases apart, the proxy probes the client after a short delay, by writing bytes that every client ignores. A
+//! fully closed socket answers that write with a reset.
 //!
-//! HTTP/1.0 has no such bytes. Proxies that use HTTP/1.0, as nginx does by default, never half-close, so a FIN from a trusted
-//! HTTP/1.0 proxy counts as a disconnect.
+//! HTTP/1.0 has no bytes that a client would ignore. Proxies that use HTTP/1.0, as nginx does by default, never
+//! half-close, so a FIN from a trusted HTTP/1.0 proxy counts as a disconnect.
 
 use super::Proxy;
 use super::client::Phase;
@@ -37,8 +37,9 @@ impl Proxy {
             Phase::Queued | Phase::Sent if client.version == Version::Http11 => {
                 cx.write(conn, b"HTTP/1.1 100 Continue\r\n\r\n");
             }
-            // The size of the next chunk, even the last one, may have leading zeros (RFC 9112 section 7.1). If no chunk
-            // follows, some clients mistake this zero for the last chunk.
+            // Write a `0`, which becomes a leading zero of the next chunk's size. Leading zeros are allowed even in the
+            // last chunk (RFC 9112 section 7.1). However, if the connection closes before that chunk is sent, some
+            // clients mistake the `0` for the last chunk.
             Phase::Responding if upstream.is_some_and(|upstream| upstream.is_chunked) => {
                 client.fin_hides_truncation = true;
                 cx.write(conn, b"0");

@@ -43,7 +43,8 @@ pub(super) fn write_request(
             Some(header) if client.is_trusted && !field.value().is_empty() => received.note(header),
             Some(_) => {}
             None if field.name().len() == 4 && field.is("host") => {}
-            // Proxies never write these names with `_`, but some pass them through from clients.
+            // A name that is spelled with `_` is dropped even if a trusted proxy sent it. Proxies never write that
+            // spelling themselves, but some pass it through from their clients.
             None if is_of_proxy(field.name()) && (!client.is_trusted || field.name().contains(&b'_')) => {}
             None => writer.pass(field),
         }
@@ -101,7 +102,7 @@ pub(super) fn write_response(
     if framing == Framing::Tunnel {
         writer.known("Connection", "upgrade");
         if let Some(upgrade) = head.fields.get("upgrade") {
-            // A value that our reader accepted can be written.
+            // This cannot fail, because any value that our parser accepted can also be written.
             let _ = writer.field("Upgrade", upgrade);
         }
     } else if !head.is_interim() {
@@ -215,7 +216,7 @@ mod tests {
             "X-Forwarded-For: 2001:db8::1, 10.0.0.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: shop\r\n\
              Forwarded: for=\"[2001:db8::1]\";host=\"shop\";proto=https, for=10.0.0.1;host=\"shop\";proto=https\r\n",
         );
-        // Values from an untrusted client that the proxy has passed through.
+        // In each case, the trusted proxy has passed through values that an untrusted client forged.
         for spoofed in [
             "X-Forwarded-For: 1.1.1.1\r\nForwarded: for=2.2.2.2;proto=https\r\n",
             "Forwarded: for=2.2.2.2;proto=https, for=1.1.1.1\r\n",

@@ -1,7 +1,8 @@
 //! Access log entries. Each request on the traffic port gets an entry, regardless of how the request ends.
 //!
-//! The client holds the entry during the request. The entry is written when the response ends, whether the response
-//! came from a replica or the balancer. An entry that remains when the connection closes is logged as `cut`.
+//! The entry is stored in the `Client` while the request is in progress. The entry is written when the response ends,
+//! whether the response came from a replica or the balancer. An entry that remains when the connection closes is logged
+//! as `cut`.
 
 use super::Proxy;
 use super::client::{Client, ClientPort, Phase};

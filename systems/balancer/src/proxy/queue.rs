@@ -44,8 +44,8 @@ impl Proxy {
         ticket
     }
 
-    /// Sends queued requests to replicas that have gained capacity. It runs after each event, so that no request starts
-    /// while another is only partly finished.
+    /// Sends queued requests to replicas that have gained capacity. This runs after each event and not during it, so
+    /// that no request starts while the proxy is still in the middle of finishing another.
     pub(crate) fn send_queued(&mut self, cx: &mut impl Context) {
         while let Some(index) = self.freed.pop() {
             self.send_queued_for(index, cx);

@@ -61,8 +61,8 @@ impl Proxy {
         }
     }
 
-    /// Leaves the input buffered. The connection keeps receiving up to the maximum size of a head, because a FIN is
-    /// reported only after all earlier data has been received.
+    /// Leaves the input buffered. The connection is not paused until the buffer reaches the maximum size of a head. A
+    /// FIN is reported only after all earlier data has been received, so pausing sooner would hide a disconnect.
     fn leave_unread(&mut self, conn: ConnId, input: &Input<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.is_paused = true;
@@ -284,8 +284,8 @@ impl Proxy {
         self.end_client(conn, |cx| cx.close(conn), cx);
     }
 
-    /// Ends a truncated response. The client receives the data so far and detects the truncation from the framing. If the
-    /// framing would not show the truncation, the connection is reset instead.
+    /// Ends a truncated response. The client receives the data that has arrived so far, and can tell from the framing
+    /// that the response is incomplete. If the framing would not show the truncation, the connection is reset instead.
     pub(super) fn cut_response(&mut self, conn: ConnId, cx: &mut impl Context) {
         if self.clients.get(conn).is_some_and(|client| client.fin_hides_truncation) {
             self.abort_client(conn, cx);

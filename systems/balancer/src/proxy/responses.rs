@@ -180,7 +180,8 @@ impl Proxy {
         true
     }
 
-    /// Completes a forwarded response. Each of the two connections is kept for another request or closed.
+    /// Completes a forwarded response. The client's connection and the replica's connection are each either kept for
+    /// another request or closed.
     pub(super) fn finish_response(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(to) else { return };
         client.upstream = None;

@@ -8,10 +8,11 @@ use super::client::{ATTEMPTS_MAX, Client, Phase};
 use crate::message::Context;
 use machine::ConnId;
 
-/// The maximum number of retries in reserve per core: four times the default limit on requests in flight to a replica.
+/// The maximum number of retries that a core can hold in reserve. It is four times the default limit on requests in
+/// flight to a replica.
 const RESERVE_MAX: u64 = 1024;
 
-/// Each request adds one token to the budget, and a retry costs this many.
+/// Each request adds one token to the budget, and each retry costs this many tokens.
 const COST: u64 = 5;
 
 /// The retries that a core may still make.
@@ -56,7 +57,8 @@ impl Proxy {
         match client.phase {
             Phase::Sent if can_retry(client, was_connected) && self.retry_budget.spend() => {
                 self.metrics.retries += 1;
-                // A replica that closes an idle connection still has the client's session, so it gets a second attempt.
+                // The replica may only have closed an idle connection. It then still has the client's session, so the
+                // second attempt may go to the same replica.
                 if keeps_replica && client.attempts == 1 {
                     client.attempts_forgiven = 1;
                 }

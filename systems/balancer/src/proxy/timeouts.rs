@@ -1,11 +1,11 @@
 //! Timeouts of client connections.
 //!
-//! Each connection has one deadline and one timer. Extending the deadline does not touch the timer, which is re-armed
-//! when it fires, so a busy connection does not set a timer for every request. `hang_up` uses the same timer. A replica
-//! connection has a timer only while a response waits for its first chunk.
+//! Each connection has one deadline and one timer. Extending the deadline does not touch the timer. Instead, a timer
+//! that fires before the deadline is set again, so a busy connection does not set a timer for every request. `hang_up`
+//! uses the same timer. A replica connection has a timer only while a response waits for its first chunk.
 //!
 //! Timeouts measure the time without progress. If a transfer is waiting for one side to read earlier data, the timeout
-//! applies to that side and restarts whenever it reads more.
+//! applies to that side and restarts whenever that side reads more.
 
 use super::Proxy;
 use super::client::Phase;
@@ -90,7 +90,8 @@ impl Proxy {
             Phase::Sent => self.send_error_response(conn, 504, "The replica did not answer in time", cx),
             Phase::Queued => self.send_error_response(conn, 503, "No replica is free", cx),
             Phase::Responding | Phase::Tunnel => self.abort_client(conn, cx),
-            // A response always follows, at the latest when the replicas' start timeout expires.
+            // Keep waiting, because the balancer always answers a request to itself, at the latest when the replicas'
+            // start timeout expires.
             Phase::AwaitingOwn => self.set_deadline(conn, cx.now() + self.config.timeouts.start, cx),
         }
     }

@@ -10,8 +10,8 @@ use machine::{ConnId, Instant};
 use std::time::Duration;
 use wire::http::{Body, ResponseReader, chunk, trailers};
 
-/// A replica is assumed not to close a connection that was used this recently. gunicorn closes idle connections after two
-/// seconds, and Node after five.
+/// A replica is assumed to keep an idle connection open for at least this long. gunicorn closes idle connections after
+/// two seconds, and Node after five.
 const FRESH: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -26,12 +26,12 @@ pub(super) struct Upstream {
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
     pub(super) trailers: Vec<u8>,
-    /// The deadline for holding back the response head while the first chunk is outstanding.
+    /// The time until which the response head is held back to wait for the first chunk.
     pub(super) first_chunk_by: Option<Instant>,
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
     pub(super) is_connected: bool,
-    /// The connection was taken from the pool, so the replica may have been closing it already.
+    /// The connection was taken from the pool, so the replica may have closed it just as the request was sent.
     pub(super) is_reused: bool,
     pub(super) is_paused: bool,
     idle_since: Instant,
@@ -160,9 +160,9 @@ impl Proxy {
         }
     }
 
-    /// Takes a usable connection from the replica's pool. A server may close an idle connection at any moment after a
-    /// second or so. A request that cannot be retried therefore only uses a connection that was idle for less than
-    /// [`FRESH`].
+    /// Takes a usable connection from the replica's pool. A server may close a connection at any moment once it has
+    /// been idle for about a second. A request that cannot be retried therefore only uses a connection that was idle
+    /// for less than [`FRESH`].
     pub(super) fn take_idle(
         &mut self,
         index: ReplicaIndex,
@@ -225,8 +225,8 @@ impl Proxy {
     }
 }
 
-/// Writes part of a body to a client or replica, as a chunk if `is_chunked`. `trailers` is `Some` for the last part,
-/// which in a chunked body is followed by the last chunk and the trailers.
+/// Writes part of a body to a client or replica, as a chunk if `is_chunked`. `trailers` is `Some` only for the last
+/// part. In a chunked body, the terminating chunk and the trailers are written after that part.
 pub(super) fn write_body_piece(
     to: ConnId,
     payload: &[u8],

@@ -9,8 +9,8 @@ use crate::message::ReplicaChange;
 use machine::{Address, Instant, Now};
 use std::time::Duration;
 
-/// How long a ready replica waits for the replicas that should join before it, in case one of them hangs. Demo replicas
-/// start well within this time.
+/// How long a ready replica waits for the replicas that should join before it. The wait is limited because one of those
+/// replicas may hang. Demo replicas start well within this time.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ReplicaRegistry {
@@ -81,7 +81,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Stops later replicas from waiting for this replica, because it failed to start or is being removed.
+    /// Lets later replicas join without waiting for this replica, which failed to start or is being removed.
     pub(super) fn skip_in_order(&mut self, index: usize, now: Instant) {
         if core::mem::take(&mut self.replicas[index].joins_in_order) {
             self.join_in_order(now);
@@ -128,7 +128,7 @@ impl ReplicaRegistry {
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
             let is_new = replica.addition == Some(number);
-            // The replicas at the other addresses of an added host name are removed too.
+            // An added host name may have resolved to several addresses. The replicas at all of those addresses are removed.
             let is_further = addresses.iter().any(|written| replica.is_at(written));
             let is_configured =
                 replica.written.as_ref().is_some_and(|written| self.config.driver.has_address(written));

@@ -1,7 +1,8 @@
 //! Applies the results of health checks and failed requests to the registry. The rules are in [`crate::health`].
 //!
-//! The kernel reports the exit of a process at once; checks find replicas that hang. A check cannot tell a replica that hangs
-//! from one that is busy with a slow request, so failed checks only stop new requests. A restart follows much later.
+//! The kernel reports the exit of a process at once, so health checks are needed only to find replicas that hang. A
+//! check cannot tell a replica that hangs from one that is busy with a slow request, so failed checks only stop new
+//! requests. A restart follows much later.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -30,7 +31,8 @@ impl ReplicaRegistry {
             self.on_check_failed(index, failure, now);
         } else if replica.checks.is_due(now) {
             let deadline = now + self.health_timeout;
-            // The connect deadline is later than the check's deadline, so that a timeout is always detected here.
+            // The connect deadline is later than the check's deadline, so that this function, and not the connection
+            // attempt, always detects a timeout.
             self.actions.push(Action::CheckHealth(replica.instance, address, deadline + config.interval));
             replica.checks.begin(now, deadline);
         }
@@ -101,8 +103,8 @@ impl ReplicaRegistry {
         let has_timed_out = replica.checks.is_overdue(now);
         let Some(failure) = retry_on_ipv6_loopback(replica, failure, now) else { return };
         match replica.state {
-            // A static replica may never come up, so the first failed check counts. Only an `/add` waits for the start
-            // timeout.
+            // A static replica may never come up, so its first failed check counts as a failed start. The exception is
+            // a replica from `/add`, which is checked until the start timeout expires.
             ReplicaState::Starting { .. } if is_static && replica.addition.is_none() => {
                 self.on_start_failed(index, &failure.to_string(), now);
             }
@@ -197,8 +199,8 @@ impl ReplicaRegistry {
 /// Retries a failed check at `::1` if the replica is at `localhost`, because many applications listen on only one of
 /// the two loopback addresses.
 ///
-/// Returns `None` while the second check is pending. If both fail, it returns the failure at `127.0.0.1`, unless a
-/// server responded at `::1`.
+/// Returns `None` while the second check is pending. If both checks fail, returns the failure at `127.0.0.1`, unless a
+/// server responded at `::1`. In that case, returns the failure at `::1`.
 fn retry_on_ipv6_loopback(
     replica: &mut Replica,
     failure: CheckFailure,

@@ -1,7 +1,7 @@
 //! Reports the overall health of the replicas. The operator gets log messages, and each core is notified whether
 //! requests should wait for a replica.
 //!
-//! Repeated failures of a replica usually have one cause, so their messages are rate-limited.
+//! Repeated failures of a replica usually have one cause, so the log messages about them are rate-limited.
 
 use super::{Action, ReplicaRegistry};
 use machine::Instant;
@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 5;
 /// The state that was last reported.
 #[derive(Debug)]
 pub(super) struct Reported {
-    /// The cores expect a replica to serve. This is true initially.
+    /// Whether the cores were last notified that some replica is serving or will serve soon. This is true initially.
     is_expected: bool,
     /// At least one replica has been healthy at some point.
     has_served: bool,

@@ -1,8 +1,8 @@
 //! Hot upgrade: a new process takes over the replicas while they keep serving.
 //!
 //! The old process keeps a copy of the state and is still notified when its children exit, so it can resume control if
-//! the new process fails to start. Replicas that are being removed stay with the old process, because its clients have
-//! requests in flight to them.
+//! the new process fails to start. Replicas that are being removed stay with the old process, because the old process's
+//! clients still have requests in flight to those replicas.
 //!
 //! The export waits for any `/add` in progress. Control requests that arrive in the meantime are deferred and then
 //! forwarded to the new process.
@@ -67,7 +67,7 @@ struct ExportedReplica {
     started_with: Option<u64>,
 }
 
-/// The part of [`ReplicaState`] that outlives the process.
+/// A simplified [`ReplicaState`], which is passed to the new process in a hot upgrade.
 #[derive(Serialize, Deserialize)]
 enum ExportedPhase {
     Waiting,
@@ -138,8 +138,8 @@ impl ReplicaRegistry {
         core::mem::take(&mut self.deferred)
     }
 
-    /// Handles the exit of an exported replica's process. The replica is only taken out of rotation here, because the new
-    /// process replaces it.
+    /// Handles the exit of an exported replica's process. This balancer process only removes the replica from the
+    /// rotation. The new balancer process starts the replacement.
     pub(super) fn on_exported_ended(&mut self, child: ChildId, now: Instant) {
         let found = self.exported.iter_mut().find(|replica| replica.child == Some(child));
         let Some(replica) = found else { return };
@@ -162,7 +162,8 @@ impl ReplicaRegistry {
             self.replicas.push(replica);
         }
         self.import_addresses(state.addresses);
-        // After a change of the driver, the processes are adopted only so that they get their stop signal.
+        // If the previous balancer ran replicas as processes and this one does not, those processes are adopted only so
+        // that they can be stopped.
         if !matches!(self.config.driver, Driver::Process { .. }) {
             for child in children {
                 let replica = self.insert("a replica of the previous driver", None, Instant::ZERO);
@@ -174,7 +175,8 @@ impl ReplicaRegistry {
         self.has_imported = true;
     }
 
-    /// Converts an exported replica. It will be started again if it does not match the configured driver.
+    /// Converts an exported replica. If a different driver from the configured one was running the replica, the replica
+    /// is started again.
     fn imported(&self, exported: ExportedReplica, index: ReplicaIndex) -> Replica {
         let mut address = exported.address.as_deref().map(parse_address);
         let mut replica = Replica::new(&exported.name, index, None, Instant::ZERO);
@@ -229,7 +231,8 @@ impl ReplicaRegistry {
 impl ExportedReplica {
     fn new(replica: &Replica) -> Self {
         let phase = match replica.state {
-            // The new process sends no requests to these replicas until they pass a check. It stops them if they do not pass.
+            // The new process sends no requests to these replicas until they pass a check. If they do not pass in time,
+            // the new process stops them.
             ReplicaState::Starting { .. }
             | ReplicaState::Ready
             | ReplicaState::Unhealthy { is_busy: false }

@@ -45,8 +45,8 @@ impl ReplicaRegistry {
                 self.drain(index, now);
             }
         }
-        // Stop resolving a name whose last replica was removed. Otherwise its next new address would add a replica
-        // again.
+        // Stop resolving a name whose last replica was removed. Otherwise a replica would be added again as soon as the
+        // name resolved to a new address.
         removed.retain(|written| !self.replicas.iter().any(|replica| replica.is_at(written)));
         self.watched_names.retain(|name| !removed.contains(&name.written));
         self.respond_with_list(requester);
@@ -64,7 +64,8 @@ impl ReplicaRegistry {
         self.drain_and_stop(index, now);
     }
 
-    /// Stops a replica after its requests have finished, or after the drain timeout. It is started again unless it is leaving.
+    /// Stops a replica after its requests have finished, or after the drain timeout. The replica is then started again,
+    /// unless it is being removed.
     pub(super) fn drain_and_stop(&mut self, index: usize, now: Instant) {
         let until = now + self.config.timeouts.drain;
         let replica = &mut self.replicas[index];
@@ -77,7 +78,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Records that `core` has no more requests in flight to a replica that gets no new ones.
+    /// Records that `core` has no more requests in flight to a draining or unhealthy replica.
     pub(crate) fn on_idle(&mut self, instance: ReplicaInstance, core: CoreId, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let replica = &mut self.replicas[index];

@@ -8,11 +8,13 @@ use crate::replica_id::ReplicaInstance;
 use machine::{ChildEvent, ChildId, Instant, Signal};
 use std::time::Duration;
 
-/// A replica that dies after serving is replaced immediately, but on average at most once per this interval.
+/// A replica that dies after serving is replaced immediately, but replacements are rate-limited to an average of one
+/// per interval of this length.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The burst allowance of that rate limit, which permits twenty immediate replacements. An operator who kills replicas
-/// as a test stays below it, but a program that crashes on its first request does not.
+/// The burst allowance of the replacement rate limit, which permits twenty immediate replacements. An operator who
+/// kills replicas as a test stays within this allowance, but an application that crashes on its first request exceeds
+/// it.
 const REPLACEMENTS_AHEAD: Duration = Duration::from_secs(10);
 
 /// The delay after a failed start. It doubles with each consecutive failure, up to [`RETRY_MAX`].
@@ -161,8 +163,8 @@ impl ReplicaRegistry {
     }
 }
 
-/// Returns the delay before the next start: the longer of the backoff after failed starts and the replacement rate
-/// limit.
+/// Returns the delay before the next start: either the backoff after failed starts or the delay that the replacement
+/// rate limit requires, whichever is longer.
 fn restart_delay(replica: &Replica, now: Instant) -> Duration {
     let after_failures = match replica.failed_starts {
         0 => Duration::ZERO,

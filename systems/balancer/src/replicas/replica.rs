@@ -21,7 +21,7 @@ pub(crate) enum ReplicaState {
     Healthy,
     /// The replica is serving, but its last health check failed.
     Suspect,
-    /// Requests to the replica failed, so it gets none before `until`.
+    /// Requests to the replica failed, so it gets no requests before `until`.
     Ejected { until: Instant },
     /// The replica failed too many checks. It finishes its requests and gets no new ones until it passes a check.
     ///
@@ -43,7 +43,7 @@ impl ReplicaState {
         matches!(self, Self::Healthy | Self::Suspect)
     }
 
-    /// Whether requests may reach the replica. An ejected replica gets requests if no other is left.
+    /// Whether requests may reach the replica. An ejected replica gets requests if no other replica is left.
     pub(crate) const fn is_available(&self) -> bool {
         matches!(self, Self::Healthy | Self::Suspect | Self::Ejected { .. })
     }
@@ -117,13 +117,14 @@ pub struct Replica {
     pub(crate) failed_starts: u32,
     /// When a failed start was last logged.
     pub(super) reported_at: Instant,
-    /// The state of the replacement rate limit: when the next replacement would be due if all had been evenly spaced.
+    /// The state of the replacement rate limit. It is the time at which the next replacement would be due if all
+    /// earlier replacements had been evenly spaced.
     pub(super) replacements_due: Instant,
     pub(super) ejections: u32,
     /// The `/add` request that created the replica. It is cleared when the request is answered.
     pub(super) addition: Option<u32>,
-    /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, and
-    /// `Server-1` must get the first number.
+    /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, so
+    /// `Server-1` must join first.
     pub(super) joins_in_order: bool,
     /// The replica was removed, or its addition failed.
     pub(super) is_leaving: bool,
@@ -171,7 +172,8 @@ impl Replica {
         }
     }
 
-    /// Whether the replica may be on either loopback address, because no IP address was specified for it.
+    /// Whether the replica may be listening on either `127.0.0.1` or `::1`. This is the case for a local replica for
+    /// which no IP address was specified.
     pub(super) fn is_at_localhost(&self) -> bool {
         let is_number = matches!(self.written, Some(Address::Ip(_)));
         !is_number && matches!(&self.address, Some(Address::Ip(at)) if at.ip() == Ipv4Addr::LOCALHOST)

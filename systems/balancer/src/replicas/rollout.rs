@@ -2,7 +2,7 @@
 //!
 //! A hot upgrade takes over the running replicas, although the new configuration may have another command or image. Each replica
 //! therefore carries a fingerprint of the settings with which it was started, and outdated replicas are restarted one at a
-//! time. The rollout pauses while a restarted replica is not healthy, so a broken command costs one replica and not all of them.
+//! time. The rollout pauses while a restarted replica is not healthy, so a broken command takes down only one replica.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -15,9 +15,10 @@ use state::hash::hash64;
 pub(super) struct Rollout {
     /// The fingerprint of the settings with which this process starts replicas.
     pub(super) fingerprint: u64,
-    /// No replica is restarted before this time, because the previous process may still have requests in flight to it.
+    /// No replica is restarted before this time, because the previous balancer process may still have requests in
+    /// flight to the replicas.
     pub(super) begins_at: Option<Instant>,
-    /// The value of `replicas` with which the first process started.
+    /// The value of the `replicas` setting when the balancer was first started, before any hot upgrade.
     pub(super) initial_replicas: usize,
 }
 

@@ -1,8 +1,8 @@
 //! Starts replicas as processes or containers, and begins checking static replicas.
 //!
-//! A port cannot be reserved for a child process, so it counts as free if nothing accepts connections there just before
-//! the start. A child that exits before its first successful check has failed, even if another program answers on its
-//! port.
+//! A port cannot be reserved for a child process, so a port counts as free if nothing accepts connections on it just
+//! before the child is started. A child that exits before its first successful check has failed, even if another
+//! program answers on its port.
 
 use super::replica::ReplicaState;
 use super::{Action, ReplicaRegistry};
@@ -16,7 +16,8 @@ use std::time::Duration;
 
 const PORTS_TRIED_MAX: u16 = 64;
 
-/// When the start timeout expires, a check that has been unanswered for this long is reported instead of the previous failure.
+/// When the start timeout expires, the error normally describes the last failed check. If the current check has been
+/// unanswered for at least this long, the error describes the current check instead.
 const UNANSWERED_MIN: Duration = Duration::from_millis(250);
 
 impl ReplicaRegistry {
@@ -61,7 +62,7 @@ impl ReplicaRegistry {
     pub(crate) fn on_port_checked(&mut self, instance: ReplicaInstance, is_free: bool, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let ReplicaState::CheckingPort { port, tried } = self.replicas[index].state else { return };
-        // A replica that is starting owns its port before it listens there.
+        // A port that seems free may already be assigned to a starting replica that is not listening yet.
         let address = Some(Address::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
         if !is_free || self.replicas.iter().any(|replica| replica.address == address) {
             return self.check_next_port(index, tried + 1, now);

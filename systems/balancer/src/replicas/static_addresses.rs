@@ -1,11 +1,12 @@
 //! Static replicas, which are managed externally. Their addresses come from the configuration and from `/add`.
 //!
 //! An address may be a host name (see `watched_names.rs`). Operators can also add and remove replicas manually, so the
-//! registry never reconciles the replicas against the configuration. A reload, a hot upgrade or a DNS lookup applies
-//! only the addresses that have changed since the last time, which preserves manual changes.
+//! registry never reconciles the replicas against the configuration. A reload, a hot upgrade or a DNS lookup adds or
+//! removes only the addresses that differ from the previous configuration or lookup. Manual changes are therefore
+//! preserved.
 //!
-//! A replica whose address has disappeared is *obsolete*. It keeps serving until another replica does, because the new
-//! address may be slow to respond or may never respond.
+//! A replica whose address has disappeared is *obsolete*. An obsolete replica keeps serving until a replica that is not
+//! obsolete is serving, because the new address may be slow to respond or may never respond.
 
 use super::{ReplicaRegistry, taken_names};
 use crate::config::Driver;
@@ -45,8 +46,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Marks replicas as obsolete and stops resolving names if their addresses were removed from the configuration.
-    /// Manually added replicas are unaffected, because they are not in `before`.
+    /// Handles the addresses that were removed from the configuration: marks their replicas as obsolete, and stops
+    /// resolving the host names among them. Manually added replicas are unaffected, because they are not in `before`.
     pub(super) fn drop_old_addresses(&mut self, before: &[Address], after: &[Address]) {
         let is_gone = |written: &Address| before.contains(written) && !after.contains(written);
         for replica in &mut self.replicas {
@@ -123,7 +124,7 @@ impl ReplicaRegistry {
     }
 
     /// Applies configuration changes to the imported replicas. Earlier versions export no address state, so the
-    /// previous configuration is then inferred from their replicas.
+    /// previous configuration is then inferred from the imported replicas.
     pub(super) fn import_addresses(&mut self, exported: Option<ExportedAddresses>) {
         let Driver::Static(after) = &self.config.driver else { return };
         let after = after.clone();

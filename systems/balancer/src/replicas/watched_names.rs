@@ -116,7 +116,8 @@ impl ReplicaRegistry {
 
     /// Adds replicas for a name's new addresses, and marks the replicas at dropped addresses as obsolete.
     fn follow_name(&mut self, index: usize, mut found: Vec<IpAddr>, now: Instant) {
-        // IPv4 and IPv6 addresses are assumed to belong to the same servers, like 127.0.0.1 and ::1.
+        // If a name has both IPv4 and IPv6 addresses, only the IPv4 addresses are used. Both kinds are assumed to
+        // belong to the same servers, like 127.0.0.1 and ::1.
         if found.iter().any(IpAddr::is_ipv4) {
             found.retain(IpAddr::is_ipv4);
         }
@@ -138,7 +139,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Assigns an address to the name's replica that has none yet, or else creates a new replica for it.
+    /// Adds a resolved address of a host name. If one of the name's replicas has no address yet, that replica gets the
+    /// address. Otherwise a new replica is created.
     fn add_address_of(&mut self, written: &Address, address: Address, now: Instant) {
         if self.replicas.iter().any(|each| each.is_at(written) && each.address.as_ref() == Some(&address)) {
             return;

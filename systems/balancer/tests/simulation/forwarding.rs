@@ -62,7 +62,7 @@ fn without_a_replica_a_request_is_refused_at_once() {
         let mut sim = Simulation::<Balancer>::new(seed, Setup::new(config()).cores(2).faults(Faults::none()));
         let early = sim.connect(NODE, 0);
         sim.send(early, "GET /early HTTP/1.1\r\nHost: a\r\n\r\n");
-        // The time limit is shorter than the queue timeout.
+        // The limit of 20 s is shorter than the queue timeout, so this 503 cannot come from a timeout in the queue.
         let is_refused = |sim: &Simulation<Balancer>| sim.received(early).starts_with(b"HTTP/1.1 503 ");
         assert!(
             sim.run_within(Duration::from_secs(20), is_refused),

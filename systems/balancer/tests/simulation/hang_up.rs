@@ -56,7 +56,8 @@ fn request(sim: &mut Simulation<Balancer>, path: &str) -> Client {
     client
 }
 
-/// Simulates closing the client's socket, which answers further data with a reset. Returns whether the proxy probed it.
+/// Simulates closing the client's socket. A closed socket answers further data with a reset. Returns whether the proxy
+/// probed the client.
 fn close(sim: &mut Simulation<Balancer>, client: Client) -> bool {
     let before = sim.received(client).len();
     sim.finish(client);

@@ -228,7 +228,7 @@ fn dead_replica_gets_no_requests_until_it_recovers() {
 }
 
 #[test]
-fn unconnected_request_is_retried_when_its_replica_dies() {
+fn request_is_retried_if_its_replica_dies_before_the_connection_is_established() {
     for_seeds(10, |seed| {
         let delay = Duration::from_millis(50);
         let faults = Faults { delay: (delay, delay), ..Faults::none() };

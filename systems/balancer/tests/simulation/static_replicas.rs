@@ -13,7 +13,7 @@ const NODE: NodeId = NodeId(0);
 const PORT: u16 = 80;
 /// The number of running servers, whether or not they are configured.
 const SERVERS: u8 = 6;
-/// Long enough for the lookups that drop an address which has disappeared from DNS.
+/// A time that covers enough lookups for the balancer to drop an address that has disappeared from DNS.
 const LOOKUPS: Duration = Duration::from_secs(20);
 
 fn ip(number: u8) -> IpAddr {
