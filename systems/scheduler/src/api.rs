@@ -19,7 +19,7 @@ use web::{
     Watched,
 };
 
-/// The maximum size of a job as JSON, in bytes. It covers the limits of all fields plus escaping.
+/// The maximum size of a job as JSON, in bytes. It leaves room for every field at its maximum size, and for JSON escaping.
 pub(crate) const JOB_BYTES_MAX: usize = 1024 * 1024;
 
 /// The minimum interval between updates of open pages.
@@ -59,7 +59,7 @@ pub(crate) struct Api {
     log_page: LogPage,
     /// The source port of each client connection, for log lines.
     ports: BTreeMap<ConnId, u16>,
-    /// Jobs whose result has been sent to a client, so that this is logged only once.
+    /// The jobs whose result has been sent to a client. They are remembered so that each job's delivery is logged only once.
     results_sent: BTreeSet<JobId>,
     /// When open pages were last updated. `None` forces an update, because a page has just connected.
     updated_at: Option<Instant>,
@@ -215,7 +215,7 @@ impl Api {
             },
             Endpoint::Unknown => self.server.refuse(id, 404, "there is no such route", cx),
             Endpoint::Stop => {
-                // HEAD, which is allowed wherever GET is, must change nothing.
+                // Only a HEAD request gets here. Every GET route also accepts HEAD, but a HEAD request must not stop the node.
                 let allow = [("Allow", "GET, POST, OPTIONS")];
                 let mut text = Vec::new();
                 let media = refusal(405, "use GET or POST to stop a node", &mut text);

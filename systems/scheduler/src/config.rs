@@ -35,7 +35,7 @@ pub(crate) fn port(address: &Address) -> u16 {
     }
 }
 
-/// Actions on the node's own process. They are hooks because a simulated node has no process.
+/// Functions that act on the node's own process. They can be replaced, because a simulated node has no process.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessHooks {
     /// Prints a log line.
@@ -60,7 +60,8 @@ pub struct Config {
     pub first_leader: Option<NodeId>,
     /// The CPU (in thousandths of a CPU) and memory (in MiB) available to jobs on this node.
     pub resources: (u64, u64),
-    /// The command that reports the machine's load. Each line has CPU usage, memory usage and pressure, in thousandths.
+    /// The command that reports the machine's load. Each line of its output has the CPU usage, memory usage and
+    /// pressure, in thousandths.
     pub load_sensor: Option<Command>,
     /// The directory in which jobs get their working directories.
     pub work_dir: Box<str>,
@@ -70,14 +71,14 @@ pub struct Config {
     pub result_ttl: Duration,
     /// The timing and limits of the Raft group.
     pub raft: consensus::Config,
-    /// The number of log entries after which a snapshot replaces them.
+    /// A snapshot is written after this many log entries, and replaces those entries.
     pub snapshot_every: u64,
     /// The point at which to crash, for tests.
     pub crash_point: Option<CrashPoint>,
     /// Clients must present one of these tokens. If there are none, no token is required.
     pub tokens: Vec<Box<str>>,
-    /// Whether other users of this machine may submit jobs when there are no tokens. Their programs run as this
-    /// process's user.
+    /// Whether other users of this machine may submit jobs when there are no tokens. The programs of those jobs run as
+    /// the user who owns this process.
     pub allow_other_users: bool,
     /// Host names to accept in addition to `localhost` and IP addresses. Requests for other hosts are rejected.
     pub host_names: Vec<Box<str>>,

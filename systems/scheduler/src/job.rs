@@ -17,8 +17,8 @@ pub(crate) use spec::Size;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The maximum number of events in a job's history, which is enough for several retries with all their attempts. Beyond
-/// it, old events other than the first are dropped.
+/// The maximum number of events in a job's history, which is enough for several retries with all their attempts. When
+/// the history is full, old events are dropped, but the first event is always kept.
 pub const HISTORY_MAX: usize = 100;
 
 /// The maximum number of late results stored per job.
@@ -37,7 +37,7 @@ pub struct Job {
     pub workers_lost: u32,
     /// The worker of the last attempt.
     pub worker: Option<u16>,
-    /// That worker's boot ID at the time of the assignment.
+    /// The boot ID that `worker` had when the last attempt was assigned.
     pub worker_boot_id: u64,
     /// The index of the log entry that assigned the last attempt.
     pub assigned_index: u64,
@@ -48,7 +48,8 @@ pub struct Job {
     /// When the job ended, in Unix milliseconds, or 0 if it has not.
     pub ended_ms: u64,
     pub result: Option<JobResult>,
-    /// Results that do not affect the job: late ones, and the output of failed or cancelled attempts.
+    /// Results that do not affect the job's state. These are results that arrived late, and the output of failed or
+    /// cancelled attempts.
     pub late: Vec<LateResult>,
     pub history: Vec<JobEvent>,
 }
@@ -73,7 +74,8 @@ pub struct JobResult {
     pub exit: i32,
     /// The signal that ended the program, if any.
     pub signal: Option<i32>,
-    /// Why the job failed regardless of its exit status, such as a timeout or a failure to start.
+    /// A reason for failure other than the exit status, such as a timeout or a failure to start. If this is set, the
+    /// attempt has failed whatever its exit status.
     pub why: Option<String>,
     /// A remark that does not indicate a failure.
     pub note: Option<String>,

@@ -23,10 +23,11 @@ use machine::{DisconnectReason, Instant, Now, Rng};
 use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of uncommitted assignments, which is enough to fill one disk write.
+/// The maximum number of uncommitted assignments. This many assignments are enough to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// How many jobs or sizes one pass may skip for lack of a worker. Skipping keeps a large job from blocking small ones.
+/// How many jobs one pass over the queue may skip because no worker can take them. Skipping all jobs of one size counts
+/// as one skip. Skipping keeps a large job from blocking small ones.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.
@@ -71,23 +72,23 @@ pub(crate) struct Leader {
     rng: Rng,
     me: u16,
     workers: BTreeMap<u16, WorkerStatus>,
-    /// The origins of the log entries that are not applied yet. Nodes resend slow proposals, and appending the
-    /// duplicates would slow everything down further.
+    /// The origins of the log entries that are not applied yet. Nodes resend a proposal that is slow to commit. This
+    /// set keeps the duplicates out of the log, where they would slow commits down further.
     pub(crate) proposed: BTreeSet<Origin>,
-    /// Workers that have announced their shutdown, with their boot IDs. The job store learns of this later, and a job
-    /// that was assigned in between would never start.
+    /// Workers that have announced their shutdown, with their boot IDs. The job store shows a shutdown only once the
+    /// announcement is committed, and a job that was assigned to the worker in the meantime would never start.
     stopping: BTreeSet<(u16, u64)>,
     assigning: BTreeMap<JobId, PendingAssignment>,
-    /// When the loss of a worker was proposed.
+    /// For each job whose worker is lost, when the leader proposed `Change::WorkerLost`.
     taking_back: BTreeMap<JobId, Stamp>,
     /// When each job's worker was last asked to run it.
     run_sent: BTreeMap<JobId, Stamp>,
     /// When each job was first missing from the heartbeats of the worker that should be running it.
     missing: BTreeMap<JobId, Stamp>,
-    /// When a job that lost its workers, or failed, may be tried again.
+    /// For each job that failed or lost its worker, the time at which it may be tried again.
     backing_off: BTreeMap<JobId, Stamp>,
-    /// For each job size, the time since which jobs of that size have been skipped: no worker had room for them,
-    /// although some worker was not full.
+    /// For each job size, the time since which jobs of that size have been skipped. A size is skipped when no worker
+    /// has room for it, although some worker still has room for smaller jobs.
     passed_since: BTreeMap<Size, Instant>,
     purge_at: Instant,
 }
@@ -125,8 +126,8 @@ impl Leader {
         self.stopping.contains(&(worker, boot_id))
     }
 
-    /// Handles a lost link to a worker. Unless the worker's side closed it, the worker may still be running its jobs,
-    /// so it is presumed alive until its lease expires.
+    /// Handles a lost link to a worker. If the link was not closed from the worker's side, the worker may still be
+    /// running its jobs. The worker is then presumed alive until its lease expires.
     pub(crate) fn on_disconnect(&mut self, now: Instant, worker: u16, reason: DisconnectReason) {
         let is_by_worker = matches!(reason, DisconnectReason::Closed | DisconnectReason::Reset);
         if let Some(worker) = self.workers.get_mut(&worker).filter(|_| is_by_worker) {
@@ -134,9 +135,9 @@ impl Leader {
         }
     }
 
-    /// Returns the actions that are due. `takes_jobs` returns whether a worker may get more jobs: it is not shutting
-    /// down, and this node can reach it. Heartbeats do not prove that the worker is reachable, because they arrive on a
-    /// separate connection.
+    /// Returns the actions that are due. `takes_jobs` returns whether a worker may get more jobs, which requires that
+    /// the worker is not shutting down and that this node can reach it. Heartbeats do not prove that the worker is
+    /// reachable, because they arrive on a different connection from the one on which this node sends.
     pub(crate) fn step(
         &mut self,
         clocks: Now,
@@ -178,7 +179,7 @@ impl Leader {
         }
     }
 
-    /// Ensures that a job's worker runs it, or reclaims the job if the worker is lost.
+    /// Asks a job's worker to run the job if it has not started yet, or reclaims the job if the worker is lost.
     fn check_assigned(&mut self, now: Instant, job: &Job, store: &JobStore, actions: &mut Vec<Action>) {
         let Some(number) = job.worker else { return };
         let stamp = Stamp { attempt: job.attempt, at: now };
@@ -209,7 +210,7 @@ impl Leader {
     /// Returns why the worker no longer has the job, or `None` if it still does.
     fn lost_reason(&mut self, now: Instant, job: &Job, number: u16, store: &JobStore) -> Option<String> {
         let Some(worker) = self.workers.get(&number) else {
-            // The worker may hold a lease from the previous leader, and needs time to reach this one.
+            // The worker may hold a lease from the previous leader, and needs time to reach the new leader.
             let is_over = now.since(self.since) >= LEASE;
             return is_over.then(|| format!("worker {number} has sent no heartbeat to the new leader"));
         };
@@ -228,8 +229,8 @@ impl Leader {
                 "worker {number} stopped the job after two thirds of its lease without a leader"
             ));
         }
-        // A worker with a full disk starts nothing. An `at_most_once` job is not reclaimed from such a worker, because
-        // the job could still start there.
+        // A worker with a full disk reports no CPU and starts no jobs, so its unstarted jobs are reclaimed. The
+        // exception is an `at_most_once` job, because it could still start on that worker later.
         let will_start =
             job.state == JobState::Assigned && (resources.cpu_milli > 0 || job.spec.at_most_once);
         if will_start || attempts.contains(&(job.id, job.attempt)) {
@@ -295,7 +296,7 @@ impl Leader {
         }
     }
 
-    /// Assigns a job to the chosen worker, and charges the job's resources to it in `workers`.
+    /// Assigns a job to the chosen worker, and adds the job's declared resources to that worker's entry in `workers`.
     fn assign(
         &mut self,
         now: Instant,
@@ -347,7 +348,8 @@ impl Leader {
             let is_stopping = self.is_stopping(*number, worker.heartbeat.boot_id);
             worker.is_available(now) && !is_stopping && takes_jobs(*number)
         };
-        // A new leader has not received the other workers' heartbeats yet, so it waits before it considers itself.
+        // A new leader has not received the other workers' heartbeats yet, so it waits for one lease period before it
+        // assigns jobs to itself.
         let knows_all = now.since(self.since) >= LEASE;
         let mut found: BTreeMap<u16, Candidate> = BTreeMap::new();
         for (number, worker) in &self.workers {

@@ -1,9 +1,9 @@
 //! Leases, which limit how long a worker may run programs without an acknowledgement from the leader.
 //!
-//! The lease makes it safe to reassign a job. The leader measures it from when a heartbeat *arrived*
-//! ([`WorkerStatus`]). The worker measures it from when it *sent* that heartbeat ([`OwnLease`]), and stops its programs
-//! after two thirds of the lease. The programs therefore stop before the leader reassigns them, however long messages
-//! take, provided that the two clock rates differ by less than a third.
+//! The lease makes it safe to reassign a job. The leader measures the lease from when a heartbeat *arrived*
+//! ([`WorkerStatus`]). The worker measures the lease from when it *sent* that heartbeat ([`OwnLease`]), and stops its
+//! programs after two thirds of the lease. The programs therefore stop before the leader reassigns their jobs, however
+//! long messages take, provided that the two clock rates differ by less than a third.
 
 use crate::message::Heartbeat;
 use core::time::Duration;
@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 /// The leader considers a worker dead after this long without a heartbeat.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
-/// A worker stops its programs when no heartbeat that it sent within this time was acknowledged.
+/// A worker stops its programs this long after it sent its last acknowledged heartbeat.
 const STOP_AFTER: Duration = Duration::from_millis(1000);
 
 /// A worker whose connection has closed is considered dead after this long without a heartbeat. The kernel closes a
@@ -52,8 +52,8 @@ impl WorkerStatus {
     }
 
     /// Whether the worker may be given a job. The worker must be connected, have a recent heartbeat, and report
-    /// resources. The heartbeat threshold allows for the slower interval of idle workers. A worker whose disk is full
-    /// reports no resources.
+    /// resources. The age limit for the heartbeat allows for idle workers, which send heartbeats less often. A worker
+    /// whose disk is full reports no resources.
     pub(crate) fn is_available(&self, now: Instant) -> bool {
         let is_live = self.disconnected_at.is_none() && now.since(self.heartbeat_at) < LEASE * 2 / 3;
         is_live && self.heartbeat.resources.cpu_milli > 0

@@ -9,12 +9,12 @@
 //! - An acknowledged job is on the disks of a majority of nodes, and ends exactly once.
 //! - Only the most recently assigned attempt can end a job. Results of other attempts are stored as late.
 //! - A job marked `at_most_once` is never started twice.
-//! - A worker stops its programs if no leader has acknowledged it for two thirds of its lease.
+//! - A worker stops its programs if no leader has acknowledged its heartbeats for two thirds of the lease period.
 //!
 //! Any node receives a job over HTTP (`api`), proposes it to the leader (`node`), and acknowledges it once it is
 //! committed. The leader chooses a worker (`leader`) and proposes the assignment. Once that is committed, the worker
-//! starts the program (`worker`). It then proposes the result until the result appears in its own copy of the jobs.
-//! There is a [`CrashPoint`] between each pair of steps.
+//! starts the program (`worker`). When the program ends, the worker proposes the result repeatedly, until the result
+//! appears in the worker's own copy of the jobs. There is a [`CrashPoint`] between each pair of steps.
 
 #![forbid(unsafe_code)]
 

@@ -1,6 +1,6 @@
 //! Messages between nodes. They are serialized with rkyv, validated on arrival and read in place.
 //!
-//! Every message that is lost with a link is sent again. Heartbeats are periodic, proposals repeat until they are
+//! Any message that is lost when a link fails is sent again. Heartbeats are periodic, proposals repeat until they are
 //! applied, assignments and results repeat until the replicated state shows them, and log lines are resent on
 //! reconnect.
 
@@ -32,7 +32,8 @@ pub enum Message {
         origin: Origin,
         change: Change,
     },
-    /// Asks a worker to start the attempt that the log entry at `index` assigned to it, unless it already has.
+    /// Asks a worker to start an attempt, unless the worker has already started it. `index` is the log entry that
+    /// assigned the attempt to this worker.
     RunJob {
         id: JobId,
         attempt: u32,

@@ -1,4 +1,4 @@
-//! A node: a member of the Raft group, with a copy of all jobs and the leader and worker roles.
+//! A node is a member of the Raft group. It keeps a copy of all jobs, and can act as the leader and as a worker.
 //!
 //! Ordering matters. A client may be answered only after its entry is committed and applied, and a leader may make
 //! decisions only after it has applied all previously committed entries. One loop, [`Node::advance`], guarantees both.
@@ -57,12 +57,12 @@ pub(crate) const TICK: TimerId = TimerId(3);
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
 /// The tick interval while the cluster is idle. It is longer than `TICK_EVERY`, because each heartbeat wakes every
-/// other node. It is under half a lease, so that nodes still appear alive. The first job makes all nodes tick
-/// immediately.
+/// other node. It is under half a lease, so that nodes still appear alive. When a job arrives in an idle cluster, all
+/// nodes tick immediately.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
 
-/// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout is up to 600 ms,
-/// and a dead leader must be detected within 2 s.
+/// The factor by which Raft's own heartbeats slow down while the cluster is idle. The factor also applies to the
+/// election timeout of up to 600 ms, and cannot be larger because a dead leader must be detected within 2 s.
 const IDLE_SLOWDOWN: u32 = 3;
 
 /// The maximum number of rounds in [`Node::advance`] before it yields to other events.
@@ -234,7 +234,8 @@ impl Node {
         !self.is_stopped && !self.storage.is_full && !self.storage.has_failed
     }
 
-    /// Whether no job, request or change of leader needs this node soon.
+    /// Whether the cluster is idle from this node's point of view: no job is running or can be assigned, no request or
+    /// shutdown is in progress, and there is a leader.
     fn is_idle(&self) -> bool {
         self.store.counts().with_workers == 0
             && !self.has_placeable_job()

@@ -1,4 +1,4 @@
-//! The web pages. They are rendered from the API's JSON, so that both always show the same data.
+//! The web pages. They are rendered from the API's JSON, so that the pages and the API always show the same data.
 //!
 //! All text is escaped, because programs and their output are untrusted.
 
@@ -75,8 +75,8 @@ impl Update {
         self.jobs == other.jobs
     }
 
-    /// Serializes the update for a page that currently shows `before`, if known. Node load changes constantly, so the
-    /// large job rows are omitted when they are unchanged.
+    /// Serializes the update for a page that currently shows `before`, if known. Updates are frequent, because the
+    /// nodes' load changes constantly. The job rows are large, so they are omitted when they are unchanged.
     pub(crate) fn to_json(&self, before: Option<&Self>) -> String {
         let mut json =
             serde_json::json!({"nodes": self.nodes, "summary": self.summary, "limits": self.limits});

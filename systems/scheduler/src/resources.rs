@@ -24,7 +24,7 @@ pub struct Resources {
     /// The memory usage, in thousandths.
     pub memory_used: u64,
     /// The share of the last ten seconds, in thousandths, in which a process was stalled on CPU, memory or I/O
-    /// (`/proc/pressure`). It is the highest of the three.
+    /// (`/proc/pressure`). The kernel reports a figure for each of the three resources, and this is the highest figure.
     pub pressure: u64,
     /// Whether a cgroup enforces each job's memory limit. Otherwise, memory usage is polled.
     pub has_cgroup: bool,

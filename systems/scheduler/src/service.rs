@@ -132,7 +132,7 @@ impl Service for Scheduler {
             other => assert!(self.api.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
         if self.api.respond(node, cx) {
-            // Handling an outcome may create a proposal, because a retry starts with a read.
+            // Handling an outcome may create a proposal, because a retry request first reads the job and then proposes the retry.
             node.schedule_advance(cx);
         }
     }

@@ -8,9 +8,9 @@
 //! - A job marked `at_most_once` is assigned at most once.
 //! - A key identifies one job for as long as that job is stored.
 //!
-//! Entries can race. For example, a result may be in flight when a lease expires, or a cancellation may cross an
-//! assignment. A change to an attempt therefore carries the attempt's number, and has no effect if that attempt is out
-//! of date.
+//! Entries can race. For example, a result may be in flight when a lease expires, or a job may be cancelled while its
+//! assignment is being proposed. A change to an attempt therefore carries the attempt's number, and has no effect if
+//! that attempt is out of date.
 
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 

@@ -2,8 +2,9 @@
 //! own copy of the jobs shows that result.
 //!
 //! Each attempt must start at most once, but a `RunJob` message may be duplicated, late, or from a former leader. The
-//! message is therefore only a hint. An attempt starts only if the entry that assigned it has been applied here, the
-//! job store still shows it as this worker's, and it has not run here before.
+//! message is therefore only a hint. An attempt starts only if three conditions hold: this node has applied the entry
+//! that assigned the attempt, the job store still shows the attempt as assigned to this worker, and the attempt has not
+//! run here before.
 
 mod attempt;
 mod output;
@@ -17,7 +18,8 @@ use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, PipeKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A report of a start or a result that has had no effect is proposed again after this interval.
+/// The worker reports the start and the result of each attempt. If a report has had no effect after this interval, it
+/// is proposed again.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
 /// The maximum number of times that the result of an abandoned or cancelled attempt is proposed. Such a result does not
@@ -46,7 +48,8 @@ pub(crate) struct Worker {
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
     by_pipe: BTreeMap<ConnId, AttemptId>,
-    /// Attempts to start, each once the entry with the given index has been applied.
+    /// The attempts that the leader has asked this worker to start, each with the index of the entry that assigned it.
+    /// An attempt starts once that entry has been applied.
     requested: BTreeMap<AttemptId, u64>,
     given_up: BTreeSet<AttemptId>,
     /// Events that the node has not handled yet.
@@ -205,8 +208,8 @@ impl Worker {
         }
     }
 
-    /// Kills an attempt that has timed out or is no longer wanted. Returns a change that reports the attempt's start or
-    /// result, as long as the job store does not show it yet.
+    /// Kills an attempt that has timed out or is no longer wanted. If the job store does not show the attempt's start
+    /// or result yet, returns a change that reports it.
     fn check(&mut self, key: AttemptId, store: &JobStore, cx: &mut impl Context) -> Option<Change> {
         let run = self.attempts.get_mut(&key)?;
         let ((id, attempt), worker, now) = (key, self.me, cx.now());

@@ -1,7 +1,7 @@
 //! Checks the documented invariants of the replicated state machine under random sequences of entries.
 //!
-//! Many entries make no sense (attempts that never existed, results of other workers, retries of running jobs). Entries
-//! race, so the state machine must not depend on proposers being right.
+//! Many entries make no sense (attempts that never existed, results of other workers, retries of running jobs). Real
+//! entries can race with each other, so the state machine must not assume that a proposed change is still valid.
 
 use machine::{Rng, Seed};
 use scheduler::job::{Job, JobId, JobResult, JobSpec, JobState};
@@ -140,7 +140,7 @@ fn job_survives_any_number_of_graceful_shutdowns() {
 }
 
 #[test]
-fn an_at_most_once_job_is_lost_with_its_worker_and_never_assigned_again() {
+fn at_most_once_job_whose_worker_is_lost_is_never_assigned_again() {
     let mut replica = Replica::default();
     let id = replica.submit("key", true);
     replica.assign(id, 1, 2);

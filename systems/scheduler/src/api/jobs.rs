@@ -86,8 +86,8 @@ impl Api {
         self.server.respond_json(request.id, 200, &list, cx);
     }
 
-    /// Responds to requests whose outcome is known, and sends new lines to log followers. Returns whether there were
-    /// any such requests.
+    /// Responds to requests whose outcome is known, and sends new lines to log followers. Returns whether it responded
+    /// to any request.
     pub(crate) fn respond(&mut self, node: &mut Node, cx: &mut impl Context) -> bool {
         let outcomes = core::mem::take(&mut node.outcomes);
         let had_any = !outcomes.is_empty();

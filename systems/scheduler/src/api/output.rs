@@ -1,8 +1,9 @@
-//! Serves a program's output so far. A client follows it by polling with the position that it has reached.
+//! Serves the output that a job's program has printed so far. A client follows the output by polling, and passes the
+//! byte offset that it has reached.
 //!
-//! While a program runs, only its node has the output, and other nodes redirect there. Once the program has ended,
-//! every node has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes, which need not be
-//! text.
+//! While a program runs, only the node that runs it has the output, and other nodes redirect to that node. Once the
+//! program has ended, every node has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes,
+//! which need not be text.
 
 use super::views::base64_unless_text;
 use super::{Api, Endpoint};
@@ -102,13 +103,13 @@ fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant
         return Some(nothing);
     }
     let live = node.worker().and_then(|worker| worker.output_since((job.id, attempt), positions));
-    // If the job is assigned to this node, its program may not have started yet.
+    // If the job is assigned to this node but its program has not started yet, return empty output instead of redirecting.
     live.or_else(|| (job.worker == Some(node.me.node.0)).then_some(nothing))
 }
 
 /// Whether the attempt's output is still on a worker.
 fn is_live(job: &Job, attempt: u32, node: &Node, now: Instant) -> bool {
-    // A cancelled job's output is stored shortly after the cancellation, and stays on its worker until then.
+    // A cancelled job's output is stored shortly after the cancellation, and until then only the job's worker has that output.
     let has_it = |member: MemberStatus<'_>| {
         member.state == "alive" && member.heartbeat.is_some_and(|it| it.attempts.contains(&(job.id, attempt)))
     };

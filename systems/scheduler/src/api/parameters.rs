@@ -1,5 +1,5 @@
-//! Checks the parameters of API requests. An unknown parameter is rejected by name rather than ignored, because the
-//! client expects it to have an effect.
+//! Checks the parameters of API requests. An unknown parameter causes an error that names it. Ignoring the parameter
+//! would be wrong, because the client expects it to have an effect.
 
 use super::Endpoint;
 use serde_json::{Map, Value};

@@ -1,4 +1,4 @@
-//! Parses job submissions. An unknown field is rejected by name, with a suggestion of the most similar known field.
+//! Parses job submissions. An unknown field causes an error that names the field and suggests the most similar known field.
 
 use crate::job::JobSpec;
 use serde_json::{Map, Value};
@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 /// The maximum length of a job's name, in bytes.
 const NAME_MAX: usize = 100;
 
-/// The maximum number of retries after a failure. A job's history has space for all of them.
+/// The maximum number of retries after a failure. A job's history has space to record this many retries.
 const RETRIES_MAX: f64 = 20.0;
 
 /// The maximum and default delay before the first retry, in seconds.
@@ -23,8 +23,8 @@ enum Kind {
     Flag,
 }
 
-/// All fields, most common first. If an unknown field resembles none of them, the error message lists them in this
-/// order.
+/// All fields, most common first. If an unknown field resembles no known field, the error message lists the known
+/// fields in this order.
 const FIELDS: &[(&str, Kind)] = &[
     ("program", Kind::Text),
     ("interpreter", Kind::Text),
@@ -64,8 +64,8 @@ impl Kind {
 
 /// Reads and validates a job.
 ///
-/// Options that were added after the first release are stored as environment variables with otherwise invalid names
-/// (see [`JobSpec::option`]). This keeps the stored format of jobs compatible across releases.
+/// Options that were added after the first release are stored among the environment variables, under names that no real
+/// variable can have (see [`JobSpec::option`]). This keeps the stored format of jobs compatible across releases.
 ///
 /// # Errors
 /// Returns a message for the submitter if the job is invalid.

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The page stops waiting for an accepted job once it is missing from this many consecutive listings, because newer
-/// jobs have pushed it out. A single listing proves nothing, since it may predate the job.
+/// jobs must then have pushed the job off the list. A single listing proves nothing, since the listing may be older
+/// than the job.
 const LISTS_MAX: u32 = 10;
 
 #[derive(Debug, Default)]
@@ -17,7 +18,8 @@ pub(super) struct ClusterView {
     problem: Option<String>,
     /// Payloads that were sent and are not yet among the jobs.
     pub(super) sent: Vec<Payload>,
-    /// The jobs from this page that have no result yet, each with the number of consecutive listings that lacked it.
+    /// The jobs from this page that have no result yet, each with the number of consecutive listings from which the job
+    /// was missing.
     pub(super) awaited: BTreeMap<String, u32>,
 }
 

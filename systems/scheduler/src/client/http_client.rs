@@ -1,5 +1,6 @@
-//! An HTTP client for the nodes. Each request uses its own connection, and fails over to the next node if one does not
-//! respond or is unavailable. Resending is safe, because submissions carry a key and all other requests are idempotent.
+//! An HTTP client for the nodes. Each request uses its own connection, and fails over to the next node if a node does
+//! not respond or is unavailable. Resending is safe, because submissions carry a key and all other requests are
+//! idempotent.
 
 use super::response_parser::{NotHttp, ResponseParser};
 use core::time::Duration;
@@ -140,7 +141,7 @@ impl<P> HttpClient<P> {
         };
         exchange.asked_at = cx.now();
         exchange.response = ResponseParser::new();
-        // A node refuses a host name that is not among its --host-name options, but always accepts `localhost`.
+        // A node refuses a host name that is not among its --host-name options, but always accepts IP addresses and `localhost`.
         let host = if let Address::Ip(at) = &to { at.to_string() } else { "localhost".to_owned() };
         let bytes = exchange.request.to_bytes(&host);
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + CONNECT_TIMEOUT });
@@ -207,15 +208,15 @@ impl<P> HttpClient<P> {
         let ResponseParser { head: Some(head), fields, body, .. } = response else {
             return self.try_next(exchange, cx);
         };
-        // This node is simulating a crash or has no majority, so try another.
+        // The node that responded is simulating a crash or has no majority, so try another node.
         if matches!(head.status, 418 | 503) && exchange.request.only_node.is_none() {
             if head.status == 503 {
                 exchange.refusal = Some((head.media, body));
             }
             return self.try_next(exchange, cx);
         }
-        // A redirect means that another node has the job's output. This node is healthy, so it remains the preferred
-        // one.
+        // A redirect means that another node has the job's output. The node that responded is healthy, so the preferred
+        // node does not change.
         if head.status == 307 && exchange.request.only_node.is_none() {
             let preferred = self.preferred;
             self.try_next(exchange, cx);

@@ -1,5 +1,5 @@
 //! Runs the nodes of a single-machine cluster as child processes and relays their output. A node that exits is
-//! restarted after a delay, so that users can see the others carry on without it.
+//! restarted after a delay, so that users can see the other nodes continue without it.
 
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, Command, ConnId, Context, Instant, PipeKind, Signal};
@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 /// The maximum length of a buffered line, in bytes. A longer line is split.
 const LINE_MAX: usize = 4096;
 
-/// The exit statuses of a node that cannot run: invalid options, a port or data directory in use, unreadable data, or a
-/// missing system feature.
+/// The exit statuses which mean that a node cannot run. The possible causes are invalid options, a port or data
+/// directory that is in use, unreadable data, and a missing system feature.
 const CANNOT_RUN: core::ops::RangeInclusive<i32> = 2..=5;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -73,7 +73,7 @@ impl NodeSupervisor {
         }
     }
 
-    /// Returns the exit status and a message for a node that cannot run, and that a restart would not fix. Returns
+    /// If a node has failed in a way that a restart would not fix, returns its exit status and a message. Returns
     /// `None` until all of the node's output has been read.
     pub(super) fn failure(&self) -> Option<(u8, String)> {
         let (at, status) = self.failed?;

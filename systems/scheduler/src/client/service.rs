@@ -28,7 +28,7 @@ const POLL_EVERY: Duration = Duration::from_millis(300);
 /// The poll interval while no job is changing, so that an open page does not keep an idle cluster busy.
 const QUIET_POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a page request waits for the nodes before it gets the last known state.
+/// How long a request for the page waits for the nodes. After this time, the page is rendered from the last known state.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of jobs on the page.
@@ -127,7 +127,8 @@ impl ClientPage {
         self.send_with_token(OutgoingRequest::new("GET", Purpose::PollNodes, "/api/v1/nodes"), cx);
     }
 
-    /// Handles all completed responses, including those of follow-up requests that fail immediately.
+    /// Handles all completed responses. If handling one sends a further request that fails immediately, that failure is
+    /// handled too.
     fn handle_responses(&mut self, cx: &mut impl Context) {
         while let Some(response) = self.http_client.responses.pop_front() {
             self.handle_response(response, cx);

@@ -1,10 +1,10 @@
 //! How a job becomes a process: the interpreter's command line, its environment and its limits.
 //!
 //! The program text must not appear on the command line, which every user of the machine can read in the process list.
-//! It is therefore written to a file in the job's directory. Every interpreter accepts a file, and some need one, such
-//! as `node` and Python's `multiprocessing`. The supervisor that starts the process writes the file. A wrapper shell
-//! cannot be used for this, because it would drop environment variables whose names it considers invalid, such as
-//! `db.url`.
+//! The text is therefore written to a file in the job's directory. Every interpreter accepts a file, and some, such as
+//! `node` and Python's `multiprocessing`, need one. The supervisor that starts the process writes the file. A wrapper
+//! shell cannot write the file instead, because a shell drops environment variables whose names it considers invalid,
+//! such as `db.url`.
 
 use super::JobSpec;
 use machine::{Command, Limit, PipeKind};
@@ -16,7 +16,8 @@ const MEMORY_MB_MIN: u64 = 16;
 /// The program's file name. It is a dotfile, so that it does not show up when the program lists its directory.
 const FILE: &str = ".program";
 
-/// The extensions from which `node`, `deno` and `java` infer a language. The file inherits one from the job's name.
+/// The extensions from which `node`, `deno` and `java` infer a language. If the job's name ends in one of these
+/// extensions, the program's file gets the same extension.
 const ENDINGS: [&str; 5] = [".cjs", ".java", ".mjs", ".mts", ".ts"];
 
 impl JobSpec {
@@ -28,7 +29,7 @@ impl JobSpec {
         let words = self.interpreter.iter().chain([&path]).chain(&self.args);
         let mut words = words.map(|word| Box::<str>::from(word.as_str()));
         let program = words.next().unwrap_or_default();
-        // Python buffers output to a pipe, which would prevent live output and lose it on a timeout.
+        // Python buffers output to a pipe, which would prevent live output. The buffered output would also be lost on a timeout.
         let mut env: Vec<(Box<str>, Box<str>)> = vec![("PYTHONUNBUFFERED".into(), "1".into())];
         // A name that begins with `=` is a job option, not a variable.
         let variables = self.env.iter().filter(|(name, _)| !name.starts_with('='));
@@ -47,8 +48,8 @@ impl JobSpec {
             limits: vec![
                 Limit::Isolated,
                 Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20),
-                // Allow the declared CPUs for the whole time limit. Only a job that uses more CPUs than it declared can
-                // reach this limit.
+                // The CPU time limit is the declared number of CPUs, rounded up, times the job's time limit, plus one
+                // second. Only a job that uses more CPUs than it declared can reach the CPU time limit.
                 Limit::Cpu(cpu + Duration::from_secs(1)),
             ],
         }

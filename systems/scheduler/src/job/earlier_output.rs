@@ -1,11 +1,11 @@
 //! Stores the output of attempts that did not produce the job's result, because they were retried or cancelled.
 //!
-//! The output is stored among the late results, marked by a reason that no real result has. This keeps the stored
-//! format of jobs compatible across releases.
+//! The output is stored among the late results, and is marked by a value of `why` that no real result has. This keeps
+//! the stored format of jobs compatible across releases.
 
 use super::{Job, JobResult, LateResult};
 
-/// The number of most recent attempts per job whose output is stored.
+/// Each job keeps the output of at most this many earlier attempts. The oldest output is dropped first.
 const OUTPUTS_MAX: usize = 4;
 
 const OUTPUT_ONLY: &str = "=output";

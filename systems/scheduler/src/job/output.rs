@@ -1,11 +1,13 @@
-//! Encodes a program's output as the text that results store. Each byte that is not valid UTF-8 is mapped to its own
-//! character. The encoding is lossless, and results from every release can be decoded in the same way.
+//! Encodes a program's output as text, because a [`JobResult`] stores output in strings. Each byte that is not valid
+//! UTF-8 is mapped to its own character. The encoding is lossless, and results from every release can be decoded in the
+//! same way.
 
 use super::JobResult;
 use std::borrow::Cow;
 
-/// The start of the range to which raw bytes are mapped: the last 256 code points, which are rarely used. If a program
-/// does print one of the mapped characters, its UTF-8 bytes are escaped like invalid ones.
+/// The first code point of the range to which raw bytes are mapped. The range consists of the last 256 code points,
+/// which are rarely used. If a program does print one of the mapped characters, each UTF-8 byte of that character is
+/// encoded as if it were invalid.
 const FIRST: u32 = 0x10_FF00;
 
 impl JobResult {
@@ -29,7 +31,7 @@ pub(crate) struct OutputPart {
     pub(crate) bytes: Vec<u8>,
     /// The position after this part.
     pub(crate) next: u64,
-    /// The number of bytes of this part that are not stored.
+    /// The number of output bytes that belong to this part but were not stored.
     pub(crate) left_out: u64,
 }
 

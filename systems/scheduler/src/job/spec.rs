@@ -7,10 +7,10 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The maximum combined bytes of program, arguments and environment: the kernel's limit, less a margin.
+/// The maximum combined size of the program, its arguments and its environment, in bytes. It is the kernel's limit minus a margin.
 pub const COMMAND_BYTES_MAX: usize = 112 * 1024;
 
-/// The maximum size of standard input, in bytes. Every node stores it, so it is not meant for bulk data.
+/// The maximum size of standard input, in bytes. Every node stores a job's input, so standard input is not meant for bulk data.
 const STDIN_MAX: usize = 256 * 1024;
 
 /// The default interpreter.
@@ -32,7 +32,7 @@ pub struct JobSpec {
     pub args: Vec<String>,
     /// The program's standard input.
     pub stdin: String,
-    /// Environment variables in addition to PATH, HOME, LANG, JOB_ID and ATTEMPT. It also stores the values that
+    /// Environment variables in addition to PATH, HOME, LANG, JOB_ID and ATTEMPT. This list also stores the values that
     /// [`option`](Self::option) reads.
     pub env: Vec<(String, String)>,
     /// The job's time limit, in milliseconds.
@@ -113,8 +113,8 @@ impl JobSpec {
         Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
     }
 
-    /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job that it stored may
-    /// differ in its interpreter.
+    /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job stored by that
+    /// release may have a different interpreter from its resubmission.
     pub(crate) fn is_same(&self, again: &Self) -> bool {
         let is_line_unread = || {
             self.interpreter == [INTERPRETER]

@@ -48,7 +48,7 @@ impl JobState {
         }
     }
 
-    /// Whether the job has ended. Only a manual retry can change it then.
+    /// Whether the job has ended. Only a manual retry can change the state of an ended job.
     #[must_use]
     pub const fn is_final(self) -> bool {
         match self {

@@ -1,9 +1,10 @@
-//! Placement: chooses the worker for a job. Among the workers with enough free resources, it draws two at random from
-//! the better half and picks the one with the higher score.
+//! Placement: chooses the worker for a job. The workers with enough free resources are ranked by a score that measures
+//! how idle they are. Two workers are drawn at random from the better half, and the one with the higher score gets the
+//! job.
 //!
 //! Reported load is stale during a burst of jobs, so all the jobs would go to the worker that looked idlest. Two
 //! measures prevent this. A job's declared resources are subtracted as soon as it is assigned, and the random draw
-//! keeps the same view from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
+//! keeps the same load figures from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
 
 use crate::job::{JobSpec, Size};
 use crate::resources::Resources;
@@ -76,8 +77,8 @@ impl Candidate {
     }
 }
 
-/// Removes the leader from `workers`, unless it can take a job that no other worker can. Otherwise the idle leader
-/// would stay in the list, and the check that all workers are full would never succeed.
+/// Removes the leader from `workers`, unless it can take a job that no other worker can. A leader that gets no jobs is
+/// never full, so if it stayed in the list, the check that all workers are full would never succeed.
 pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
         return;
@@ -87,7 +88,8 @@ pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     }
 }
 
-/// Returns the workers that are large enough for a job of this size. The leader is included only if no other worker is.
+/// Returns the workers that are large enough for a job of this size. The leader is included only if no other worker is
+/// large enough.
 pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Candidate> {
     let mut large: Vec<Candidate> =
         workers.iter().filter(|each| each.is_large_enough_for(size)).copied().collect();

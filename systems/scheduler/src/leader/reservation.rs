@@ -1,18 +1,19 @@
 //! Reserves workers for large jobs. Otherwise smaller jobs would take resources as soon as they become free, and a
-//! large job would starve because enough would never be free at once.
+//! large job would starve because enough resources would never be free at the same time.
 //!
-//! A later job may still run on a reserved worker if its time limit ends before the large job could start, because it
-//! then causes no delay (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
+//! A later job may still run on a reserved worker if its time limit ends before the large job could start, because the
+//! later job then causes no delay (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
 
 use super::Candidate;
 use crate::job::{JobSpec, Size};
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// How long jobs of one size may be overtaken before a worker is reserved for them. A reservation leaves CPUs idle.
+/// How long jobs of one size may be overtaken before a worker is reserved for them. Workers are not reserved
+/// immediately, because a reservation leaves CPUs idle.
 pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 
-/// A job that a worker has.
+/// A job that is assigned to a worker or running on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HeldJob {
     /// The time remaining until the job's time limit.
@@ -21,7 +22,7 @@ pub(super) struct HeldJob {
     pub(super) size: Size,
 }
 
-/// The reserved workers, each with the longest time until it has room for its large job.
+/// The reserved workers. Each is stored with the worst-case time until it has room for the job that it is reserved for.
 #[derive(Debug, Default)]
 pub(super) struct Reservations(BTreeMap<u16, Duration>);
 
@@ -42,7 +43,8 @@ impl Reservations {
     }
 }
 
-/// Returns the time until enough of the worker's jobs have reached their limits. `held` is sorted by remaining time.
+/// Returns the time until the worker has room for `size`, assuming that each of its jobs runs until its time limit.
+/// `held` is sorted by remaining time.
 fn room_after(size: Size, mut worker: Candidate, held: &[HeldJob]) -> Duration {
     let (number, mut after) = (worker.worker, Duration::ZERO);
     for job in held.iter().filter(|job| job.worker == number) {

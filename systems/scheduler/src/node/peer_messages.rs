@@ -18,7 +18,8 @@ pub(super) struct Peer {
     pub(super) heartbeat: Option<(Instant, Heartbeat)>,
     /// Whether there is a connection in at least one direction.
     pub(super) is_connected: bool,
-    /// Whether there is an outgoing connection. After a restart, it may come up a second later than the incoming one.
+    /// Whether there is an outgoing connection. After a restart, the outgoing connection may be established a second
+    /// later than the incoming connection.
     pub(super) is_reachable: bool,
     /// The number of the next log line to send to the peer.
     pub(super) next_log_line: u64,
@@ -114,8 +115,8 @@ impl Node {
     }
 
     fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat, cx: &mut impl Cx) {
-        // Greet the sender again. This node may have been stopped, or had a full disk, when the sender greeted it with
-        // the identity of its current disk.
+        // Greet the sender again, because this node may have missed the sender's greeting, which identifies the
+        // sender's current disk. A node ignores greetings while it is stopped or its disk is full.
         if !self.is_voter(from) {
             self.raft.greet(from);
         }

@@ -83,8 +83,8 @@ impl Proposals {
         is_own.then(|| self.pending.remove(&origin.number))??.request
     }
 
-    /// Drops proposals older than `timeout`, and returns the requests that were waiting for them. Proposals without a
-    /// request come from the leader or the worker, which propose again if they still need to.
+    /// Drops proposals older than `timeout`, and returns the requests that were waiting for them. A proposal without a
+    /// request comes from the leader role or the worker role, and that role proposes it again if it is still needed.
     pub(super) fn take_expired(&mut self, now: Instant, timeout: Duration) -> Vec<RequestId> {
         let expired = self.pending.extract_if(.., |_, each| now.since(each.since) >= timeout);
         expired.filter_map(|(_, pending)| pending.request).collect()

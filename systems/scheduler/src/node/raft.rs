@@ -10,7 +10,7 @@ use consensus::Effect;
 use machine::{Context, Instant, NodeId, Now, Seed};
 
 impl Node {
-    /// Sends due proposals to the leader. Returns whether any went to this node's own Raft group.
+    /// Sends due proposals to the leader. Returns true if this node is itself the leader and any proposal was due.
     pub(super) fn send_proposals(&mut self, cx: &mut impl Cx) -> bool {
         let Some(leader) = self.raft.leader() else { return false };
         let due = self.proposals.take_due(cx.now());
@@ -25,7 +25,7 @@ impl Node {
         has_own
     }
 
-    /// Proposes a change from any node to the Raft group. If it is rejected, the originating node resends it.
+    /// Proposes a change from any node to the Raft group. If the group rejects the change, the originating node resends it later.
     pub(super) fn propose(&mut self, now: Now, origin: Origin, change: Change) {
         // A stopping node announces its shutdown only once, and a restarted leader may have forgotten the announcement.
         // A returned job therefore also marks its node as stopping.
@@ -44,8 +44,8 @@ impl Node {
     }
 
     /// Whether a change is obsolete. An assignment is obsolete if its worker has since announced its shutdown. A report
-    /// is obsolete if the job store already shows it. A worker with a full disk cannot update its own job store, so it
-    /// keeps repeating the report.
+    /// is obsolete if the job store already shows it. Such reports come from a worker with a full disk, which cannot
+    /// update its own job store and therefore keeps repeating the report.
     fn is_too_late(&self, change: &Change) -> bool {
         if let Change::Started { id, .. } = change {
             return self.store.job(*id).is_none_or(|job| job.state != JobState::Assigned);
@@ -131,7 +131,7 @@ impl Node {
         if leader.is_some() {
             self.leaderless_since = None;
             self.proposals.send_all_again();
-            // Send a heartbeat immediately, because a new leader knows no workers until it receives one.
+            // Send a heartbeat immediately, because a new leader does not know a worker until it receives that worker's heartbeat.
             self.ticked_at = Instant::ZERO;
         } else {
             self.leaderless_since.get_or_insert(now);

@@ -1,9 +1,10 @@
 //! Graceful shutdown. Running programs may finish, jobs that have not started are returned, and the node remains a
 //! voter until its results are committed.
 //!
-//! When a whole cluster shuts down, each departing node takes a vote with it, but the last result still needs a
-//! majority. A shutdown is therefore announced in the replicated log ([`Change::Stopping`]), which gives all nodes the
-//! same order. A node may leave immediately if the nodes that announced later, or not at all, form a majority that
+//! When a whole cluster shuts down, the number of voters shrinks with each node that leaves, but committing the last
+//! result still needs a majority. A shutdown is therefore announced in the replicated log ([`Change::Stopping`]), so
+//! all nodes agree on the order of the announcements. From one node's point of view, the nodes that stay are those that
+//! announced a shutdown later or not at all. The node may leave immediately if the nodes that stay form a majority that
 //! includes the leader. This is safe however many nodes leave at once. The remaining nodes wait until no worker has a
 //! job.
 
@@ -87,7 +88,8 @@ impl Node {
         self.store.stopping_position(self.me.node.0, self.boot_id)
     }
 
-    /// Builds the changes that return this node's assigned but unstarted jobs, which it will never start.
+    /// Builds a `Change::Returned` for each job that is assigned to this node but has not started. A node that is
+    /// shutting down never starts such a job.
     fn unstarted_jobs(&self) -> Vec<Change> {
         let Some(worker) = &self.worker else { return Vec::new() };
         let (me, known) = (self.me.node.0, [worker.attempts(), worker.given_up()].concat());
@@ -98,8 +100,8 @@ impl Node {
         unstarted.map(|job| Change::Returned { id: job.id, attempt: job.attempt, worker: me }).collect()
     }
 
-    /// If this node is the leader, returns its successor: the server that will shut down last, provided that it shuts
-    /// down after this node.
+    /// If this node is the leader, returns its successor, which is the server that will shut down last. Returns `None`
+    /// if no server will shut down after this node.
     fn successor(&self, now: Instant) -> Option<NodeId> {
         if self.raft.leader() != Some(self.me.node) {
             return None;
@@ -127,8 +129,8 @@ impl Node {
         }
         if 1 + alive.len() < majority {
             // Nothing can be committed without a majority, so there is no reason to stay. But a node that has just
-            // started has not received heartbeats from all peers yet. Those peers may depend on its vote, because its
-            // shutdown has not been announced.
+            // started has not received heartbeats from all peers yet. Those peers may be alive and depend on this
+            // node's vote, because they do not know that it is shutting down.
             let is_new = self.peers.values().any(|peer| peer.heartbeat.is_none());
             return !is_new || self.leaderless_since.is_some_and(|since| now.since(since) >= LEASE);
         }
@@ -142,9 +144,10 @@ impl Node {
         let place = |(node, peer): &(u16, &Peer)| peer.stopping_position(*node, &self.store);
         let staying = alive.iter().filter(|each| place(each).is_none_or(|place| place > own));
         let staying: Vec<u16> = staying.map(|(node, _)| *node).collect();
-        // A leader that leaves earlier is about to transfer leadership, perhaps to this node.
+        // The leader must be among the nodes that stay. A leader that leaves before this node is about to transfer
+        // leadership, perhaps to this node.
         let is_led = self.raft.leader().is_some_and(|leader| staying.contains(&leader.0));
-        // A peer also needs a leader until it has learned that its results are committed.
+        // A peer that still holds results needs a leader, from which it learns that those results are committed.
         let has_result = |(_, peer): &(u16, &Peer)| {
             peer.heartbeat.as_ref().is_some_and(|(_, heartbeat)| !heartbeat.attempts.is_empty())
         };

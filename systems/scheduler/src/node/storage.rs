@@ -8,7 +8,7 @@ use machine::{Context, LogPosition, StorageEvent};
 /// The tag (first byte) of a record or snapshot part that belongs to the Raft group.
 const RAFT: u8 = b'G';
 /// The tag of a snapshot part that belongs to the job store. The first such part holds the index of the last applied
-/// entry, and the rest come from [`JobStore::snapshot_parts`].
+/// entry, and the remaining parts come from [`JobStore::snapshot_parts`].
 const JOBS: u8 = b'L';
 
 /// How long to wait when the snapshot's write buffer is full.
@@ -18,8 +18,8 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(5);
 enum SnapshotStage {
     #[default]
     None,
-    /// The jobs that remain to be written, the Raft record that follows them, and the log position that the snapshot
-    /// covers.
+    /// The snapshot is being written. The fields are the jobs that remain to be written, the Raft record to write after
+    /// them, and the log position that the snapshot covers.
     Writing(SnapshotParts, Vec<u8>, LogPosition),
     /// The snapshot is complete but not durable yet.
     Written,
@@ -131,8 +131,8 @@ impl Node {
         }
     }
 
-    /// Handles a failed disk. The node stops sending heartbeats and its jobs will be reassigned, so its programs are
-    /// killed.
+    /// Handles a failed disk. The node stops sending heartbeats, so the leader will reassign its jobs. The node
+    /// therefore kills the programs of those jobs.
     pub(super) fn on_disk_failed(&mut self, cx: &mut impl Context) {
         self.storage.has_failed = true;
         self.storage.snapshot = SnapshotStage::None;

@@ -1,5 +1,5 @@
-//! Explains on demand why a job is waiting. Any node can do this, because each has all jobs and receives all
-//! heartbeats.
+//! Explains on demand why a job is waiting. Any node can give the explanation, because every node has all jobs and
+//! receives all heartbeats.
 
 use super::Node;
 use crate::config::NodeKind;

@@ -31,7 +31,8 @@ pub(crate) fn result_text(job: &Value) -> String {
     }
 }
 
-/// Renders one row per job: its name and times, its state and a button, its program, and its result and history.
+/// Renders one row per job. The first column has the name and times, the second the state and a button, the third the
+/// program, and the fourth the result and history.
 pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
     let mut html = String::new();
     for job in all {
@@ -39,7 +40,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
         let state = escape(text(job, "state"));
         let progress = match state.as_str() {
             "sending" | "accepted" | "assigned" => "<small>once a worker starts it</small>",
-            // Only the client page can show live output, because it forwards requests to the node that has it.
+            // Only the client page can show live output, because only that page forwards requests to the node that has the output.
             "running" if has_buttons => "<pre class=\"live\"></pre>",
             _ => "",
         };

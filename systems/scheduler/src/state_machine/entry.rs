@@ -27,8 +27,8 @@ pub struct Origin {
     pub number: u64,
 }
 
-/// A change to the jobs. These are stored in logs, so a new variant must go at the end and be no larger than `Ended`.
-/// Otherwise older logs could no longer be read.
+/// A change to the jobs. Changes are stored in logs, so a new variant must be added at the end of this enum and must be
+/// no larger than `Ended`. Otherwise older logs could no longer be read.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Submitted {
@@ -65,7 +65,7 @@ pub enum Change {
     Cancelled {
         id: JobId,
     },
-    /// A client requested a retry of this attempt.
+    /// A client requested a retry of the job. `attempt` is the job's last attempt at the time of the request.
     Retried {
         id: JobId,
         attempt: u32,

@@ -1,4 +1,4 @@
-//! The store of all jobs, with indexes by queue order, end time and acceptance.
+//! The store of all jobs. It indexes them by queue order, by end time, and by the order in which they were accepted.
 
 use super::queue::{Fitting, Queue};
 use super::transitions::AppliedEntry;
@@ -13,12 +13,13 @@ const ENDED_MAX: usize = 50_000;
 /// The approximate maximum size of all jobs, in bytes. The oldest ended jobs are removed to stay within it.
 const BYTES_MAX: usize = 512 << 20;
 
-/// Nodes reject new jobs while unfinished ones use this many bytes, which leaves the rest for results. This limit is
-/// enforced by the API and not by the state machine, because replaying an old log must give the same result as before.
+/// Nodes reject new jobs while unfinished ones use this many bytes, which leaves the rest of `BYTES_MAX` for results.
+/// This limit is enforced by the API and not by the state machine, because replaying an old log must give the same
+/// result as before.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
-/// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. The limit is
-/// separate, so that jobs that fail repeatedly do not displace results.
+/// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. This limit is
+/// separate from `BYTES_MAX`, so that jobs that fail repeatedly do not displace results.
 const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// All jobs. [`apply`](Self::apply) is the only way to change them.
@@ -40,8 +41,9 @@ pub struct JobStore {
     with_earlier_output: BTreeMap<u64, JobId>,
     earlier_output_bytes: usize,
     late: u64,
-    /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this, because no
-    /// change to a job depends on it. The leader learns of a shutdown again when the stopping node returns a job.
+    /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this list, because
+    /// no change to a job depends on it. A leader that has lost the list learns of a shutdown again when the stopping
+    /// node returns a job.
     stopping: Vec<(u16, u64)>,
 }
 
@@ -123,7 +125,7 @@ impl JobStore {
         self.now_ms
     }
 
-    /// When the oldest ended job ended.
+    /// Returns the earliest end time of any stored job, in Unix milliseconds.
     pub(crate) fn oldest_end_ms(&self) -> Option<u64> {
         self.ended.first().map(|(at, _)| *at)
     }

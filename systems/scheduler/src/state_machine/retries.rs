@@ -12,7 +12,8 @@ pub const ATTEMPTS_MAX: u32 = 5;
 /// The backoff after the second consecutive lost worker. It doubles with each further loss.
 const BACK_OFF: Duration = Duration::from_millis(500);
 
-/// A hard limit on retries after failures. They are counted in the job's history, whose length is bounded.
+/// A hard limit on retries after failures. The limit is needed because failures are counted in the job's history, whose
+/// length is bounded.
 const RETRIES_MAX: u64 = 50;
 
 /// The default delay before the first retry.
@@ -21,7 +22,7 @@ const RETRY_DELAY_MS: u64 = 1000;
 /// The upper bound of the exponential retry delay.
 const RETRY_DELAY_MAX_MS: u64 = 24 * 3600 * 1000;
 
-/// The maximum number of characters of a failed program's last stderr line that go into the history.
+/// The history records at most this many characters of a failed program's last stderr line.
 const LINE_CHARS_MAX: usize = 200;
 
 /// The reason recorded when a job loses its worker to a shutdown. Such a loss does not count against the job.
@@ -30,8 +31,8 @@ pub const NODE_STOPPED: &str = "not finished, its node was stopped";
 /// The name of the history event for a job that its worker returned.
 const RETURNED: &str = "returned";
 
-/// Returns the backoff after `workers_lost` consecutive lost workers. There is none after the first, because the worker
-/// is then more likely to be at fault than the job.
+/// Returns the backoff after `workers_lost` consecutive lost workers. There is no backoff after the first loss, because
+/// the worker is then more likely to be at fault than the job.
 fn back_off(workers_lost: u32) -> Duration {
     match workers_lost {
         0 | 1 => Duration::ZERO,
@@ -81,7 +82,8 @@ impl Job {
         self.attempt > 0 && last.is_none_or(|event| event.what != RETURNED)
     }
 
-    /// Returns the delay before retrying a failed program, which doubles each time, or `None` if it is not retried.
+    /// Returns the delay before a failed program is retried, or `None` if the program is not retried. The delay doubles
+    /// with each failure.
     pub(super) fn retry_delay_ms(&self) -> Option<u64> {
         let option = |name: &str| self.spec.option(name).and_then(|text| text.parse::<u64>().ok());
         let since = self.history.iter().rev().take_while(|event| event.what != JobState::Accepted.name());
@@ -91,8 +93,8 @@ impl Job {
         is_left.then(|| first.saturating_mul(1_u64 << failures).min(RETRY_DELAY_MAX_MS))
     }
 
-    /// Schedules a retry of a failed program. The history records its last stderr line, which most likely has the
-    /// error.
+    /// Schedules a retry of a failed program. The history records the program's last stderr line, which most likely has
+    /// the error.
     pub(super) fn try_again_later(
         &mut self,
         at: AppliedEntry,
@@ -112,8 +114,8 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// Returns the wait before the next attempt, measured from the job's last event, so that each node can time it on
-    /// its own clock.
+    /// Returns the wait before the next attempt, measured from the job's last event. The result is a duration and not a
+    /// time, so that each node can measure the wait on its own clock.
     pub(crate) fn back_off(&self) -> Duration {
         let last = self.history.iter().rfind(|event| event.what != "late");
         Duration::from_millis(self.not_before_ms.saturating_sub(last.map_or(0, |event| event.at_ms)))

@@ -11,8 +11,9 @@ use std::vec::IntoIter;
 /// The approximate size of a part, in bytes. It is large enough to make the overhead per part negligible.
 const PART_BYTES: usize = 256 << 10;
 
-/// The tag of the snapshot part that holds the store's clock, in the 8 bytes that follow. No archive of jobs is 9 bytes
-/// long, so the part is unambiguous. Snapshots from earlier releases lack it.
+/// The tag of the snapshot part that holds the store's clock. The part consists of this tag and an 8-byte time. No
+/// archive of jobs is 9 bytes long, so this part cannot be mistaken for one. Snapshots from earlier releases lack this
+/// part.
 const CLOCK: u8 = b'T';
 
 /// The parts of a point-in-time snapshot. Each is serialized on demand, because serializing all of them at once could

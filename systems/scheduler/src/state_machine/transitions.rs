@@ -146,7 +146,7 @@ impl Job {
     fn log_of(&mut self, (attempt, worker): (u32, Option<u16>), at: AppliedEntry, what: &str, why: String) {
         let AppliedEntry { index, at_ms } = at;
         if self.history.len() >= HISTORY_MAX {
-            // The retry limit counts the failures in the history, so they are dropped last.
+            // Failure events are dropped last, because the retry limit is enforced by counting them.
             let others = self.history.iter().skip(1);
             let oldest = others.take_while(|event| event.what == JobState::Failed.name()).count() + 1;
             self.history.remove(if oldest < HISTORY_MAX { oldest } else { 1 });

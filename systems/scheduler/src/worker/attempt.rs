@@ -1,7 +1,8 @@
 //! One attempt to run a job: its process, its output, its time limit and its result.
 //!
 //! The process and its two output streams can end in any order, and only EOF on a stream proves that its output is
-//! complete. The result therefore waits for all three. If a stream never ends or breaks, the result records that.
+//! complete. The result is therefore built only when all three have ended. If a stream breaks or never ends, the result
+//! records the problem.
 
 use super::output::Output;
 use crate::job::JobResult;
@@ -12,7 +13,8 @@ use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, P
 
 /// How many times the streams are checked after the process has exited, before they are closed. All descendants are
 /// killed with the process, so a stream stays open only if it was passed to another process or a descendant cannot be
-/// killed. Checks are counted instead of time, because a stalled worker has not had a chance to read.
+/// killed. The limit is a number of checks and not a duration, because time also passes while the worker is stalled and
+/// cannot read the streams.
 const STREAM_CHECKS_MAX: u32 = 50;
 /// The minimum interval between two checks.
 const STREAM_CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -195,7 +197,7 @@ impl Attempt {
                 self.started_at = now;
                 Phase::Running { pid: *pid }
             }
-            // After the start, this event means that the process was killed for exceeding its memory limit.
+            // If the process was already running, `Unstarted` means that the process was killed for exceeding its memory limit.
             ChildEvent::Unstarted(why) if matches!(self.phase, Phase::Running { .. }) => {
                 self.over_memory = Some(why.clone());
                 draining(128 + SIGKILL, Some(SIGKILL))

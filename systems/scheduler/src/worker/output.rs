@@ -28,7 +28,8 @@ impl Output {
         self.tail.extend(last);
     }
 
-    /// Returns the output as results store it, with a marker line for any gap, and the number of omitted bytes.
+    /// Returns the output as text for a result, and the number of omitted bytes. The text has a marker line in place of
+    /// any omitted bytes.
     pub(super) fn to_text(&self) -> (String, u64) {
         let tail: Vec<u8> = self.tail.iter().copied().collect();
         if self.left_out == 0 {

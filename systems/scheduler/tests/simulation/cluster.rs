@@ -36,7 +36,7 @@ pub(crate) struct Submission {
     pub(crate) takes: Duration,
     pub(crate) status: i32,
     pub(crate) at_most_once: bool,
-    /// The number of initial attempts that fail. The job requests the same number of retries.
+    /// The number of initial attempts that fail. The job is submitted with `retries` set to the same number.
     pub(crate) failures: u32,
     /// The job's standard input.
     pub(crate) stdin: String,
@@ -137,7 +137,8 @@ impl Cluster {
         Self::with_config(seed, config, (NODES, NODES), faults, broken)
     }
 
-    /// Simulates a cluster of the first `size` machines. Clients also send their jobs to the other machines.
+    /// Simulates `machines` machines, of which the first `size` form the cluster. Clients send their jobs to all
+    /// machines, including those outside the cluster.
     pub(crate) fn with_config(
         seed: u64,
         config: FaultyConfig,

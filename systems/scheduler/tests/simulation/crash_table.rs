@@ -248,7 +248,7 @@ fn large_snapshot_is_written_in_steps_and_survives_a_power_cut() {
             submission.stdin = "x".repeat(100_000);
             cluster.submit(submission, None);
         }
-        // Each job takes three or four entries, and a snapshot is due after 60. Each snapshot part holds three jobs.
+        // Each job takes three or four entries, and a snapshot is due after 60. Each snapshot part holds three of these large jobs.
         cluster.run_until("every node has written its snapshot", |cluster| {
             let steps = |node| cluster.simulation.shard(NodeId(node), CoreId(0)).snapshot_steps;
             (0..NODES).all(|node| steps(node) >= 5)

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 const SEEDS: u64 = 16;
 
-/// The number of machines. The cluster consists of the first three or five. With three, the four empty machines form a
-/// majority of a member list that names all seven.
+/// The number of machines. The cluster consists of the first three or five machines. If it has three, the other four
+/// machines have no data, yet they form a majority of a member list that names all seven.
 const MACHINES: u16 = 7;
 
 const ACTIONS: usize = 24;
@@ -37,7 +37,7 @@ struct Operator {
     leaders: BTreeMap<u64, (u16, u64)>,
     /// How often each machine was wiped, to tell its incarnations apart.
     wipes: BTreeMap<u16, u64>,
-    /// For each acknowledged submission, the highest term that had a leader by then.
+    /// For each acknowledged submission, the highest term that had had a leader at the time of the acknowledgement.
     acknowledged: BTreeMap<usize, u64>,
     refusals: usize,
 }
@@ -48,7 +48,7 @@ impl Operator {
         let mut config = FaultyConfig { config: config(), defect: Defect::None, lists: BTreeMap::new() };
         // Use small values, so that learners need snapshots to catch up.
         (config.config.snapshot_every, config.config.raft.tail) = (20, 5);
-        // A node that refuses its options stays inert until the operator restarts it.
+        // A node whose options conflict with its stored data does nothing until the operator restarts it.
         config.config.hooks.fail = |why| assert!(why.contains("--cluster"), "{why}");
         for node in 0..MACHINES {
             let count = if node < size { size } else { MACHINES };
@@ -122,7 +122,7 @@ impl Operator {
         let mut waiting: Vec<u16> = (0..self.size).collect();
         for _ in 0..FOUNDING_STEPS_MAX {
             self.step();
-            // A node that knows a leader has stored the cluster's identity once it has applied an entry.
+            // Once a node has applied an entry, it has also stored the cluster's identity.
             waiting.retain(|node| !self.is_voter(*node) || self.cluster.node(*node).group().applied() == 0);
             if waiting.is_empty() {
                 return;
@@ -156,7 +156,7 @@ impl Operator {
     }
 
     /// Restarts about half of the machines with the same random member list. The list names a majority of the cluster,
-    /// including node 0, because a list of only empty nodes would rightly found a new cluster.
+    /// including node 0, because nodes without data that list only each other would form a new cluster, which is correct behaviour.
     fn change_lists(&mut self) {
         let mut list: Vec<u16> = (0..MACHINES).collect();
         if self.rng.below(2) == 0 {
@@ -186,7 +186,7 @@ impl Operator {
     fn work(&mut self, may_wipe: impl Fn(&Self, u16) -> bool) {
         for number in 0..ACTIONS {
             self.cluster.submit(Submission::new(&format!("job-{number}"), Duration::from_millis(100)), None);
-            // Short pauses hit a node during its catch-up, and long ones let it finish.
+            // After a short pause, the next action hits a node that is still catching up. A long pause lets the node finish.
             let steps = if self.rng.below(2) == 0 { 40 } else { 300 };
             self.run_up_to(steps);
             self.restore_lists();

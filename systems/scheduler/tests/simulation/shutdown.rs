@@ -70,7 +70,7 @@ fn jobs_that_may_start_only_once_survive_a_stop_at_any_moment() {
 }
 
 #[test]
-fn a_cluster_that_stops_as_a_whole_stores_the_last_result_first() {
+fn shutdown_of_the_whole_cluster_waits_until_the_last_result_is_stored() {
     over_seeds(|mut cluster| {
         submit_once_only(&mut cluster, "job", Duration::from_secs(3));
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
