@@ -20,7 +20,7 @@ def installed():
 
 
 class Redis:
-    """A server in a temporary directory, with persistence off. `options` are redis.conf settings, with _ for -."""
+    """A server in a temporary directory, with persistence off. `options` are redis.conf settings, with `_` for `-`."""
 
     def __init__(self, program=None, **options):
         self.program = program or installed()

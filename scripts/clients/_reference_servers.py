@@ -2,7 +2,7 @@
 
 `dht` reports version 7.4, so Redis 7.4 is the reference for every command that it has. Newer commands are compared with
 the first server that has them. These servers are installed from conda-forge into target/servers if micromamba is
-available. The system's redis-server is always compared too, because it is the only reference without micromamba.
+available. The system's redis-server is always compared too, because it is the only reference if micromamba is missing.
 """
 
 import dataclasses

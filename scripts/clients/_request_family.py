@@ -10,16 +10,19 @@ class Family:
     commands: dict[str, Callable]
     # Takes a `Maker` and a key that does not exist. Returns the requests, as lists of words, that create a typical value.
     create: Callable | None = None
-    # The reply of TYPE for such a value, and a function that reads all of it. The function takes the key and a
-    # connection to the reference. It returns requests as lists of a command's name and its arguments.
+    # `type_name` is the reply of TYPE for such a value. `read` generates the requests that read the whole value. It
+    # takes the key and a connection to the reference server. It returns requests as lists of a command's name and its
+    # arguments.
     type_name: bytes | None = None
     read: Callable | None = None
-    # Further entries of the tables with these names in _requests.py.
+    # The next four fields are added to the tables of the same names in _requests.py.
     preceded_by: dict[str, list] = dataclasses.field(default_factory=dict)
     forms: dict[str, str] = dataclasses.field(default_factory=dict)
     alone: list[str] = dataclasses.field(default_factory=list)
     never_spoilt: list[str] = dataclasses.field(default_factory=list)
-    # Further entries of `TABLE` in _allowed.py, each with the commands' names, a judge and a reason.
+    # Further entries of `TABLE` in _allowed.py, each with the commands' names, a function that decides whether a
+    # difference between replies is acceptable, and a reason.
     allowed: list[tuple[list[str], Callable, str]] = dataclasses.field(default_factory=list)
-    # Takes a request and the reference's version. Returns false if the reference cannot judge that request.
+    # Takes a request and the reference's version. Returns false if that version's reply to the request cannot serve as
+    # a reference.
     is_comparable: Callable = lambda request, version: True

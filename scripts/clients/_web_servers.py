@@ -51,7 +51,7 @@ class Server(socketserver.ThreadingTCPServer):
 Server(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
 
-# nginx's defaults for connections and requests match those in Debian's nginx.conf.
+# This configuration keeps nginx's default limits on connections and requests, which match Debian's nginx.conf.
 NGINX = """
 daemon off;
 pid nginx.pid;

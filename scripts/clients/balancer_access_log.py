@@ -61,7 +61,7 @@ def entries(path, count):
 def stop_one_replica(balancer):
     pid = next(iter(balancer.child_pids().values()))
     os.kill(pid, signal.SIGSTOP)
-    # A thread that runs on another core may still answer.
+    # Wait until all threads have stopped, because a thread on another core may still answer just after the signal.
     until(
         lambda: all(state_of(stat) == "T" for stat in pathlib.Path(f"/proc/{pid}/task").glob("*/stat")),
         "the replica has stopped",

@@ -1,4 +1,4 @@
-"""Tests replica changes under load, through reloads and DNS, and clients that disconnect.
+"""Tests changing the replicas under load, by reloads and by DNS. Also tests clients that disconnect.
 
 Timings are printed, but only large delays fail a test, because other programs share the cores.
 """

@@ -1,4 +1,4 @@
-"""Tests applications behind a balancer behind a TLS-terminating nginx.
+"""Tests applications whose requests pass through a TLS-terminating nginx and then through a balancer.
 
 If nginx is a trusted proxy, the application must see the client's address, scheme and host. The client and nginx use
 different loopback addresses, so that the application can distinguish them.
@@ -122,7 +122,7 @@ def test_flask_sees_https_and_the_client():
     check_trusted("Flask")
 
 
-def test_django_that_wants_https_does_not_redirect_for_ever():
+def test_django_with_an_https_redirect_does_not_loop():
     os.environ["ONLY_TLS"] = "1"  # makes the Django application redirect HTTP to HTTPS
     check_trusted("Django")
 

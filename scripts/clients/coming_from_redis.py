@@ -20,7 +20,7 @@ from _server import Server, run
 
 SECONDS_MAX = 60
 DATABASES = (0, 1, 5, 15)
-# In the year 3026, in milliseconds.
+# An expiry time in the year 3026, in Unix milliseconds.
 EXPIRY = 33333333333333
 # The tolerance for expiry times from Redis 6, which reports only the remaining time to live.
 APART_MS_MAX = 1000
@@ -42,7 +42,7 @@ REPLACED = 300
 EXPORTS = 50
 # The sizes of the sets, sorted sets and streams. Small ones use a packed encoding, and large ones do not.
 SIZES = (3, 600)
-# The limits of each encoding of an element within a listpack or a ziplist.
+# These values lie at the boundaries between the encodings that an element can have in a listpack or a ziplist.
 ELEMENTS = [b"%d" % (sign * 2**bits + step) for bits in (7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)]
 ELEMENTS += [b"0", b"12", b"13", b"007", b"\0\xff\r\n"]
 ELEMENTS += [b"x" * length for length in (0, 63, 64, 125, 126, 254, 4095, 4096, 16377, 16378, 16379, 16384)]

@@ -1,6 +1,6 @@
 """Runs the commands in README.md and docs/, as a reader would type them from top to bottom.
 
-    documents.py PROGRAM [PAGE...]     PROGRAM is any program in the directory that has all of them
+    documents.py PROGRAM [PAGE...]     PROGRAM is any one of the built programs, which must share a directory
 
 Each page gets its own shell, directory and network namespace, so every port is free, nothing outside is reachable, and
 all processes end with the page. A command must print the lines shown below it, in order, or exit with status 0 if none
@@ -134,7 +134,8 @@ def environment(folder: pathlib.Path) -> dict[str, str]:
 
 def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
     """Fills the working directory with the files that the page shows, and with symlinks to the repository."""
-    # Write the files first. Otherwise they would be written through the symlinks, into the repository.
+    # Write the files before creating the symlinks. Otherwise a file could be written through a symlink into the
+    # repository.
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)

@@ -1,7 +1,8 @@
 """Kills a server with SIGKILL, again and again, while clients run transactions on keys of several cores.
 
-After each restart, the data must be the result of a prefix of the history: no request is torn, and no request survives
-without those that were acknowledged before it was sent. With `sync`, the prefix includes every acknowledged request.
+After each restart, the data must be the result of a prefix of the history: no request is torn, and if a request
+survives, so do all requests that were acknowledged before it was sent. With `sync`, the prefix includes every
+acknowledged request.
 
 `RINGWISE_KILLS` is the number of kills for each durability. The default is 8, and the full test uses 200.
 """
@@ -108,8 +109,7 @@ class History:
     def __init__(self, steps):
         self.initial = steps
         self.acknowledged = list(steps)
-        # For each writer and step count: the steps of all writers that were acknowledged when that writer sent the last
-        # of those steps.
+        # `preceding[writer][n]` is a copy of `acknowledged` from the moment when that writer sent its nth request.
         self.preceding = [{count: steps} for count in steps]
         self.is_killed = threading.Event()
 

@@ -56,7 +56,7 @@ def table(rows):
 def environment():
     """Returns a directory with the built packages in `dist`, and a virtual environment `user` that has the wheel."""
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-client-"))
-    folder.chmod(0o755)  # Slots run as other users, and must be able to read this Python.
+    folder.chmod(0o755)  # Slots run as other users, who must be able to read this environment.
     check(sys.executable, *PIP, "install", "--target", folder / "build", "hatchling")
     words = (sys.executable, "-m", "hatchling", "build", "-d", folder / "dist")
     check(*words, cwd=PACKAGE, env={**os.environ, "PYTHONPATH": str(folder / "build")})
@@ -98,7 +98,7 @@ def output(words, env, **how):
     return done.returncode, done.stdout, done.stderr
 
 
-def test_its_own_tests():
+def test_the_test_suite_of_the_package_passes():
     names = [file.name for file in (environment() / "dist").iterdir()]
     assert sorted(name.rpartition(".")[2] for name in names) == ["gz", "whl"], names
     env = {**os.environ, "RINGWISE_FAAS": os.path.abspath(sys.argv[1]), "PYTHONDONTWRITEBYTECODE": "1"}

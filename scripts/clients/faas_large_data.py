@@ -25,7 +25,7 @@ WAIT_SECONDS = 60
 
 
 class Relay:
-    """Forwards connections to `address`. `sent` counts the bytes from that address, and `returned` those to it."""
+    """Forwards connections to `address`. `sent` counts bytes from that address, and `returned` bytes to it."""
 
     def __init__(self, address, bytes_per_second=None):
         self.address, self.rate = address, bytes_per_second

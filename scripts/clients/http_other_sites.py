@@ -52,7 +52,7 @@ def changing(source):
     found = []
     for method, path, is_read_only in ROUTE.findall((ROOT / "systems" / source).read_text()):
         if not is_read_only:
-            # If the table takes the method from a variable, try the two that browsers send without a preflight.
+            # If the route's method is a variable, try GET and POST, which browsers send without a preflight.
             found += [(each, path) for each in (["GET", "POST"] if method == "method" else [method.upper()])]
     assert found, f"no routes in {source}"
     return found
@@ -102,7 +102,7 @@ def withstands(browser, at, routes, state, own, body="{}"):
     assert "onopen" not in seen, list(zip(tried, seen, strict=True))
     assert state() == before, f"{before} became {state()}"
     shows(browser, f"http://{at}/")
-    # Send it only once, because some routes toggle their state.
+    # Send the same-origin request only once, because some routes toggle their state.
     options = {"method": own[0]} if own[0] == "GET" else {"method": own[0], "body": body}
     browser.value(f"fetch({json.dumps(own[1])}, {json.dumps(options)}).then((answer) => answer.status)")
     end = time.monotonic() + WAIT_SECONDS_MAX
@@ -129,7 +129,7 @@ def test_no_other_site_changes_anything():
         faas(browser)
         waves(browser)
         balancer(browser)
-        # With --host-name, the same name is accepted.
+        # The other site's host name is accepted if the program is started with --host-name.
         with program("dht", "serve", "--port", "0", "--host-name", "evil.test") as keys:
             shows(browser, f"http://{keys['metrics']}/")
             shows(browser, f"http://evil.test:{keys['metrics'].rsplit(':', 1)[1]}/")

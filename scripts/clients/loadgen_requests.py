@@ -84,7 +84,8 @@ def test_urls_are_sent_as_curl_sends_them():
     with Server() as server:
         for path in ["", "?a=b", "/a%20b%2f?c=%C3%A9+d", "/a/./b/../c?d=../e#top", "//a//b", "/100%", "/a;b=c,d:@[1]"]:
             server.compare(server.url + path)
-        # curl refuses spaces and leaves queries as they are. Browsers encode both.
+        # curl refuses spaces in a URL and does not percent-encode queries. loadgen encodes both, as browsers do, so
+        # curl is given the encoded URL.
         server.compare(
             f"{server.url}/größe 1?q=日 本", curl_url=f"{server.url}/gr%C3%B6%C3%9Fe%201?q=%E6%97%A5%20%E6%9C%AC"
         )
@@ -116,7 +117,8 @@ def test_headers_and_bodies_are_sent_as_curl_sends_them():
             ["--body", f"@{binary.name}"],
         ]:
             server.compare(server.url, *options)
-        # Browsers give an empty POST or PUT a length, as curl does with an empty body.
+        # Like browsers, loadgen sends `Content-Length: 0` with an empty POST or PUT. curl does so only if it is given
+        # an empty body.
         for method in ["POST", "PUT"]:
             server.compare(server.url, "--method", method, curl_options=["--data-binary", ""])
 

@@ -51,7 +51,7 @@ def test_every_request_counts_once_and_none_is_an_error():
             assert server.answered() == REQUESTS, f"{name} answered {server.answered()}"
 
 
-def test_a_rate_is_kept_where_idle_connections_hold_workers():
+def test_the_rate_is_reached_even_if_idle_connections_block_server_workers():
     with WebServer("gunicorn sync") as server:
         result = loadgen(server.url, "-r", "50", "-d", "4s")
     assert (result["requests"], result["errors"]) == (200, {}), (result["requests"], result["errors"])

@@ -3,8 +3,8 @@
     reference.py PROGRAM             checks that the pages are up to date
     reference.py PROGRAM --write     regenerates the pages
 
-PROGRAM is any program in the directory that has all of them. The text above the MADE marker and the last column of the
-metrics tables are written by hand, and are preserved.
+PROGRAM is any one of the built programs, which must share a directory. Two parts of the pages are written by hand and
+are preserved: the text above the MADE marker, and the last column of the metrics tables.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ SECONDS_MAX = 30
 
 @dataclasses.dataclass
 class Serving:
-    """A program's arguments for free ports, the READY keys of its metrics ports, and the metric that appears last."""
+    """How to start a program. `ports` are the READY keys of its metrics ports. `last` is the last metric to appear."""
 
     program: str
     words: str
@@ -184,15 +184,15 @@ def check(name: str, made: str) -> None:
     assert not changed, "\n".join([f"docs/{name}.md is out of date; regenerate it with {AGAIN}", *changed])
 
 
-def test_options_are_those_of_the_programs() -> None:
+def test_the_options_page_matches_the_programs() -> None:
     check("options", options())
 
 
-def test_metrics_are_those_of_the_programs() -> None:
+def test_the_metrics_page_matches_the_programs() -> None:
     check("metrics", metrics())
 
 
-def test_commands_are_those_of_the_server() -> None:
+def test_the_commands_page_matches_the_server() -> None:
     check("dht-commands", commands())
 
 

@@ -90,7 +90,7 @@ def check_report(report):
         assert not browser.wrong, browser.wrong
 
 
-def test_a_known_curve_is_found():
+def test_the_report_recovers_a_known_scalability_curve():
     def step(nodes):
         rate = 1000 * nodes / (1 + 0.05 * (nodes - 1) + 0.002 * nodes * (nodes - 1))
         more = {"operations": [], "doubts": [], "events": [], "timeline": [], "time": [], "files": []}
@@ -120,7 +120,7 @@ def test_a_run_leaves_a_report_and_nothing_else():
         check_report(pathlib.Path(folder, "report.html"))
 
 
-def test_every_program_is_started_and_asked():
+def test_every_program_is_started_and_serves_the_load():
     for program, file, counter in (
         ("balancer", "front-0", "balancer_answered_total"),
         ("faas", "front-0", "faas_tasks_accepted_total"),

@@ -113,7 +113,7 @@ def left():
     return found
 
 
-def test_a_node_is_killed_and_back_and_nothing_is_left():
+def test_a_run_reports_a_killed_and_restarted_node_and_cleans_up():
     with hosts() as folder:
         running = begin(folder, 5)
         output, _ = running.communicate(timeout=SECONDS_MAX)

@@ -97,7 +97,7 @@ def test_every_disk_can_be_replaced_in_turn():
             nodes.assert_has(node, jobs)
 
 
-def test_other_members_are_refused_and_other_addresses_are_not():
+def test_changed_members_are_refused_but_changed_addresses_are_accepted():
     with Nodes() as nodes:
         nodes.start(*THREE)
         nodes.wait_until_alive(1)

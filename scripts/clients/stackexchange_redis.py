@@ -1,4 +1,4 @@
-"""Tests the handshake of StackExchange.Redis, from which it learns the server type, slot owners and database count.
+"""Tests the handshake from which StackExchange.Redis learns the server type, slot owners and database count.
 
 The library needs .NET, so this script replays a transcript of its requests instead. The library pipelines all of them,
 and a later reply overrides an earlier one: a server that answers CLUSTER NODES counts as a cluster, regardless of INFO.

@@ -1,6 +1,6 @@
-"""Counts the system calls of a request to an idle server, and the wake-ups of a server without clients.
+"""Counts the system calls that an idle server makes for a request, and how often a server without clients wakes up.
 
-These determine the latency that a single client sees, and unlike latency they can be checked on a busy machine.
+These counts determine the latency that a single client sees. Unlike latency, they can be checked on a busy machine.
 """
 
 import pathlib
@@ -52,10 +52,10 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
     # A core wakes another by writing an eventfd.
     alone = [len(calls) for calls in groups if "write" not in calls]
     crossing = [calls for calls in groups if "write" in calls]
-    # One call to sleep and one to send.
+    # A request that stays on one core takes one call to sleep and one call to send the reply.
     assert statistics.median(alone) == 2, alone
     if len(server.cores) > 1:
-        # Two cores sleep and wake each other once, and one sends.
+        # If a request crosses cores, each of the two cores sleeps and wakes the other once, and one sends the reply.
         assert statistics.median(map(len, crossing)) <= 6, crossing
         assert statistics.median(calls.count("write") for calls in crossing) == 2, crossing
 

@@ -124,7 +124,7 @@ def test_an_echo_can_be_stepped_through():
         browser.value("{const s = document.getElementById('which'); s.focus(); s.dispatchEvent(new Event('change'))}")
         browser.until(f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "it begins again")
         press(browser, "ArrowRight")
-        assert text(browser, "when") == f"step 1 of {MESSAGES}", "the key chose another wave"
+        assert text(browser, "when") == f"step 1 of {MESSAGES}", "the arrow key should not select another wave"
         browser.value("document.getElementById('which').focus()")
         press(browser, "ArrowUp")
         browser.until("document.getElementById('when').textContent.startsWith('live')", "a key chooses everything")
@@ -134,7 +134,7 @@ def test_an_echo_can_be_stepped_through():
         )
         press(browser, "Enter")
         press(browser, "ArrowRight")
-        assert text(browser, "when") == f"step 1 of {MESSAGES}", "after Enter the keys are for the steps"
+        assert text(browser, "when") == f"step 1 of {MESSAGES}", "after Enter, an arrow key should change the step"
         assert browser.wrong == [], browser.wrong
 
 
@@ -173,13 +173,13 @@ def test_a_url_restores_the_step_and_a_saved_file_plays_offline():
         click(browser, "back")
         assert text(browser, "when") == f"step 4 of {MESSAGES}"
         browser.key("l")
-        assert text(browser, "when") == f"step 4 of {MESSAGES}", "a file has nothing that is live"
+        assert text(browser, "when") == f"step 4 of {MESSAGES}", "a saved file should have no live view"
         browser.picture("saved.png")
         assert browser.value(FAULTS) == []
         assert browser.wrong == [], browser.wrong
 
 
-def test_a_wave_keeps_its_network_when_that_changes():
+def test_a_recorded_wave_shows_its_original_network_after_the_network_changes():
     with eight() as net, Browser() as browser:
         run_echo(browser, net)
         click(browser, "back")
@@ -200,7 +200,7 @@ def test_a_wave_keeps_its_network_when_that_changes():
         assert browser.wrong == [], browser.wrong
 
 
-def test_a_dropped_file_is_the_network():
+def test_dropping_a_file_on_the_page_loads_it_as_the_network():
     name = "Zürich_" + "Halle_3_" * 7
     tree = json.dumps({"name": name, "children": [{"name": "<b>below"}]}, ensure_ascii=False)
     drop = """{const all = new DataTransfer(); all.items.add(new File([new Uint8Array(%r)], 'two.json'));
@@ -218,7 +218,7 @@ def test_a_dropped_file_is_the_network():
         assert browser.value(FAULTS) == [], browser.value(FAULTS)
 
 
-def test_a_large_ring_has_its_units_apart_and_says_when_a_wave_is_too_long():
+def test_units_of_a_large_ring_do_not_overlap_and_an_overlong_wave_is_reported():
     covered = """[...document.querySelectorAll('circle.unit')].map(each => ['cx', 'cy', 'r'].map(name => Number(each.getAttribute(name))))
       .filter(([x, y, r], at, all) => at > 0 && Math.hypot(x - all[at - 1][0], y - all[at - 1][1]) < 2 * r).length"""
     with Waves("--family", "ring", "--units", "100", "--balancer", "none") as net, Browser() as browser:
