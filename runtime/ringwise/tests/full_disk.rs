@@ -157,9 +157,9 @@ fn append_until_blocked(disk: &Path) {
 }
 
 /// Appends every line, whatever the state of the disk, and sends a message for each.
-#[derive(Default)]
 ///
 /// Its name is longer than the 16 bytes that the header of a log stores, which must not matter.
+#[derive(Default)]
 struct DurableLineAppender {
     appended: LogPosition,
     durable: LogPosition,
