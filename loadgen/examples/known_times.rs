@@ -40,7 +40,7 @@ impl Service for KnownTimes {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
-        // Assume one request at a time per connection, without a body.
+        // Assume that each connection sends one request at a time, and that requests have no body.
         if !input.bytes().ends_with(b"\r\n\r\n") {
             return;
         }

@@ -1,6 +1,6 @@
 //! The client that generates the load. Each core runs one [`Client`], which connects, sends the requests that are due,
-//! checks the replies and follows cluster redirects. It is an ordinary service, so its measurements can be tested in
-//! simulated time.
+//! checks the replies and follows cluster redirects. The client is an ordinary service, so its measurements can be
+//! tested in simulated time.
 
 mod cluster_routing;
 mod connections;

@@ -1,5 +1,6 @@
 //! A load generator for tens of thousands of connections. It measures throughput and latency, and reports whether the
-//! measurement is valid. It depends only on the protocols of the servers that it measures, not on their code.
+//! measurement is valid. The generator depends only on the protocols of the servers that it measures, not on their
+//! code.
 //!
 //! The modules form layers. Each may use only the modules above it in this table:
 //!

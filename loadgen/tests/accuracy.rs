@@ -137,9 +137,10 @@ fn request_times(target: SocketAddr, interval: Duration, stop: &AtomicBool) -> V
     took
 }
 
-/// Noise from the machine can only lengthen a request, so the test compares the shortest of two hundred requests.
+/// Noise from the machine can only lengthen a request, so the test compares only the shortest times, each taken from
+/// about two hundred requests.
 #[test]
-fn a_known_time_is_measured_to_two_percent() {
+fn a_known_response_time_is_measured_within_two_percent() {
     let _alone = ALONE.lock();
     for (name, span) in [("short", Duration::from_millis(5)), ("long", Duration::from_millis(40))] {
         let (target, written) = serve(Delay::Fixed(span));
@@ -160,8 +161,8 @@ fn a_known_time_is_measured_to_two_percent() {
     }
 }
 
-/// One request in ten is due during a stall, so the p99 is close to the length of a stall. A closed loop sees only one
-/// slow reply per connection and stall.
+/// One request in ten is due during a stall, so the p99 is close to the length of a stall. In a closed loop, each
+/// connection sees only one slow reply per stall.
 #[test]
 fn an_open_loop_measures_a_stall_that_a_closed_loop_misses() {
     let _alone = ALONE.lock();
@@ -177,8 +178,8 @@ fn an_open_loop_measures_a_stall_that_a_closed_loop_misses() {
         "p50 {p50} p99 {p99} p99.9 {p99_9} max {max}, the server late by {late}, the generator by {hiccup}"
     );
     assert_eq!(json["requests"], 20_000);
-    // Arrivals are evenly spaced, so a tenth of the requests in a 200 ms stall wait at least 180 ms, and a hundredth at
-    // least 198 ms.
+    // Arrivals are evenly spaced, so a tenth of the requests that are due during a 200 ms stall wait at least 180 ms,
+    // and a hundredth of them wait at least 198 ms.
     let near = |measured: u64, truth: u64| {
         let allowed = (truth / 50).max(10_000);
         measured + allowed >= truth && measured <= truth + allowed + late + hiccup

@@ -1,6 +1,6 @@
-//! Routes requests to cluster nodes, and queues those that wait for a free connection. Each node has its own queue, so
-//! a busy node does not delay requests to other nodes. Queued and redirected requests keep their timestamps, so the
-//! time spent finding the right node is part of the response time.
+//! Routes requests to cluster nodes, and queues the requests that have to wait for a free connection. Each node has its
+//! own queue, so a busy node does not delay requests to other nodes. Queued and redirected requests keep their
+//! timestamps, so the time spent finding the right node is part of the response time.
 
 use super::request::Request;
 use crate::plan::{NODES_MAX, SLOTS};
@@ -75,8 +75,8 @@ impl ClusterRouting {
         self.owners[usize::from(slot_of(key))]
     }
 
-    /// Applies a redirect. Returns the index of its node and whether that node is new, or `None` if a new node would
-    /// exceed [`NODES_MAX`].
+    /// Applies a redirect. Returns the index of the node that the redirect names and whether that node is new, or
+    /// `None` if a new node would exceed [`NODES_MAX`].
     pub(super) fn learn(&mut self, redirect: Redirect) -> Option<(u16, bool)> {
         let known = self.nodes.iter().position(|node| *node == redirect.node);
         let (node, is_new) = match known {
@@ -125,8 +125,8 @@ impl ClusterRouting {
     }
 }
 
-/// Returns the slot of a key: the CRC16 (XMODEM) of its hash tag (the non-empty text in its first pair of braces), or
-/// of the whole key if it has no tag.
+/// Returns the slot of a key. The slot is derived from the CRC16 (XMODEM) of the key's hash tag, which is the non-empty
+/// text in its first pair of braces. If the key has no tag, the whole key is hashed.
 pub(super) fn slot_of(key: &[u8]) -> u16 {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];

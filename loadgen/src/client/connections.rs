@@ -1,6 +1,6 @@
 //! Tracks the connections of one core and the requests in flight on each. A request goes to the connection that has
-//! been free the longest. This spreads the load, and picks a connection that was already free when the request was due,
-//! if there is one.
+//! been free the longest. This rule spreads the load. It also ensures that a request uses a connection that was already
+//! free at the request's due time, if such a connection exists.
 
 use super::protocol::ReplyReader;
 use super::request::Request;
@@ -47,8 +47,8 @@ struct Connection {
 
 #[derive(Debug, Default)]
 struct Node {
-    /// The connections that could take another request when they were queued. The connection that has been free the
-    /// longest comes first.
+    /// The connections that had room for another request when they were added to this queue. The connection that has
+    /// been free the longest comes first.
     free: VecDeque<u32>,
     open: usize,
 }
@@ -150,8 +150,8 @@ impl Connections {
         connection.dialled_at = now;
     }
 
-    /// Marks the connection as open, with the requests `first` in flight. If `first` is empty, the connection is free
-    /// immediately. Returns the time at which the connection was dialled.
+    /// Marks the connection as open. `first` holds the setup requests that have already been sent on the connection. If
+    /// `first` is empty, the connection is free immediately. Returns the time at which the connection was dialled.
     pub(super) fn on_open(&mut self, index: u32, first: &[Request], now: Instant) -> Instant {
         let connection = &mut self.all[index as usize];
         connection.is_open = true;
@@ -215,8 +215,8 @@ impl Connections {
     }
 
     /// Removes and returns the request that a reply answers, or `None` if no request is in flight. `flushed` is when
-    /// the connection's output was last passed to the kernel. That is the exact send time of the last request in
-    /// flight.
+    /// the connection's output was last passed to the kernel. If no other request is in flight, `flushed` is the exact
+    /// send time of the answered request.
     pub(super) fn on_reply(
         &mut self,
         index: u32,
@@ -250,8 +250,8 @@ impl Connections {
         Some((index, opens))
     }
 
-    /// If this closed connection is in its think time, defers the reconnect until the think time ends, and returns
-    /// true.
+    /// Returns whether this closed connection is still waiting out its think time. If so, the connection will be
+    /// reopened only after the think time has ended.
     pub(super) fn opens_after_thinking(&mut self, index: u32) -> bool {
         let connection = &mut self.all[index as usize];
         connection.opens_after_thinking = connection.is_thinking;

@@ -1,6 +1,6 @@
 //! Decides which connections to dial and when. The number of dials in flight is limited, because an overflowing listen
-//! backlog delays a connection by a second, which would be measured as server latency. With a ramp, each dial also has
-//! a due time.
+//! backlog delays a connection by a second, and that delay would be measured as server latency. If `--ramp` is given,
+//! each dial also has a due time.
 //!
 //! The kernel completes a handshake before the server accepts the connection. Before the run, a dial therefore counts
 //! as finished only when the server has replied to a ping.
@@ -86,7 +86,8 @@ impl Dialler {
         self.wanted.len() + self.in_flight as usize
     }
 
-    /// Ends the ramp when the run begins, so that connections are reopened without delay.
+    /// Stops limiting the rate of dials. This is called when the run begins, so that connections are reopened without
+    /// delay during the run.
     pub(super) fn end_ramp(&mut self) {
         self.pacing = Pacing::Closed;
     }
@@ -96,9 +97,9 @@ impl Dialler {
     }
 }
 
-/// Returns the dial for connection `index`. The destination is `to` if given, or else the target that the index
-/// selects. Indices cycle through the targets first and then through the sources, so that every pair of source and
-/// target is used.
+/// Returns the dial parameters for connection `index`. The destination is `to` if given, or else the target that the
+/// index selects. Indices cycle through the targets first and then through the sources, so that every pair of source
+/// and target is used.
 pub(super) fn dial(load: &Load, index: u32, to: Option<SocketAddr>, by: Instant) -> Dial {
     let index = index as usize;
     let to = to.unwrap_or(load.targets[index % load.targets.len()]);

@@ -1,8 +1,8 @@
-//! Reads the response heads that curl and browsers accept but the strict parser of `wire` does not: heads beyond its size
-//! limits, lines that end with LF alone, and folded headers.
+//! Reads the response heads that curl and browsers accept but the strict parser of `wire` rejects. Such a head exceeds
+//! the parser's size limits, has lines that end with LF alone, or has folded headers.
 //!
-//! The filter copies the few lines that loadgen needs into a small, regular head, which the strict parser then reads.
-//! The filter runs only after the strict parser has failed, so ordinary responses do not pay for it.
+//! The filter copies the few lines that loadgen needs into a small, well-formed head, which the strict parser then
+//! reads. The filter runs only after the strict parser has failed, so ordinary responses do not pay for it.
 
 use super::request::Malformed;
 use wire::Outcome;
@@ -32,7 +32,7 @@ impl HeadFilter {
         matches!(error, HeadTooLong | TooManyFields | BareLineFeed | Folded)
     }
 
-    /// Returns the filtered head once it is complete. `bytes` must begin with the head in every call.
+    /// Returns the filtered head once it is complete. In every call, `bytes` must begin at the first byte of the head.
     #[cold]
     pub(super) fn next(&mut self, bytes: &[u8]) -> Outcome<Vec<u8>, Malformed> {
         let bytes = &bytes[..bytes.len().min(HEAD_BYTES_MAX)];

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use wire::Outcome;
 use wire::http::{Body, FIELDS_CEILING, Framing, HEAD_CEILING, Limits, ResponseHead, ResponseReader};
 
-/// The highest limits of the strict parser. [`HeadFilter`] takes over for heads beyond them.
+/// Returns the highest limits that the strict parser supports. [`HeadFilter`] handles heads that exceed these limits.
 fn limits() -> Limits {
     Limits {
         head_max: HEAD_CEILING,
@@ -104,7 +104,7 @@ impl HttpResponses {
         self.finish().map_or(Outcome::Fault(Malformed), |value| Outcome::Done { value, used: read })
     }
 
-    /// Reads one head and starts a response, unless the head is an interim (1xx) one.
+    /// Reads one response head and prepares to read the body. An interim (1xx) head is skipped.
     #[inline]
     fn read_head(&mut self, bytes: &[u8]) -> Outcome<(), Malformed> {
         if self.filter.is_some() {
@@ -137,8 +137,8 @@ impl HttpResponses {
         if head.is_interim() {
             return;
         }
-        // The parser marks a 204 with a Content-Length of 0 as not persistent, because a proxy must not trust it. Such
-        // responses are common and loadgen forwards nothing, so it keeps the connection.
+        // The parser marks a 204 with a Content-Length of 0 as not persistent, because a proxy must not trust such a
+        // response. These responses are common and loadgen is not a proxy, so loadgen keeps the connection open.
         let persists = head.persistent
             || head.framing == Framing::None
                 && head.length == Some(0)

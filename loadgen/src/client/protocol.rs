@@ -78,8 +78,8 @@ impl ReplyReader {
         }
     }
 
-    /// Returns the HTTP reader, if any. HTTP is the only protocol in which the server may close a connection without
-    /// causing an error.
+    /// Returns the HTTP reader, if any. HTTP is the only protocol for which loadgen does not always count a close by
+    /// the server as an error.
     #[inline]
     pub(super) fn http(&mut self) -> Option<&mut HttpResponses> {
         match self {

@@ -8,8 +8,8 @@ use machine::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) due: Instant,
-    /// The first time at which the request was due and a connection was free. Any later delay is caused by the
-    /// generator.
+    /// The earliest time at which the request could have been sent, because it was due and a connection was free. Any
+    /// later delay is caused by the generator.
     pub(super) ready: Instant,
     /// When the request was first written.
     pub(super) sent: Instant,
@@ -62,7 +62,7 @@ pub(super) struct Malformed;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Success {
     Done,
-    /// The key does not exist, and the load allows that.
+    /// The key does not exist. That is not an error, because this load does not guarantee that every key exists.
     Miss,
 }
 

@@ -40,7 +40,7 @@ const END_TIMER: TimerId = TimerId(2);
 /// Fires when the next dial is due.
 const RAMP_TIMER: TimerId = TimerId(3);
 
-/// The status that Node and HAProxy send before they close an idle connection.
+/// The status that Node.js and HAProxy send before they close an idle connection.
 const REQUEST_TIMEOUT_STATUS: u16 = 408;
 
 #[derive(Debug)]
@@ -61,7 +61,8 @@ pub(crate) struct Client {
     routing: Option<ClusterRouting>,
     /// Requests to resend before any new request.
     resend_queue: VecDeque<Request>,
-    /// The bytes last sent for each redirected HTTP request, keyed by the version of its operation.
+    /// For each HTTP request that is following redirects, the bytes of its most recent request. The map key is the
+    /// operation's version, which is unique within a run.
     redirected: BTreeMap<u64, Vec<u8>>,
     /// Connections that the server closed gracefully. They are reopened when a request is due.
     resting: VecDeque<u32>,
@@ -234,8 +235,8 @@ impl Service for Client {
         match message {
             ArchivedMessage::StageFinished { connections } => {
                 match self.barrier.core_finished(connections.to_native()) {
-                    // Other machines may not be ready yet, so a configuration reload is used to wait for them. The
-                    // reload completes when the coordinator starts the run.
+                    // Other machines may not be ready yet. The agent installs a reload function that blocks until the
+                    // coordinator starts the run, so requesting a configuration reload waits for those machines.
                     Some(Stage::Running) if self.load.core_range.is_some() => cx.reload_config(),
                     Some(stage) => self.begin_on_all_cores(stage, cx),
                     None => {}

@@ -2,7 +2,7 @@
 //! them.
 //!
 //! The cores of all agents are numbered as if they belonged to one machine, and a core's number determines its
-//! connections, rate and operations. The agents connect and preload their keys, and start the run when all of them are
+//! connections, rate and operations. The agents connect and preload their keys, and the run starts when all agents are
 //! ready.
 
 mod agent;

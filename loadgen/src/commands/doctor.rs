@@ -38,7 +38,7 @@ pub(super) fn check_machine(plan: &RunPlan) -> Result<(), ExitError> {
     let connections = (u64::from(plan.load.connections) * cores as u64).div_ceil(all);
     let _ = raise_locked_memory();
     require(&needs(connections, cores))?;
-    // Ignore a failure here, because it shows up as failed dials.
+    // Ignore a failure here, because a limit that is too low shows up later as failed dials.
     let _ = raise_open_files();
     let ports = ports(connections, plan.load.sources.len().max(1) as u64, plan.load.targets.len() as u64);
     match ports.mend {
@@ -74,7 +74,8 @@ fn port_range(text: &str) -> Option<(u64, u64)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-/// Checks the listen backlog. If the backlog is small, a server on this machine drops connections during a burst.
+/// Checks the kernel's limit on the listen backlog. If the backlog is small, a server on this machine drops connections
+/// during a burst.
 fn backlog() -> Finding {
     let text = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
     let most: u64 = text.trim().parse().unwrap_or(u64::MAX);
@@ -99,7 +100,8 @@ fn steal() -> Finding {
         || "unknown".to_owned(),
         |share| format!("{:.1} % of CPU time since boot", share * 100.0),
     );
-    // A hypervisor can also take CPU time without reporting it. A run detects this case because its ticks arrive late.
+    // A hypervisor can also take CPU time without reporting it. This check misses that case, but a run detects it
+    // because the run's timer ticks fire late.
     let fix = share
         .filter(|share| *share > STEAL_MAX)
         .map(|_| "measure on a host with dedicated cores, or watch the st column of: vmstat 1 10".to_owned());

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Returns the statistics of each core and the utilization of the busiest one. If `when_prepared` is given, it is
+/// Returns the statistics of each core and the utilization of the busiest core. If `when_prepared` is given, it is
 /// called after all cores have connected and preloaded their keys, and the run begins when it returns.
 pub(super) fn run_locally(
     plan: &RunPlan,
@@ -42,7 +42,7 @@ pub(super) fn run_locally(
 ///
 /// Most web servers use few cores, and a loadgen worker that shares a core with the server can halve the server's
 /// throughput. If the target is a web server on this machine, loadgen therefore starts workers for only half of the
-/// cores and leaves them unpinned, so that the kernel can move them away from the server.
+/// cores and does not pin the workers, so that the kernel can move them away from the server.
 fn cores(plan: &RunPlan) -> (Vec<usize>, bool) {
     let is_agent = plan.load.core_range.is_some();
     let (mut cores, mut pinned) = (plan.cores.clone(), true);

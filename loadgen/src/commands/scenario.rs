@@ -17,7 +17,8 @@ pub(super) fn scenario(args: &ScenarioArgs, random_seed: u64) -> Result<u8, Exit
         return Ok(0);
     }
     let mut rows = Vec::new();
-    // `status` is the scenario's own exit status. `requested` is the highest status from --strict and --fail-if.
+    // `status` is the scenario's own exit status. `requested` is the highest exit status that `--strict` or `--fail-if`
+    // has produced in any run.
     let (mut status, mut requested) = (0, 0);
     let count = steps.len();
     for (index, (name, mut run)) in steps.into_iter().enumerate() {

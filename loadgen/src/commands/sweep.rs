@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_combination_is_a_run() {
+    fn sweep_has_one_run_for_each_combination_of_values() {
         let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
         let axes = [("--rate", list("1k")), ("--connections", list("1,64")), ("--pipeline", list("1,16"))];
         let points = combinations(&axes).unwrap();

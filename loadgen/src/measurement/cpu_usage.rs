@@ -14,7 +14,8 @@ const INTERVAL_MIN: f64 = 0.5;
 pub(crate) struct BusyMeter {
     spins: bool,
     start: Instant,
-    /// The first and the last sample. Each has its time and the cumulative busy time of each worker, in seconds.
+    /// The first and the last sample. A sample consists of the time at which it was taken and the cumulative busy time
+    /// of each worker. Both are in seconds.
     samples: Option<[(f64, BTreeMap<String, f64>); 2]>,
 }
 
@@ -58,7 +59,8 @@ fn thread_times() -> BTreeMap<String, f64> {
     times.collect()
 }
 
-/// Returns the sum of user and system time, which are fields 14 and 15. The thread name before them can contain spaces.
+/// Returns the sum of user and system time, which are fields 14 and 15. The thread name comes earlier in the line and
+/// can contain spaces, so fields are counted from its closing parenthesis.
 fn thread_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);

@@ -51,7 +51,8 @@ error_kinds! {
     Malformed = "malformed",
     /// The request was due, but no connection became free before the run ended.
     Unsent = "unsent",
-    /// A request was redirected too often, or to an unknown node.
+    /// A request was redirected too often, or a redirect could not be followed, such as an HTTP redirect to another
+    /// server.
     Redirected = "redirected",
     WrongStatus = "wrong_status",
 }

@@ -5,9 +5,9 @@
 //! a description: `12.5,node 2 killed`. The time is in seconds since the start of the run, or is a Unix time. A
 //! datagram contains only the description.
 //!
-//! A second is good if it has no errors and at least 95 % of the median throughput before the event. The server has
-//! recovered at the start of three consecutive good seconds. The result therefore has a resolution of one second, and
-//! is unknown if the event came in the first three seconds.
+//! A second is good if it has no errors and its throughput is at least 95 % of the median throughput before the event.
+//! The server counts as recovered from the start of the first three consecutive good seconds. The recovery time
+//! therefore has a resolution of one second. It is unknown if the event came in the first three seconds.
 
 use reactor::ExitError;
 use std::net::{SocketAddr, UdpSocket};
@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const EVENTS_MAX: usize = 1_000;
 /// The maximum length of a description received by UDP, in bytes.
 const DESCRIPTION_MAX: usize = 200;
-/// Values at or above this are treated as Unix times, because no run lasts that long.
+/// Event times at or above this value are treated as Unix times, because no run lasts that long.
 const EPOCH_MIN: f64 = 1e9;
 /// How often the listener checks whether the run is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -94,8 +94,8 @@ pub(crate) fn relative_to_start(events: Vec<Event>, started: f64) -> Vec<Event> 
     events
 }
 
-/// Describes how the server recovered from `event`. `seconds` has the index, the answered requests and the errors of
-/// each complete second of the run.
+/// Describes how the server recovered from `event`. `seconds` has one entry for each complete second of the run: the
+/// index of the second, the number of answered requests and the number of errors.
 pub(crate) fn recovery(event: &Event, seconds: &[(u64, u64, u64)]) -> String {
     let at = event.at.floor() as u64;
     let mut before: Vec<u64> =

@@ -3,8 +3,8 @@
 //!
 //! The call time is the last clock reading before the request was passed to the kernel, and the return time is the
 //! first clock reading after the reply arrived. The operation therefore took effect between the two, regardless of
-//! delays in the generator. An unacknowledged write has no return time. It may take effect at any time after its call,
-//! or never, so the checks assume neither.
+//! delays in the generator. An unacknowledged write has no return time. Such a write may take effect at any time after
+//! its call, or never, so the checks allow both outcomes.
 
 use machine::Instant;
 

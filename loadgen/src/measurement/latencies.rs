@@ -14,8 +14,8 @@ pub(crate) struct RequestTimes {
     pub(crate) response: u64,
     /// From the request's due time to sending it.
     pub(crate) send_delay: u64,
-    /// The part of the send delay that the generator caused: from when the request was due and had a free connection
-    /// until it was sent.
+    /// The part of the send delay that the generator caused. It begins when the request is due and a connection is
+    /// free, and ends when the request is sent.
     pub(crate) generator_delay: u64,
     /// From the kernel receiving the reply to loadgen reading it.
     pub(crate) read_delay: u64,
@@ -93,7 +93,8 @@ impl Latencies {
     }
 }
 
-/// A histogram as pairs of value and count. Merging these on another machine gives the same result as merging locally.
+/// A histogram as pairs of value and count. No precision is lost, so the coordinator can merge histograms from agents
+/// exactly as it would merge local ones.
 type Counts = Vec<(u64, u64)>;
 
 /// The index of the generator delay histogram in the list that version 1 agents send. Those agents do not send

@@ -2,13 +2,13 @@
 //! instant between its call and its return (Herlihy and Wing 1990). Because every write has a unique value, the check
 //! needs only sorting; see Gibbons and Korach, *Testing shared memories* (1997).
 //!
-//! The operations of a value are its write and the reads that returned it. If one of them returned before another was
-//! called, the key must have held the value in between. The value then has a *forward* zone, from the first return to
-//! the last call. Otherwise, all of its operations overlap, and the key held the value at some instant in the
-//! *backward* zone, from the last call to the first return.
+//! The operations of a value are its write and the reads that returned it. If one of these operations finished before
+//! another one began, the key must have held the value in between. The value then has a *forward* zone, from the first
+//! return to the last call. Otherwise, all operations of the value overlap, and the key held the value at some instant
+//! in the *backward* zone, from the last call to the first return.
 //!
-//! A history is linearizable if and only if no read returned a value that had not been written yet, no two forward
-//! zones overlap, and no backward zone lies within a forward zone.
+//! A history is linearizable if and only if three conditions hold: no read returned a value that had not been written
+//! yet, no two forward zones overlap, and no backward zone lies within a forward zone.
 
 use super::history::{EntryKind, HistoryEntry, NO_VALUE};
 
@@ -71,7 +71,8 @@ fn zone(of_version: &[HistoryEntry]) -> Result<Option<Zone>, String> {
     Ok(Some(Zone { version, first_return, last_call }))
 }
 
-/// Describes the first conflict between zones, in which a key held one value both before and after another.
+/// Describes the first conflict between zones. A conflict means that the key appears to have held one value both before
+/// and after another value.
 fn overlap(key: u64, zones: &[Zone]) -> Option<String> {
     let describe = |around: Zone, within: Zone| {
         let (from, to) = (seconds(around.first_return), seconds(around.last_call));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct WriteCounts {
     pub(crate) acknowledged: u64,
     /// The number of acknowledged writes that were lost. A write is lost if, after the run, its key was missing or held
-    /// a value that was written before the write was called.
+    /// an older value. A value is older if it had been written before the lost write began.
     pub(crate) lost: u64,
     /// Keys that could not be read after the run. Writes lost on these keys are not counted.
     pub(crate) unread_keys: u64,

@@ -1,6 +1,6 @@
 //! Reads the server's own request counter before and after a run. A mismatch with loadgen's count reveals replies that
-//! did not come from the server, such as replies from a proxy. RESP servers are queried with INFO, and other servers
-//! through the counter that `--metric` names. If the counter cannot be read, no comparison is reported.
+//! did not come from the server, such as replies from a proxy. RESP servers are queried with INFO, and for other
+//! servers loadgen reads the counter that `--metric` names. If the counter cannot be read, no comparison is reported.
 
 use crate::plan::{Load, Protocol, connect, query_server, request_target};
 use std::io::{self, Read as _, Write as _};
@@ -35,9 +35,9 @@ pub(crate) struct CounterReading {
 }
 
 impl CounterReading {
-    /// Reads the sum over all targets, or over all series of `metric` (`http://host:port/path#name`). Returns `None` if
-    /// the server does not provide a counter. A missing password or a timeout is an error, because every request of the
-    /// run would fail too.
+    /// Reads the request counter. If `metric` (`http://host:port/path#name`) is given, the result is the sum of all
+    /// series of that metric. Otherwise it is the sum over all targets. Returns `None` if the server does not provide a
+    /// counter. A missing password or a timeout is an error, because every request of the run would fail too.
     pub(crate) fn read(load: &Load, metric: Option<&str>) -> Result<Option<Self>, String> {
         match (metric, &load.protocol) {
             (Some(metric), _) => scrape(metric).map(|requests| Some(Self { requests, own: 0 })),

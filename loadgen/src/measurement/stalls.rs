@@ -1,15 +1,18 @@
-//! Detects stalls, in which the machine keeps a worker off its CPU, by measuring how late each tick is.
+//! Detects stalls by measuring how late each tick is. A stall is a period in which the machine keeps a worker off its
+//! CPU.
 
 use machine::Instant;
 use std::time::Duration;
 
 /// The interval at which each core checks for timeouts and stalls.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// The tick delay that is tolerated, because timer precision and the runtime's own work can cause it.
+/// The longest tick delay that never counts as a stall. Imprecise timers and the runtime's own work can cause a delay
+/// of this length.
 const LATE_MAX: Duration = Duration::from_millis(1);
-/// The time allowed for one request or reply, including its system calls. This is twice the actual cost.
+/// The processing time that is assumed for one request or reply, including its system calls. This is twice the actual
+/// cost.
 const WORK_MAX: Duration = Duration::from_micros(10);
-/// The additional time allowed for each KiB received.
+/// The additional processing time that is assumed for each KiB received.
 const WORK_MAX_KIB: Duration = Duration::from_micros(1);
 
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use super::timeline::Timeline;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The maximum number of bytes kept of a server's error message.
+/// A server's error message is truncated to this many bytes.
 const REFUSAL_MAX: usize = 200;
 /// The maximum number of buckets in which the waiting times of unsent requests are recorded. Each bucket spans a
 /// ten-thousandth of the longest wait.
@@ -86,8 +86,9 @@ impl Statistics {
         }
     }
 
-    /// Records `count` requests that were due at the end of the run but were never sent. They are assumed to be evenly
-    /// spaced at `per_second`, and each counts with the time that it had waited when the run ended.
+    /// Records `count` requests that were due at the end of the run but were never sent. They are assumed to have
+    /// become due at even intervals, at the rate `per_second`. The response time of each request is the time that it
+    /// had waited when the run ended.
     pub(crate) fn record_unsent(&mut self, count: u64, per_second: f64) {
         self.record_errors(ErrorKind::Unsent, count, true);
         let steps = count.min(UNSENT_STEPS);

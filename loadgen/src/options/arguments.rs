@@ -1,5 +1,5 @@
 //! Helpers for commands that perform a series of runs. Such a command removes its own options and passes the rest to
-//! the parser of `loadgen run`, so it supports every option of `run`.
+//! the parser of `loadgen run`. The command therefore supports every option of `run`.
 
 use super::cli::{Cli, Command, RunArgs};
 use clap::Parser;
@@ -52,7 +52,7 @@ fn redacted(argument: &str) -> String {
     let url = || {
         let (scheme, rest) = argument.split_once("://")?;
         let (credentials, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
-        // Without a colon, the whole text is a password or a token.
+        // If the credentials contain no colon, they are a password or a token, so they are hidden entirely.
         let user = credentials.find(':').map_or("", |colon| &credentials[..=colon]);
         Some(format!("{scheme}://{user}***{}", &rest[credentials.len()..]))
     };

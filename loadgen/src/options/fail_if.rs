@@ -60,8 +60,8 @@ fn figure(name: &str, limit: &str) -> Result<(Figure, f64), String> {
 }
 
 impl FailIf {
-    /// Returns a message if the run fails this condition. `found` is the figure's value, or `None` if nothing was
-    /// measured, which always fails.
+    /// Returns a message if the run fails this condition. `found` is the measured value, or `None` if nothing was
+    /// measured. A run that measured nothing always fails.
     pub(crate) fn failure(&self, found: Option<f64>) -> Option<String> {
         let Some(found) = found else { return Some(format!("{}: nothing was measured", self.typed)) };
         let is_beyond = if self.above { found > self.limit } else { found < self.limit };

@@ -2,7 +2,7 @@
 
 /// The default zipfian skew, as in YCSB.
 const THETA: f64 = 0.99;
-/// Above this value, one key gets nearly all operations.
+/// The maximum zipfian skew. Above this value, one key gets nearly all operations.
 const THETA_MAX: f64 = 5.0;
 
 /// How the key of an operation is chosen.

@@ -1,6 +1,6 @@
 //! Scenario files, such as `loadgen/scenarios/*.toml`. Each states a question and the runs that answer it. The settings
-//! are options of `loadgen run`. They are converted to a command line and parsed as one, so each run can be repeated by
-//! hand.
+//! in a file are options of `loadgen run`. They are converted to a command line, which is then parsed in the usual way,
+//! so each run can be repeated by hand.
 
 use super::arguments::parse_run;
 use super::cli::RunArgs;
@@ -107,7 +107,8 @@ fn with_current_names(
     Ok(renamed)
 }
 
-/// Returns the command-line arguments for an option. `false` gives none, and an array repeats the option.
+/// Returns the command-line arguments for an option. The value `false` produces no arguments, and an array repeats the
+/// option once for each element.
 fn option(name: &str, value: &toml::Value) -> Result<Vec<String>, String> {
     let flag = format!("--{name}");
     let mut values = match value {

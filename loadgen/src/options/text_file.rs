@@ -1,7 +1,7 @@
 //! Reads the files that users write: bodies, URL lists, scenarios, keys and events.
 //!
-//! Editors and shells save text in different ways. Windows PowerShell writes UTF-16, Notepad may add a byte order mark, and
-//! spreadsheets on macOS end lines with CR alone. All of these are read as the same text.
+//! Editors and shells save text in different ways. Windows PowerShell writes UTF-16, Notepad may add a byte order mark,
+//! and spreadsheets on macOS end lines with CR alone. This module decodes all of these variants to the same text.
 
 use std::fs::File;
 use std::io::Read as _;

@@ -11,7 +11,7 @@ pub(crate) enum ValueSizes {
     Fixed(usize),
     /// A uniform distribution over this inclusive range.
     Range(usize, usize),
-    /// Sizes with their weights. Not empty, and the sum of the weights is not 0.
+    /// Sizes with their weights. The list is not empty, and the sum of the weights is not 0.
     Weighted(Arc<[(usize, u32)]>),
 }
 

@@ -1,5 +1,5 @@
-//! Chooses among the addresses of a host name. `localhost` often resolves to ::1 first, where many servers do not listen, so
-//! every address is tried.
+//! Chooses among the addresses of a host name. `localhost` often resolves to ::1 first, but many servers do not listen
+//! on ::1, so every address is tried.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -18,7 +18,8 @@ pub(crate) fn connect(host: impl ToSocketAddrs, timeout: Duration) -> io::Result
 }
 
 /// Returns the first address that accepts a connection, or simply the first address if none accepts. Addresses of the
-/// same family as `preferred` come first. A single address is returned without connecting.
+/// same family as `preferred` come first. If the host has only one address, that address is returned without
+/// connecting.
 pub(super) fn resolve(
     host: impl ToSocketAddrs,
     preferred: Option<IpAddr>,

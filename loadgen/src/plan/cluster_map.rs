@@ -43,7 +43,7 @@ impl ClusterMap {
     }
 
     /// Parses the reply to CLUSTER SLOTS, which has `[first, last, [host, port, …], …]` for each range. An empty host
-    /// means `asked`, the node that was queried.
+    /// stands for `asked`, which is the address of the node that was queried.
     fn parse(reply: Reply<'_>, asked: IpAddr, timeout: Duration) -> Result<Self, String> {
         let ranges = match reply {
             Reply::Array(ranges) => ranges,

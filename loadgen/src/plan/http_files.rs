@@ -6,7 +6,7 @@ use crate::options::HttpArgs;
 use crate::options::text_file::{UTF8_MARK, decode_utf16, is_binary, normalize_text, read_bytes, read_text};
 use std::path::Path;
 
-/// Returns the bodies that requests take in turn. The list is empty if requests have no body.
+/// Returns the request bodies, which are used in rotation. The list is empty if requests have no body.
 pub(super) fn read_bodies(args: &HttpArgs, headers: &Headers) -> Result<Vec<Vec<u8>>, String> {
     if let Some(file) = &args.body_file {
         let lines = read_bytes(file).and_then(body_lines);
@@ -26,7 +26,8 @@ fn body_lines(bytes: Vec<u8>) -> Result<Vec<Vec<u8>>, String> {
     if lines.is_empty() { Err("the file is empty".to_owned()) } else { Ok(lines) }
 }
 
-/// Returns a file as one body. Line ends are kept, because multipart bodies depend on them.
+/// Converts the contents of a file to a single request body. Line ends are kept, because multipart bodies depend on
+/// them.
 ///
 /// Most servers reject text with a byte order mark, which some editors add automatically. A UTF-8 byte order mark is
 /// therefore removed. UTF-16 is refused rather than converted, because the text may declare its own encoding, as XML

@@ -10,7 +10,7 @@ pub(super) struct Headers(Vec<Header>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Header {
     name: String,
-    /// The text after the colon, or `None` if the header is omitted.
+    /// The text after the colon, or `None` if the user has suppressed the header with `Name:`.
     value: Option<String>,
 }
 
@@ -25,7 +25,7 @@ impl Headers {
         Ok(headers)
     }
 
-    /// Returns whether the user has given or omitted this header.
+    /// Returns whether a `--header` option names this header, either to send it or to suppress it.
     pub(super) fn mentions(&self, name: &str) -> bool {
         self.named(name).next().is_some()
     }
@@ -34,7 +34,7 @@ impl Headers {
         self.named(name).find_map(|header| header.value.as_deref()).map(str::trim)
     }
 
-    /// Adds a header unless the user has given or omitted it.
+    /// Adds a header, unless a `--header` option already sends or suppresses that header.
     pub(super) fn with_default(mut self, name: &str, value: &str) -> Self {
         if !self.mentions(name) {
             let at = if name == "Host" { 0 } else { self.0.len() };

@@ -1,6 +1,7 @@
-//! Builds the request that follows a redirect, by the rules of the Fetch Standard.
+//! Builds the next request after a redirect, according to the rules of the Fetch Standard.
 //!
-//! The next request is derived from the bytes of the previous one, so requests that are not redirected keep no state.
+//! The next request is derived from the bytes of the previous one, so loadgen needs no extra state for requests that
+//! are not redirected.
 
 use super::http_url::{Site, authority};
 use std::fmt::Write as _;
@@ -10,7 +11,7 @@ use url::{Position, Url};
 /// be a valid host name.
 const SAME_HOST: &str = "same.invalid";
 
-/// The headers that are dropped together with the body.
+/// The headers that are dropped together with the body when a redirect changes the method to GET.
 const BODY_HEADERS: [&str; 7] = [
     "content-length",
     "content-type",
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_decides_whether_method_and_body_are_kept() {
+    fn redirect_status_determines_whether_method_and_body_are_kept() {
         let rest = "HTTP/1.1\nHost: h:81\nContent-Type: a/b\nX-Y:z\nContent-Length: 2\n\nhi";
         for (method, become_get) in [("POST", &[301, 302, 303][..]), ("PUT", &[303]), ("HEAD", &[])] {
             for status in [301, 302, 303, 307, 308] {

@@ -109,7 +109,7 @@ impl HttpRequest {
         next_request(&self.site, sent, status, location)
     }
 
-    /// Returns the request with the first URL, body and key.
+    /// Returns an example request, which uses the first URL, the first body and the first key.
     pub(crate) fn example(&self, key_size: usize) -> String {
         let (mut key, mut text) = (Vec::new(), Vec::new());
         write_key(&mut key, 0, key_size);
@@ -139,8 +139,9 @@ fn check_method(method: Method<'_>) -> Result<(), String> {
     written.map_err(|_| format!("--method {:?} is not a valid HTTP method", method.as_str()))
 }
 
-/// Returns the part of a request that follows the user's headers: `Content-Length` unless the user has given a framing
-/// header, the empty line, and the body.
+/// Returns the part of a request that follows the user's headers. That part consists of a `Content-Length` header, the
+/// empty line and the body. `Content-Length` is left out if the user has given a framing header or the request needs
+/// none.
 fn frame_body(body: Option<&[u8]>, options: &HttpOptions, key_size: usize) -> Result<Template, String> {
     // Servers such as IIS answer these methods with 411 if the request has no `Content-Length`.
     let needs_length = body.is_some() || matches!(&*options.method, "POST" | "PUT" | "PATCH");

@@ -11,11 +11,11 @@ use std::net::SocketAddr;
 
 /// The default job, which does nothing.
 const JOB: &str = r#"{"program":"true","interpreter":"sh"}"#;
-/// The pickle of `((), {})`.
+/// The default arguments of a function call: the base64-encoded pickle of `((), {})`.
 const NO_ARGUMENTS: &str = "gAQpfZSGlC4=";
 const JSON: &str = "application/json";
 
-/// `address` is the address that the target's first host resolved to.
+/// Builds the request for `target`. `address` is the address that the target's first host resolved to.
 pub(super) fn http_request(
     target: &Target<'_>,
     address: SocketAddr,
@@ -96,7 +96,7 @@ mod tests {
     use crate::plan::{Protocol, RunPlan};
 
     #[test]
-    fn each_scheme_has_its_request() {
+    fn each_scheme_builds_the_expected_request() {
         let check = |target: &str, expected: &str| {
             let Protocol::Http(request) = RunPlan::from_command_line(target).unwrap().load.protocol else {
                 panic!("{target}")

@@ -1,7 +1,8 @@
 //! Encodes URLs as browsers do (the WHATWG URL Standard), and decides whether a URL belongs to the server under test.
 //!
-//! Requests only ever go to the target's addresses. A server has several names, though: with `-H 'Host: shop.test'`,
-//! the server uses `shop.test` in its redirects and sitemaps, and nginx also adds its listening port.
+//! Requests only ever go to the target's addresses. However, a server can have several names. With
+//! `-H 'Host: shop.test'`, the server uses `shop.test` in its redirects and sitemaps, and nginx also appends its
+//! listening port to that name.
 
 use super::template::KEY;
 use std::net::SocketAddr;
@@ -34,7 +35,7 @@ pub(super) fn parse_authority(authority: &str) -> Result<Url, String> {
     Url::parse(&text).map_err(|error| format!("{authority:?} is not a valid host: {error}"))
 }
 
-/// Returns the value of the `Host` header for a URL. It omits port 80.
+/// Returns the value of the `Host` header for a URL. The port is omitted if it is 80.
 pub(super) fn authority(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
@@ -59,7 +60,7 @@ impl Site {
         })
     }
 
-    /// The `Host` header of requests for which the user gives none.
+    /// Returns the `Host` header to send if the user has not given one.
     pub(super) fn default_host(&self) -> &str {
         authority(&self.target)
     }
@@ -70,7 +71,7 @@ impl Site {
     }
 
     /// Returns the `Host` header with which to request `url`, or `None` if `url` is on another server. `current` is the
-    /// header of the request that led to `url`. That header can differ from the user's text if a `{key}` was
+    /// `Host` header of the request that led to `url`. That header can differ from the user's text if a `{key}` was
     /// substituted or an earlier redirect changed the host.
     pub(super) fn host_for<'a>(&self, url: &'a Url, current: &'a str) -> Option<&'a str> {
         if url.scheme() != "http" {

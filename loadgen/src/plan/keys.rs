@@ -94,7 +94,7 @@ fn key_of_rank(rank: u64, keys: u64) -> u64 {
     (u128::from(rank) * u128::from(SCATTER) % u128::from(keys)) as u64
 }
 
-/// Samples ranks from 0 upwards, where rank r has a probability proportional to 1 / (r + 1)^theta. It uses
+/// Samples ranks from 0 upwards, where rank r has a probability proportional to 1 / (r + 1)^theta. The sampler uses
 /// rejection-inversion (Hörmann and Derflinger, ACM TOMACS 6(3), 1996), which needs no table and rejects fewer than one
 /// draw in ten.
 #[derive(Clone, Debug)]
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hot_spot_gets_its_share() {
+    fn hot_keys_get_the_configured_share_of_operations() {
         let counts = counts(KeyChoice::HotSpot { keys: 10, operations: 90 }, 1000);
         let hot: u64 = counts[..100].iter().sum();
         assert!((178_500..181_500).contains(&hot), "{hot}");

@@ -57,7 +57,8 @@ pub(crate) struct Load {
     pub(crate) core_range: Option<CoreRange>,
 }
 
-/// The position of one machine's cores among the cores of all machines.
+/// The core numbers that belong to one machine. In a run on several machines, the cores of all machines are numbered
+/// consecutively.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CoreRange {
     pub(crate) first: u16,

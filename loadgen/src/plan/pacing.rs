@@ -1,8 +1,8 @@
 //! Computes when each request is due.
 //!
 //! At a fixed rate, due times depend only on the start of the run, so neither a slow server nor a late generator shifts
-//! them. A request that cannot be sent on time keeps its due time, and its wait is counted. This avoids coordinated
-//! omission. In a closed loop, a request is due whenever a connection is free.
+//! them. A request that cannot be sent on time keeps its due time, and its wait counts towards its response time. This
+//! avoids coordinated omission. In a closed loop, a request is due whenever a connection is free.
 //!
 //! Arrivals at a fixed rate are either evenly spaced or a Poisson process, which models many independent users. The
 //! Poisson processes of all cores add up to a single Poisson process with the total rate.
@@ -111,8 +111,8 @@ impl Poisson {
         due
     }
 
-    /// Counts the untaken requests by generating them, at about 20 ns each. The count is large only if the server has
-    /// fallen far behind.
+    /// Counts the requests that are due but have not been taken. This generates the due time of each request, which
+    /// takes about 20 ns. The count is large only if the server has fallen far behind.
     fn untaken(&self, from: Instant, until: Instant) -> u64 {
         let mut ahead = self.clone();
         let mut count = 0;
@@ -123,7 +123,8 @@ impl Poisson {
     }
 }
 
-/// Evenly spaced requests, exact to the nanosecond: remainders are carried.
+/// Evenly spaced requests. Fractions of a nanosecond are carried over to the next interval, so the due times do not
+/// drift.
 #[derive(Clone, Debug)]
 pub(crate) struct Constant {
     /// When the next request is due.
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn cores_share_one_sequence() {
+    fn due_times_of_all_cores_together_match_those_of_a_single_core() {
         for milli in [7_000, 1_234_567, 199_999_999, 250] {
             let until = 4_000_000_000_000 / milli;
             let mut whole = Pacing::new(rate(milli), 0, 1, at(0));

@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an idle worker on a dedicated core spins. Whenever the request rate is high enough for wake-up latency to
-/// matter, the next request is due within this time.
+/// How long an idle worker on a dedicated core spins. Wake-up latency matters only at high request rates. At those
+/// rates the next request is due within this time, so the worker never sleeps.
 const SPIN: Duration = Duration::from_millis(1);
 /// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ impl RunPlan {
         Ok(Self {
             load,
             cores: args.cores.clone().unwrap_or_default(),
-            // A worker on a shared core sleeps, to leave the core to the server.
+            // Without `--cores`, a worker may share its core with the server, so the worker sleeps instead of spinning.
             spin: args.spin.unwrap_or(if args.cores.is_some() { SPIN } else { Duration::ZERO }),
             args,
         })

@@ -28,7 +28,7 @@ impl Stage {
     }
 }
 
-/// Counts the cores that have finished a stage. Core 0 of each machine has one.
+/// Counts the cores that have finished a stage. Each machine has one barrier, which its core 0 maintains.
 #[derive(Clone, Debug)]
 pub(crate) struct StageBarrier {
     cores: u16,
@@ -43,8 +43,8 @@ impl StageBarrier {
         Self { cores, finished: 0, connections: 0, stage: Stage::Connecting, preload }
     }
 
-    /// Records that a core has finished with `connections` open. If it was the last core, returns the next stage. The
-    /// run finishes if no core has an open connection.
+    /// Records that a core has finished the stage. `connections` is the number of open connections on that core. If it
+    /// was the last core, returns the next stage. The run finishes if no core has an open connection.
     pub(crate) fn core_finished(&mut self, connections: u64) -> Option<Stage> {
         self.finished += 1;
         self.connections += connections;
@@ -63,7 +63,8 @@ impl StageBarrier {
     }
 }
 
-/// The time ranges that decide, from a request's due time, whether it is sent and whether it is measured.
+/// The start of a run and the bounds of its measurement. A request is sent if it is due before `until`, and it is
+/// measured if it is also due at or after `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MeasurementWindow {
     /// The start of the run, including the warm-up.

@@ -141,7 +141,8 @@ fn to_ascii(address: String) -> String {
     converted().unwrap_or(address)
 }
 
-/// Returns whether `address` starts with a scheme. Its `//` may already have been split off as the path.
+/// Returns whether `address` starts with a scheme. The `//` after the scheme may be missing, because the caller treats
+/// everything from the first slash onwards as the path.
 fn has_scheme(address: &str) -> bool {
     let cut = address.strip_suffix(':');
     address.contains("://") || cut.is_some_and(|name| Scheme::parse(name).is_some())
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redis_address_has_a_password_and_a_database() {
+    fn password_and_database_are_parsed_from_a_redis_target() {
         let target = Target::parse("redis://me:p%40ss@h:1/2").unwrap();
         let (user, password) = target.credentials.clone().unwrap();
         assert_eq!((&user[..], &password[..]), (&b"me"[..], &b"p@ss"[..]));

@@ -1,8 +1,8 @@
 //! Generates values that can be verified without storing what was written.
 //!
-//! A value contains its key and version, and its other bytes are derived from those. The check can therefore
-//! distinguish a corrupted byte, a truncated value and the reply to another request. Values use only lower-case
-//! letters, digits and punctuation, so that none looks like a protocol keyword.
+//! A value contains its key and version, and its other bytes are derived from the key and version. The check can
+//! therefore distinguish a corrupted byte, a truncated value and the reply to another request. Values use only
+//! lower-case letters, digits and punctuation, so that no value looks like a protocol keyword.
 
 use crate::options::ValueSizes;
 
@@ -15,8 +15,8 @@ pub(crate) const KEYS_MAX: u64 = 1 << (6 * NUMBER_CHARS);
 
 const CHARS: &[u8; 64] = b"0123456789abcdefghijklmnopqrstuvwxyz-_.,:;!?()[]{}<>*+/=%&#@~^|$";
 
-/// Returns the size of a value. It is derived from the key and version, so that a reply can be checked without storing
-/// what was written.
+/// Returns the size of a value. The size is derived from the key and version, so that a reply can be checked without
+/// storing what was written.
 #[inline]
 pub(crate) fn value_size(sizes: &ValueSizes, key: u64, version: u64) -> usize {
     let random = |bound: u64| scramble(scramble(key ^ 0x73_697a65).wrapping_add(version)) % bound;

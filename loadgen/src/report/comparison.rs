@@ -1,6 +1,6 @@
-//! Compares two results, each from one or more runs. It prints a table and returns an exit status for CI. Results from
-//! different environments are refused unless `--allow-env-diff` is given, because a difference between kernels would
-//! look like a difference between programs.
+//! Compares two results, called sides A and B. Each side consists of one or more runs. The comparison prints a table
+//! and returns an exit status for CI. Results from different environments are refused unless `--allow-env-diff` is
+//! given, because a difference between kernels would look like a difference between programs.
 
 mod bootstrap;
 
@@ -149,7 +149,8 @@ mod tests {
         (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0
     }
 
-    /// Generates a run whose seconds vary by a few percent and are autocorrelated. Each second has its own tail.
+    /// Generates a run in which the typical latency varies by a few percent from second to second, and is correlated
+    /// between consecutive seconds. In each second, a random few requests are much slower than the rest.
     fn random_run(rng: &mut Rng, factor: f64) -> Vec<Histogram<u64>> {
         let mut slowness = gauss(rng);
         let second = |_| {

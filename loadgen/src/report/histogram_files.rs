@@ -10,16 +10,16 @@ use std::io;
 use std::time::Duration;
 
 const INTERVALS_MAX: usize = 100_000;
-/// Logs are in nanoseconds, as HdrHistogram's own tools expect.
+/// The number of nanoseconds in a microsecond. An `.hlog` file is in nanoseconds, as HdrHistogram's own tools expect.
 const NANOS: u64 = 1_000;
-/// The maximum (five minutes) and precision of a log. A log has one more significant digit than our histograms, so that
-/// each value is read back into the same bucket.
+/// The largest value (five minutes) and the number of significant digits in an `.hlog` file. The file has one more
+/// significant digit than loadgen's histograms, so that each value is read back into the same bucket.
 const LOG_BOUNDS: (u64, u8) = (300_000_000 * NANOS, 4);
-/// The end of the first line in logs from earlier versions, which are in microseconds.
+/// Earlier versions wrote `.hlog` files in microseconds. The first line of such a file ends with this text.
 const RELEASED_UNIT: &[u8] = b"in microseconds";
 
-/// Formats a percentile distribution for HdrHistogram plotters, in milliseconds, with five steps per halving of the
-/// remaining tail.
+/// Formats a percentile distribution in milliseconds, for HdrHistogram plotters. The output has five rows for each
+/// halving of the distance to the 100th percentile.
 pub(super) fn hgrm(histogram: &Histogram<u64>) -> String {
     let mut text =
         format!("{:>12} {:>14} {:>10} {:>14}\n\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)");
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_read_back_as_it_was_written() {
+    fn hlog_file_round_trips() {
         let mut one = histogram();
         let values = (0..3_000).chain((1..2_000).map(|step| step * step * 75));
         values.for_each(|micros| one.record(micros).unwrap());

@@ -1,6 +1,6 @@
 //! Generates `report.html`, a self-contained page that uses no network, scripts or web fonts and is readable on a
-//! phone. It is built only from the files in the result directory, so it can be regenerated later, even from the files
-//! of earlier versions.
+//! phone. The page is built only from the files in the result directory, so it can be regenerated later, even from the
+//! files of earlier versions.
 
 use super::run_report::released_name;
 use super::series_table::Curve;
@@ -136,8 +136,8 @@ fn spectrum(folder: &Path) -> Result<Chart, String> {
     Ok(Chart { x, y, lines, marks: Vec::new() })
 }
 
-/// Parses the rows of a `.hgrm` into pairs of 1 / (1 - quantile) and µs. Times are at least 1, to fit a logarithmic
-/// axis.
+/// Parses the rows of a `.hgrm` into pairs of 1 / (1 - quantile) and µs. Times below 1 µs are raised to 1 µs, so that
+/// they fit on a logarithmic axis.
 fn percentiles(text: &str) -> Vec<(f64, f64)> {
     let row = |line: &str| {
         let numbers: Vec<f64> = line.split_whitespace().map_while(|word| word.parse().ok()).collect();

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_core_decides_the_stage_and_a_missing_core_suppresses_the_line() {
+    fn progress_shows_the_stage_of_the_slowest_core_and_nothing_if_a_core_is_missing() {
         let mut progress = Progress::new(&sample_plan());
         let cores = [core(Stage::Connecting, 0, 1), core(Stage::Running, 0, 1)];
         assert_eq!(line(&mut progress, &cores).as_deref(), Some("connecting 10 of 50"));

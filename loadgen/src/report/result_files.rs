@@ -77,7 +77,8 @@ pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
     text
 }
 
-/// Returns a script that repeats the run with the same seed. It omits the output options, so it overwrites no results.
+/// Returns a script that repeats the run with the same seed. The script omits the output options, so running it
+/// overwrites no results.
 fn reproduce_sh(report: &Report) -> String {
     let mut arguments = report.plan.args.arguments.clone();
     // The arguments have already been parsed, so this cannot fail.

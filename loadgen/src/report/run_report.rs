@@ -70,7 +70,8 @@ impl Report {
         if seconds > 0.0 { self.statistics.answered as f64 / seconds } else { 0.0 }
     }
 
-    /// Returns how much the generator's own delays added to each figure of the response times.
+    /// Returns how much the generator's own delays added to the mean, the maximum and each percentile of the response
+    /// time.
     pub(super) fn own_delay(&self) -> Percentiles {
         let latencies = &self.statistics.latencies;
         Percentiles::of(&latencies.response).saturating_sub(Percentiles::of(&latencies.undelayed))

@@ -1,8 +1,8 @@
 //! Decides whether a result is valid.
 //!
-//! A generator that cannot keep up measures itself, and a stalled generator measures its machine, yet both produce
-//! plausible numbers. Because the generator's own delay is known for each request, delays invalidate a run only if they
-//! changed a reported figure. The reason then gives the figure with and without that delay.
+//! If the generator cannot keep up or its machine stalls, the results reflect the generator rather than the server, yet
+//! they still look plausible. The generator's own delay is known for each request, so such delays invalidate a run only
+//! if they changed a reported figure. The verdict then shows that figure with and without the delays.
 
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
@@ -10,19 +10,20 @@ use crate::plan::Load;
 use hdrhistogram::Histogram;
 
 /// The name and quantile of each checked percentile, and the error in µs that is always tolerated. For the median, the
-/// tolerance covers the wake-up latency. For the tail, it covers the timer precision and the length of an event loop
-/// turn.
+/// tolerance covers the wake-up latency. For the higher percentiles, the tolerance covers the timer precision and the
+/// length of an event loop turn.
 const FIGURES: [(&str, f64, u64); 3] = [("p50", 0.5, 200), ("p90", 0.9, 500), ("p99", 0.99, 1_000)];
-/// An error above that tolerance is still accepted up to this fraction of the percentile.
+/// An error that exceeds the tolerance in `FIGURES` is still accepted if it is at most this fraction of the
+/// percentile's value.
 const CHANGE_MAX: f64 = 0.10;
 /// A percentile is checked only if at least this many requests lie above it. With fewer requests the percentile is too
 /// noisy, and a single late request would invalidate the run.
 const SLOWER_MIN: f64 = 5.0;
-/// The maximum utilization of a worker at a fixed rate. It applies only if the read delay is unknown or requests were
-/// not sent, because the worker may then be the bottleneck.
+/// The maximum utilization of a worker at a fixed rate. The limit applies only if the read delay is unknown or too many
+/// requests were not sent. In those cases the worker may have been the bottleneck.
 const BUSY_MAX: f64 = 0.85;
-/// The maximum utilization of a worker in a closed loop, if the read delay is unknown. Replies have to wait for a
-/// worker that is never idle.
+/// The maximum utilization of a worker in a closed loop, if the read delay is unknown. If a worker is never idle,
+/// replies wait before it reads them, and that wait inflates the measured times.
 const BUSY_MAX_CLOSED: f64 = 0.95;
 /// The minimum fraction of the offered requests that must have been sent.
 const SENT_MIN: f64 = 0.99;
@@ -35,9 +36,10 @@ pub(crate) enum InvalidReason {
     Delayed,
     /// A worker was so busy that it may not have offered the requested load.
     Overloaded,
-    /// Requests found no free connection, or none was answered. At a fixed rate that happens when the server is too slow.
+    /// Requests found no free connection, or no request succeeded. At a fixed rate that happens when the server is too
+    /// slow.
     Unanswered,
-    /// The run lacked connections or preloaded keys, or ended early.
+    /// Some connections were not open, some keys were not preloaded, or the run ended early.
     Incomplete,
 }
 
@@ -135,7 +137,8 @@ fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String>
         }
     }
     if changed.is_empty() {
-        // If requests wait for a connection, their long response times hide the read delay, so check the service time.
+        // If requests wait for a connection, their response times are so long that the read delay looks negligible. The
+        // service time excludes that wait, so compare the read delay with the service time too.
         let (service, by) = (at(&times.service, 0.5), at(&times.read_delay, 0.5));
         changed.extend(describe("p50 of the service time", service, by, FIGURES[0].2));
     }

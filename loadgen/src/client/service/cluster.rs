@@ -11,7 +11,7 @@ use machine::{Context, Instant};
 use wire::resp;
 
 impl Client {
-    /// Returns the number of requests that have been sent or are waiting for a connection.
+    /// Returns the number of requests that are waiting for a reply or for a free connection.
     #[inline]
     pub(super) fn in_flight(&self) -> usize {
         let queued = self.routing.as_ref().map_or(0, |routing| routing.queued);

@@ -106,7 +106,7 @@ fn a_stale_slot_map_costs_one_redirect_per_slot_and_loses_no_request() {
     let (result, redirects) = run(requests(2_000), owners, BTreeMap::new());
     assert_eq!((result.answered, result.errors.sum()), (2_000, 0));
     assert_eq!(result.preloaded, 300);
-    // Requests for the same slot that are in flight together are each redirected.
+    // A slot can cause more than one redirect if several requests for that slot are in flight together.
     assert!(redirects > 100 && redirects < 320, "{redirects}");
 }
 
@@ -125,7 +125,7 @@ fn requests_for_a_slot_being_moved_are_redirected_each_time() {
     assert_eq!((result.answered, result.errors.sum()), (2_000, 0));
     let redirected = result.latencies.redirect.len();
     assert!((800..1_200).contains(&redirected), "{redirected}");
-    // A redirected request takes two round trips, and both count.
+    // A redirected request takes two round trips, and its service time includes both.
     let [direct, both] = [0.1, 0.9].map(|quantile| result.latencies.service.value_at_quantile(quantile));
     assert!(both > direct + direct / 2, "{direct} {both}");
 }

@@ -12,8 +12,8 @@ use crate::measurement::ErrorKind;
 use crate::plan::{NextRequest, Protocol, Stage, write_key};
 use machine::{Context, Instant};
 
-/// The maximum number of connections that are reopened at once for due requests. It equals the limit on dials in
-/// flight.
+/// The maximum number of connections that are reopened at the same time because requests are due. This value equals the
+/// limit on dials in flight.
 const DUE_MAX: usize = 128;
 /// The maximum number of redirects that one request follows, as in browsers.
 const REDIRECTS_MAX: u8 = 20;
@@ -42,7 +42,8 @@ impl Client {
         is_last
     }
 
-    /// Sends the request that follows a redirect, on the same connection unless the server is closing it.
+    /// Follows a redirect by sending a request to the new location. The request uses the same connection, unless the
+    /// server is closing that connection.
     fn follow(
         &mut self,
         index: u32,
@@ -122,8 +123,8 @@ impl Client {
         }
     }
 
-    /// Handles a graceful close by queueing the unanswered requests to be resent. The connection has answered at least
-    /// one request, so resending cannot go on forever.
+    /// Handles a graceful close by queueing the unanswered requests to be resent. The server has answered at least one
+    /// request on this connection, so each new connection makes progress and resending cannot go on forever.
     fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
         // A non-zero redirect count makes the request keep its original send time.

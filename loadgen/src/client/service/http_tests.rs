@@ -54,9 +54,9 @@ fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
 
 const CLOSE: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2";
 const UNTIL_CLOSE: &str = "HTTP/1.0 200 OK";
-/// Announces ten bytes, but the server sends only two.
+/// A head that announces a body of ten bytes. The server sends only two.
 const CUT: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 10";
-/// A complete response, followed by the 408 that Node and HAProxy send on an idle connection.
+/// A complete response, followed by the 408 that Node.js and HAProxy send on an idle connection.
 const IDLE: &str =
     "HTTP/1.1 204 No Content\r\n\r\nHTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 2";
 

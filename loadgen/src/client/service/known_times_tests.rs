@@ -1,4 +1,5 @@
-//! Checks percentiles against a simulated server with known response times that drops one request in a hundred.
+//! Checks percentiles against a simulated server. The server has known response times and drops one request in a
+//! hundred.
 
 use super::Client;
 use super::tests::take_commands;

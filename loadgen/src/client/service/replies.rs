@@ -49,8 +49,8 @@ impl Client {
         }
     }
 
-    /// Adds the operation to the history. A read that returned an invalid value has no version, so it is left out and
-    /// counted only as an error.
+    /// Adds the operation to the history. A read that returned an invalid value has no version, so that read is left
+    /// out of the history and is counted only as an error.
     #[inline]
     fn record_history(&mut self, index: u32, request: Request, reply: Reply<'_>, now: Instant) {
         let Some(history) = &mut self.result.history else { return };
@@ -81,8 +81,8 @@ impl Client {
         }
     }
 
-    /// Records a failed request with the time that it waited. Timeouts are detected slightly late, so their wait is
-    /// capped at the configured timeout.
+    /// Records a failed request with the time that it waited. Timeouts are detected slightly late, so the wait of a
+    /// request that timed out is capped at the configured timeout.
     pub(super) fn record_failure(&mut self, kind: ErrorKind, request: &Request, now: Instant) {
         self.forget_redirect(request);
         let given_up =
@@ -93,9 +93,9 @@ impl Client {
 
     /// Counts the errors of a lost connection. If the connection had been established, it is reopened.
     ///
-    /// The first request in flight fails with `kind`, and the others count as lost (or as timeouts, after a timeout).
-    /// If no request was in flight, the connection itself counts as one error. A failed dial in a fixed-rate run is not
-    /// counted, because the requests that could not be sent are counted instead.
+    /// The first request in flight fails with `kind`, and the other requests count as lost. If `kind` is a timeout,
+    /// they all count as timeouts. If no request was in flight, the connection itself counts as one error. A failed
+    /// dial in a fixed-rate run is not counted, because the requests that could not be sent are counted instead.
     pub(super) fn on_connection_lost(&mut self, index: u32, kind: ErrorKind, now: Instant) {
         let stage = self.stage;
         let reads_back = stage == Stage::ReadingBack;
@@ -142,7 +142,8 @@ impl Client {
                     // The server is unreachable. The remaining dials would only time out too, one batch after another.
                     self.dialler.want_only(core::iter::empty());
                 }
-                // A run without a duration does not retry, because it would wait forever for a server that is gone.
+                // A run without a duration does not retry failed dials, because the run would otherwise wait forever
+                // for a server that is gone.
                 if reads_back || stage == Stage::Running && self.load.duration.is_some() {
                     self.dialler.retry(index, now);
                 }

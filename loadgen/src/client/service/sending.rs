@@ -104,7 +104,8 @@ impl Client {
         }
     }
 
-    /// Sends the login commands on a new connection. Before the run, it also sends a ping if the protocol has one.
+    /// Sends the login commands on a new connection. In the connecting stage, a ping is sent too if the protocol has
+    /// one. Returns the requests that were sent.
     pub(super) fn send_setup(
         &mut self,
         conn: ConnId,

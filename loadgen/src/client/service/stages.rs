@@ -116,7 +116,7 @@ impl Client {
         self.result.cut_short = early;
         self.window.until = Some(until);
         self.stage = Stage::Draining;
-        // Allow the last requests their full timeout, plus the ticks needed to detect it.
+        // Wait for the full timeout of the last requests, plus the ticks that are needed to detect a timeout.
         let grace_period = self.load.timeout + TICK * (2 * OVERDUE_TICKS as u32);
         self.give_up_at = Some(self.give_up_at.unwrap_or(cx.now() + grace_period));
         self.advance(cx);
@@ -196,7 +196,8 @@ impl Client {
         self.expire_queued(cx.now() + TICK, cx.now());
     }
 
-    /// Closes the connections in this tick's share that have a request sent before `then`.
+    /// Checks this tick's share of the connections, and closes each connection whose oldest unanswered request was sent
+    /// before `then`.
     fn close_overdue(&mut self, then: Instant, cx: &mut impl Context<Message = Message>) {
         let (count, part) = (u64::from(self.connections.count()), self.ticks % OVERDUE_TICKS);
         let [mut from, until] = [part, part + 1].map(|part| (count * part).div_ceil(OVERDUE_TICKS) as u32);

@@ -1,5 +1,5 @@
-//! Checks the client's measurements in simulated time, against a small server that can stall, send wrong replies or not
-//! reply.
+//! Checks the client's measurements in simulated time, against a small server that can stall, send wrong replies or
+//! stay silent.
 
 use super::Client;
 use crate::measurement::{ErrorKind, Statistics};
@@ -211,7 +211,8 @@ fn requests_unsent_at_the_end_are_counted() {
     );
 }
 
-/// The server disappears halfway through the run. Each request must count once, however many dials fail.
+/// The server disappears halfway through the run. Each request must be counted once, regardless of the number of failed
+/// dials.
 #[test]
 fn failed_dials_do_not_count_as_requests_at_a_fixed_rate() {
     let load = Load { rate: per_second(100), connections: 5, duration: Some(seconds(10)), ..load() };

@@ -1,7 +1,7 @@
-//! `loadgen agent`: serves one run at a time. Each run gets its own process, so that it cannot affect the next one.
+//! `loadgen agent`: serves one run at a time. Each run gets its own process, so that one run cannot affect the next.
 //!
-//! An agent generates load for anyone who can reach it. It therefore listens only on loopback unless it has a key or
-//! `--insecure-open` is given, and it refuses runs that read or write files.
+//! An agent generates load for anyone who can reach it. The agent therefore listens only on loopback, unless
+//! `--key-file` or `--insecure-open` is given. It also refuses runs that read or write files.
 
 use super::handshake::{handshake, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};

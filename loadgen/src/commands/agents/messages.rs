@@ -48,8 +48,8 @@ pub(super) fn send(stream: &mut TcpStream, message: &impl Serialize) -> Result<(
     sent.map_err(|error| error.to_string())
 }
 
-/// Receives a message, waiting up to `timeout` for it to begin. The buffer grows as bytes arrive, and is not allocated
-/// from the announced length.
+/// Receives a message, waiting up to `timeout` for it to begin. The buffer grows as bytes arrive, so a peer cannot
+/// cause a large allocation merely by announcing a large length.
 pub(super) fn receive<T: DeserializeOwned>(stream: &mut TcpStream, timeout: Duration) -> Result<T, String> {
     let wrong = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => "the peer closed the connection".to_owned(),

@@ -1,5 +1,5 @@
-//! The child process that an agent starts for each run. The child's standard output is one end of a socket pair, so
-//! each process sees end of file when the other exits for any reason.
+//! The child process that an agent starts for each run. The child's standard output is one end of a socket pair, and
+//! the agent holds the other end. Each process therefore reads end of file when the other process exits for any reason.
 
 use std::io::{self, Read};
 use std::net::{Shutdown, TcpStream};

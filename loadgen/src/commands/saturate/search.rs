@@ -61,7 +61,7 @@ impl Search {
         self.choose_rate();
     }
 
-    /// Records a confirmation trial at the best rate. If it failed, the search continues below that rate.
+    /// Records a confirmation trial at the best rate. If the trial failed, the search continues below that rate.
     fn confirm(&mut self, trial: Trial) {
         if trial == Trial::Kept {
             self.confirmations += 1;

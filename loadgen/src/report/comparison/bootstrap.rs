@@ -4,12 +4,13 @@
 //! resampled in blocks (Künsch 1989), because a slow second is often followed by another. The spread of the resampled
 //! percentiles estimates the error.
 //!
-//! Runs vary more than the seconds within a run do, for example because of memory layout or temperature. If a side has
-//! several runs, its error is therefore at least the standard error of the percentiles of those runs.
+//! Latency varies more between runs than between the seconds of one run, for example because of memory layout or
+//! temperature. If a side has several runs, the percentile is therefore also computed for each run, and the side's
+//! error is at least the standard error of those values.
 //!
 //! With few seconds, the bootstrap underestimates the spread. The interval is therefore widened with Student's t
-//! quantile for the degrees of freedom given by the number of blocks. A test on generated pairs checks that the false
-//! alarm rate matches the confidence level.
+//! quantile. The number of blocks determines the degrees of freedom. A test on generated pairs of runs checks that the
+//! false alarm rate matches the confidence level.
 
 use hdrhistogram::Histogram;
 use machine::Rng;
@@ -22,13 +23,14 @@ const CONFIDENCE: f64 = 0.95;
 /// The quantiles that are compared. A typical run has too few requests per second for higher quantiles.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
-/// One row per second of a run, with the count of each value of the [`Scale`].
+/// The histograms of a run, with one row per second. A row holds the number of requests for each latency in the
+/// [`Scale`].
 #[derive(Clone, Debug)]
 struct Seconds {
     rows: Vec<Vec<u32>>,
 }
 
-/// All distinct values of both sides, in µs and in ascending order.
+/// All distinct latencies that occur on either side, in µs and in ascending order.
 #[derive(Clone, Debug)]
 struct Scale {
     values: Vec<u64>,
@@ -111,7 +113,7 @@ fn add(sum: &mut [u64], row: &[u32]) {
 /// All runs of one side.
 struct Side {
     seconds: Seconds,
-    /// For each run, the count of each value of the scale.
+    /// For each run, the number of requests for each latency in the scale.
     runs: Vec<Vec<u64>>,
 }
 
@@ -207,7 +209,8 @@ fn variance(values: &[f64]) -> f64 {
     values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0).max(1.0)
 }
 
-/// Student's quantile for this tail, by the Cornish-Fisher expansion around the normal quantile.
+/// Returns the quantile of Student's t distribution for the tail probability `tail`, using the Cornish-Fisher expansion
+/// around the normal quantile.
 fn student(tail: f64, freedom: f64) -> f64 {
     let z = normal(tail);
     let (z3, z5, z7) = (z.powi(3), z.powi(5), z.powi(7));
@@ -217,7 +220,8 @@ fn student(tail: f64, freedom: f64) -> f64 {
     z + first / freedom + second / freedom.powi(2) + third / freedom.powi(3)
 }
 
-/// The normal quantile for this tail (Abramowitz and Stegun 26.2.23; off by less than 0.00045).
+/// Returns the normal quantile for the tail probability `tail`, using formula 26.2.23 of Abramowitz and Stegun. The
+/// error is below 0.00045.
 fn normal(tail: f64) -> f64 {
     let t = (-2.0 * tail.ln()).sqrt();
     t - (2.515_517 + 0.802_853 * t + 0.010_328 * t * t)
