@@ -35,8 +35,8 @@ struct Connection {
     since: Instant,
 }
 
-/// Sends load to `server` for `duration`, and then stops the server. Returns the results as JSON, to which the caller
-/// adds the variant and the round.
+/// Sends load to `server` for `duration`, and then stops the server. Returns the results as a JSON object. The caller
+/// adds the variant's name and the round number to that object.
 pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) -> Value {
     assert!(core_affinity::set_for_current(core_affinity::CoreId { id: core }), "cannot pin to core {core}");
     let batch = REQUEST.repeat(load.pipeline);

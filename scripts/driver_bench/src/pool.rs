@@ -1,4 +1,4 @@
-//! A ring of provided buffers, from which the kernel picks when data arrives (io_uring_register_buf_ring(3)).
+//! A ring of provided buffers, from which the kernel picks a buffer when data arrives (io_uring_register_buf_ring(3)).
 
 use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
@@ -67,8 +67,8 @@ impl Pool {
     /// Returns the next `length` unconsumed bytes of the buffer `number`.
     pub(crate) fn piece(&self, number: u16, length: usize) -> &[u8] {
         let start = usize::from(number) * self.size + self.used[usize::from(number)];
-        // SAFETY: a completion reported that the kernel wrote these bytes. It does not write them again until the
-        // buffer is returned.
+        // SAFETY: a completion reported that the kernel wrote these bytes. The kernel does not write them again until
+        // the buffer is returned.
         unsafe { std::slice::from_raw_parts(self.bytes.start.add(start), length) }
     }
 
@@ -87,7 +87,7 @@ impl Pool {
         })
     }
 
-    /// Returns a buffer to the kernel, which sees it after the next [`publish`](Self::publish).
+    /// Gives a buffer back to the kernel. The kernel sees the buffer after the next [`publish`](Self::publish).
     pub(crate) fn give(&mut self, number: u16) {
         let place = self.tail & (self.count - 1);
         self.order[usize::from(place)] = number;

@@ -34,7 +34,7 @@ impl Ring {
 
     /// Queues an entry. The memory that it points to must stay valid until it completes.
     pub(crate) fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: both sides keep buffers and sockets until the ring is gone.
+        // SAFETY: the client and the server keep their buffers and sockets until the ring has been dropped.
         while unsafe { self.uring.submission().push(entry) }.is_err() {
             self.submit(0);
         }

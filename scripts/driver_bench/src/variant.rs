@@ -16,7 +16,8 @@ pub(crate) enum Receive {
 /// How replies are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Send {
-    /// One system call per connection with pending replies, after all available completions.
+    /// After all available completions have been processed, one system call is made for each connection that has
+    /// pending replies.
     Direct,
     /// A system call after each completion.
     AtOnce,
@@ -29,7 +30,7 @@ pub(crate) enum Send {
 /// When the kernel runs the task work for a completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
-    /// When completions are asked for (SINGLE_ISSUER, DEFER_TASKRUN).
+    /// When the thread asks for completions (SINGLE_ISSUER, DEFER_TASKRUN).
     Deferred,
     /// At the next system call (COOP_TASKRUN).
     Cooperative,

@@ -1,5 +1,6 @@
-//! The reactor's own channels: a service on two cores, one of which sends requests that the other echoes. The messages
-//! of one event loop turn travel in one batch, so these channels batch automatically when many messages are in flight.
+//! Measures the reactor's own channels with a service on two cores. One core sends requests, and the other core echoes
+//! them. The messages of one event loop turn travel in one batch, so these channels batch automatically when many
+//! messages are in flight.
 
 use crate::message::{ArchivedMessage, Message};
 use crate::workload::{Asker, Outcome, Workload};
@@ -62,7 +63,8 @@ pub(crate) fn run(workload: Workload, spin: Duration) -> Outcome {
     let mut config = reactor::RuntimeConfig::new("hopper", workload);
     config.cores = vec![workload.asker, workload.answerer];
     config.spin = spin;
-    // Suppress warnings about slow steps. Here they are caused by other programs, and they show in the round trips.
+    // Suppress warnings about slow steps. In this benchmark, slow steps are caused by other programs on the machine,
+    // and the measured round trips already include them.
     config.warn = |_| {};
     let shards = reactor::run::<Hopper>(config).unwrap_or_else(|fatal| {
         eprintln!("hop_bench: {}", fatal.sentence);

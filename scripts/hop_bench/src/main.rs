@@ -1,8 +1,8 @@
 //! Measures round trips between two cores over the reactor's channels (lanes) and over other channels.
 //!
-//! Every variant carries the same 64-byte request in one of our envelopes, written by rkyv and read in place, and uses
-//! the same closed loop. A polled channel is fast but occupies a whole core. Variants are therefore named after how
-//! they wait, and only variants that wait in the same way are comparable.
+//! Every variant carries the same 64-byte request in one of the reactor's envelopes, and uses the same closed loop.
+//! Requests are serialized with rkyv and read in place. A polled channel is fast but occupies a whole core. Variants
+//! are therefore named after how they wait, and only variants that wait in the same way are comparable.
 //!
 //! `hop_bench --cores A,B --seconds S --rounds N` prints a line of JSON for each variant, load and round.
 
@@ -18,7 +18,7 @@ use workload::{Outcome, Workload};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The loads to measure, each as the number of messages in flight and the number of messages per envelope.
+/// The loads to measure. Each pair holds the number of messages in flight and the number of messages per envelope.
 const LOADS: [(usize, usize); 3] = [(1, 1), (1024, 1), (1024, 32)];
 /// How long a core polls before it sleeps, in the spinning variants.
 const SPIN: Duration = Duration::from_millis(1);

@@ -32,7 +32,7 @@ pub(crate) struct Asker {
     round_trips: Histogram<u64>,
 }
 
-/// The results as JSON, to which the caller adds the variant and the round.
+/// The results as a JSON object. The caller adds the variant's name and the round number to that object.
 pub(crate) type Outcome = Value;
 
 impl Asker {

@@ -1,5 +1,5 @@
-//! `scripts/bench`: runs scenarios from `loadgen/scenarios` against dht and then against redis-server on the same core,
-//! if redis-server is installed. The script also runs the stall experiment.
+//! `scripts/bench`: runs scenarios from `loadgen/scenarios` against dht. If redis-server is installed, each scenario
+//! then runs against redis-server on the same core. The script also runs the stall experiment.
 
 mod stall;
 
@@ -110,7 +110,8 @@ fn run_scenario(root: &Path, options: &Options, name: &str, server: &Server) -> 
     command.args(&options.options).stderr(Stdio::inherit());
     let output = command.output().map_err(|error| format!("loadgen cannot be run: {error}"))?;
     let table = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    // Status 7 is an unexpected verdict, which the table shows. Only a failure to run is an error.
+    // Exit status 7 means that a verdict was unexpected, and the table already shows that verdict. Only a failure to
+    // run is an error.
     match output.status.code() {
         Some(0 | 7) => Ok(table),
         _ => Err(format!("{name}: loadgen ended with {}", output.status)),

@@ -1,9 +1,9 @@
 //! `scripts/flamegraph`: profiles a server under load. It produces a flame graph and tables of the most expensive
 //! symbols and groups.
 //!
-//! Link-time optimization inlines most functions, so frame pointers alone show few of them. Each address is therefore
-//! expanded into its inlined functions with addr2line. This makes the parser visible, for example, although it has no
-//! stack frame of its own.
+//! Link-time optimization inlines most functions, so stacks that are based only on frame pointers show few functions.
+//! Each address is therefore expanded into its inlined functions with addr2line. This makes the parser visible, for
+//! example, although it has no stack frame of its own.
 
 mod drawing;
 mod group;
@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The sampling frequency in Hz. It is a prime, so that it does not synchronize with timers.
+/// The sampling frequency in Hz. It is a prime, so that sampling does not synchronize with timers.
 const SAMPLE_HZ: &str = "1999";
 /// The number of seconds by which the client's run exceeds the sampling time.
 const SPARE_SECONDS: u64 = 3;
@@ -131,7 +131,8 @@ pub(crate) fn drawn(folded: &str, title: &str) -> String {
 /// The `perf` arguments that produce the input for [`folded`].
 pub(crate) const SCRIPT: [&str; 4] = stack::SCRIPT;
 
-/// Converts `perf script` output, possibly from another machine, into folded stacks and each group's share.
+/// Converts `perf script` output, possibly from another machine, into folded stacks. Also returns each group's share of
+/// the samples.
 pub(crate) fn folded(printed: &str, program: &Path) -> Result<(String, Vec<(String, f64)>), String> {
     let stacks = Stacks::printed(printed, program)?;
     let mut groups: BTreeMap<Group, u64> = BTreeMap::new();

@@ -2,9 +2,9 @@
 //! machine in one run.
 //!
 //! The benchmarks cover requests per CPU-second, memory per key, behaviour at a memory limit, and the cost of a request
-//! that crosses cores. To be fair on a machine with few cores, the server gets one core and the load another, and all
-//! servers get the same requests. Where the load must share the server's cores, the report says so and compares the
-//! server's CPU time instead of wall-clock time.
+//! that crosses cores. To be fair on a machine with few cores, the server gets one core and the load generator gets
+//! another, and all servers get the same requests. Where the load generator must share the server's cores, the report
+//! says so and compares the server's CPU time instead of wall-clock time.
 
 mod bench;
 pub(crate) mod comparison;

@@ -3,8 +3,8 @@
 //!
 //! `dht` is the classic experiment (see `report::published`). Each client puts, gets and then deletes its own 100,000
 //! keys with one request in flight, and each round adds clients. No node may be left running: each node exits when its
-//! standard input closes, and that input is a pipe from this process. The nodes therefore exit however this process
-//! ends.
+//! standard input closes, and that input is a pipe from this process. The nodes therefore exit even if this process
+//! crashes or is killed.
 
 mod cluster;
 mod ec2;

@@ -1,5 +1,5 @@
 //! Minimal bar and line charts in SVG. They need no scripts or fonts, and their colours are distinguishable on both
-//! white and black.
+//! white and black backgrounds.
 
 use std::fmt::Write as _;
 
@@ -23,7 +23,7 @@ const COLOURS: [&str; 8] =
 pub(super) struct Bars {
     pub(super) title: String,
     pub(super) unit: String,
-    /// Names and values from 0 to 1.
+    /// Each group's name and the values of its bars. Values range from 0 to 1.
     pub(super) groups: Vec<(String, Vec<f64>)>,
     /// The height of every bar under a perfectly even distribution.
     pub(super) even: f64,
@@ -36,7 +36,7 @@ pub(crate) struct Lines {
     /// The ticks of the x axis, with their labels.
     pub(crate) marks: Vec<(f64, String)>,
     pub(crate) unit: &'static str,
-    /// Names and points, in order.
+    /// Each line's name and its points, in drawing order.
     pub(crate) lines: Vec<(String, Vec<(f64, f64)>)>,
 }
 

@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 /// The experiment fails if a replacement takes longer than this to respond.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The minimum pause between a replacement becoming healthy and the next failure, and the maximum extra time added to
-/// that pause. The pause varies so that failures fall at different points between two heartbeats.
+/// After a replacement has become healthy, the experiment pauses before it injects the next failure. The pause is
+/// `PAUSE_MIN` plus up to `PAUSE_EXTRA_MAX`. The pause varies so that failures fall at different points between two
+/// heartbeats.
 const PAUSE_MIN: Duration = Duration::from_millis(150);
 const PAUSE_EXTRA_MAX: Duration = Duration::from_millis(250);
 

@@ -1,7 +1,7 @@
 //! Generates HTTP load at a fixed rate over several connections, and collects the results.
 //!
-//! Latency is measured from when a request was due, not from when it was sent. A slow response therefore also counts
-//! against the requests that had to wait behind it.
+//! Latency is measured from when a request was due, not from when it was sent. A slow response therefore also increases
+//! the latency of the requests that had to wait behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};

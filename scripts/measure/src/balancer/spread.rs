@@ -1,7 +1,8 @@
-//! Sends 10,000 concurrent requests to two to six replicas with each ring, and counts the requests per replica.
+//! Sends 10,000 concurrent requests through the balancer and counts the requests that each replica answers. This is
+//! repeated for each hash ring and for each replica count from two to six.
 //!
-//! All connections are opened first. A request is then written to each, and only after that are responses read. All
-//! requests are therefore sent before any client has read its response.
+//! All connections are opened first. A request is then written to each connection, and only after that are responses
+//! read. All requests are therefore sent before any client has read its response.
 
 use super::chart::{self, Bars, Lines};
 use super::load::{answer, connected, number, send};

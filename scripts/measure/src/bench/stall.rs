@@ -1,8 +1,8 @@
 //! Demonstrates the latency that a closed loop misses (coordinated omission).
 //!
 //! A small server stalls for 200 ms every 2 s. loadgen sends to it at a fixed rate. redis-benchmark is a closed loop,
-//! so each of its connections sees a stall only once and sends nothing during it. The true distribution can be
-//! calculated: one in ten evenly spaced requests arrives during a stall and waits until the stall ends.
+//! so each of its connections sees a stall only once and sends nothing more until the stall ends. The true distribution
+//! can be calculated: one in ten evenly spaced requests arrives during a stall and waits until the stall ends.
 
 use crate::balancer::chart::{self, Lines};
 use crate::peers::process::output;

@@ -1,6 +1,6 @@
 //! Draws a flame graph (Gregg, "The flame graph", CACM 2016). Each frame is a box as wide as its share of the samples,
-//! on top of its caller's box. The drawing is implemented here because the usual crate has a licence that `deny.toml`
-//! does not allow, and little code is needed.
+//! and is drawn on top of its caller's box. The drawing is implemented here because the usual crate has a licence that
+//! `deny.toml` does not allow, and little code is needed.
 
 use super::stack::Stacks;
 use std::fmt::Write as _;
@@ -85,7 +85,8 @@ fn boxes(stacks: &Stacks) -> Vec<Box<'_>> {
     boxes
 }
 
-/// Kernel frames are orange, ours are green and others are yellow. The shade is derived from the name.
+/// Returns a frame's colour. Kernel frames are orange, Ringwise frames are green and all other frames are yellow. The
+/// shade is derived from the name.
 fn colour(name: &str) -> String {
     let sum = name.bytes().fold(7_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte)));
     let ours = ["dht::", "state::", "wire::", "machine::", "reactor::"];

@@ -1,7 +1,7 @@
-//! Assigns each sample to a group. The innermost frame that matches a group decides.
+//! Assigns each sample to a group. The innermost frame that matches any group determines the sample's group.
 //!
-//! Kernel time is attributed to the system call that led to it. On loopback, the peer's receive path runs inside our
-//! send call, so it counts as sending.
+//! Kernel time is attributed to the system call that led to it. On loopback, the peer's receive path runs inside the
+//! server's send call, so the time spent on that path counts as sending.
 
 use crate::named::named;
 
@@ -23,7 +23,7 @@ named! {
     }
 }
 
-/// Substrings of frame names for each group. The first matching row decides.
+/// Substrings of frame names for each group. A frame belongs to the group of the first row that matches.
 const MARKS: &[(Group, &[&str])] = &[
     (
         Group::Allocator,
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn innermost_matching_frame_decides() {
+    fn innermost_matching_frame_determines_the_group() {
         check("reactor::turn;dht::dispatch;wire::resp::Plain::read;core::slice::get", Group::Parse);
         check("reactor::turn;dht::dispatch;state::table::Table::get;memmove", Group::Table);
         check("reactor::turn;dht::dispatch", Group::Shard);

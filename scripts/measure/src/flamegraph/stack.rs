@@ -100,7 +100,8 @@ impl Stacks {
     }
 }
 
-/// Parses blocks separated by empty lines. Each has a thread name, then one frame per line, innermost first.
+/// Parses blocks separated by empty lines. Each block has a thread name and then one frame per line, with the innermost
+/// frame first.
 fn parse(text: &str) -> Vec<Vec<Frame>> {
     let blocks = text.split("\n\n").map(|block| {
         block
@@ -121,8 +122,8 @@ fn frame(line: &str) -> Option<Frame> {
     Some(Frame { address: u64::from_str_radix(address, 16).ok()?, symbol, file: file.to_owned() })
 }
 
-/// Returns the depth and the offset to look up for each frame in `program`. The address of an outer frame is a return
-/// address, so 1 is subtracted to get an address inside the call instruction.
+/// For each frame that belongs to `program`, returns the frame's depth and the file offset to look up with addr2line.
+/// The address of an outer frame is a return address, so 1 is subtracted to get an address inside the call instruction.
 fn places(stack: &[Frame], program: &str) -> Vec<(usize, u64)> {
     let own = stack.iter().enumerate().filter(|(_, frame)| frame.file == program);
     own.map(|(depth, frame)| (depth, frame.address - u64::from(depth > 0))).collect()
@@ -148,7 +149,8 @@ fn unfold(program: &Path, places: &BTreeSet<u64>) -> Result<BTreeMap<u64, Vec<St
     Ok(by_address.into_iter().filter_map(place).collect())
 }
 
-/// Parses addr2line's output: each address is followed by two lines per function, its name and its source location.
+/// Parses addr2line's output: each address is followed by two lines per function. The first line has the function's
+/// name, and the second has its source location.
 fn functions(text: &str) -> BTreeMap<u64, Vec<String>> {
     let mut all: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     let (mut place, mut is_name) = (0, true);

@@ -6,8 +6,9 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
-/// Runs a benchmark program on the first and last cores and prints each result as it arrives. `option` and `duration`
-/// set the length of each measurement. Returns the results and the two cores.
+/// Runs a benchmark program on the first and last cores and prints each result as it arrives. `option` is the name of
+/// the program's option for the length of a measurement, and `duration` is its value. Returns the results and the
+/// numbers of the two cores.
 ///
 /// # Errors
 /// Fails if only one core is available, or if the program fails or prints something unexpected.

@@ -1,8 +1,8 @@
 //! Compares dht with redis-server, memcached and minimal io_uring and epoll servers. Each server runs on one core, and
 //! the client on another.
 //!
-//! Each workload is called a cell. Within a cell the servers alternate, with a fresh process for each run. They are
-//! compared by requests per second of server CPU time.
+//! Each workload is called a cell. Within a cell the servers alternate, with a fresh process for each run. The servers
+//! are compared by the number of requests that they answer per second of their own CPU time.
 
 pub(crate) mod cell;
 pub(crate) mod client;
@@ -159,7 +159,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Copies the cells of an earlier run that this run does not measure again.
+    /// Copies the results of an earlier run into `outcomes`, except for the cells that this run measures again.
     fn join(&self, before: &Value, outcomes: &mut Outcomes) -> Result<(), String> {
         let now = self.with_settings(outcomes.json());
         if ["seconds", "rounds", "first"].iter().any(|setting| before[setting] != now[setting]) {
@@ -174,7 +174,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the path to pass to `Server::start`, or `None` if the server needs `--bare` and it was not given.
+    /// Returns the path to pass to `Server::start`, or `None` if the server needs `--bare` and that option was not
+    /// given.
     fn program(&self, kind: Kind) -> Option<PathBuf> {
         match kind {
             Kind::BareUring | Kind::BareUringSpinning => Some(self.clients.bare.as_ref()?.join("kv_uring")),
@@ -252,7 +253,8 @@ impl Plan {
         }
     }
 
-    /// Adds the settings that all parts of a run must share.
+    /// Adds the duration and the number of rounds to `json`. A later partial run can extend the saved run only if it
+    /// has the same settings.
     fn with_settings(&self, mut json: Value) -> Value {
         json["seconds"] = self.clients.duration.as_secs().into();
         json["rounds"] = self.rounds.into();

@@ -1,8 +1,8 @@
 //! Offers the same request rate to dht on one core and on all cores, and compares CPU time per request, the share of
 //! requests that cross cores, and latency.
 //!
-//! The load runs on the last core, which dht also uses in the second case. The result therefore does not show how dht
-//! scales. Instead, it shows the overhead of sharding when one core would be enough.
+//! The load generator runs on the last core, which dht also uses when it runs on all cores. The result therefore does
+//! not show how dht scales. Instead, it shows the overhead of sharding when one core would be enough.
 
 use super::comparison::cell::{Cell, Operation, Size};
 use super::comparison::client::{ClientKind, Clients, Sample, require_file};
@@ -46,7 +46,7 @@ pub(super) fn measure(root: &Path, dht: &Path, options: &Options) -> Result<Resu
     let [first, _, ..] = &cores[..] else {
         return Err("This benchmark needs at least two cores, but only one is available.".to_owned());
     };
-    // Polling would take CPU time from the server, which shares the load's core.
+    // Polling would take CPU time from the server, which shares a core with the load generator.
     let clients = Clients {
         spins: false,
         rate: Some(options.rate),

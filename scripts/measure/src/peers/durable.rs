@@ -75,7 +75,7 @@ struct Row {
     kept: Durability,
     kind: Kind,
     samples: Vec<Sample>,
-    /// The `log_groups` field of INFO in the last round.
+    /// The sizes of dht's group commits in the last round, as reported by the `log_groups` field of INFO.
     groups: String,
 }
 

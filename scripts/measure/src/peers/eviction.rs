@@ -1,9 +1,9 @@
-//! Measures the hit ratio and memory use of a read-through cache with zipfian keys, of which half fit within the memory
-//! limit.
+//! Measures the hit ratio and memory use of a read-through cache with zipfian keys. Only half of the data fits within
+//! the memory limit.
 //!
-//! A server applies the limit to the memory that it accounts for, which differs from its resident memory. Both values
-//! are sampled throughout the run. The excess of resident memory over the limit is reported but not treated as a
-//! failure.
+//! A server applies the limit to its own count of used memory (`used_memory`), which differs from its resident memory.
+//! Both values are sampled throughout the run. The excess of resident memory over the limit is reported but not treated
+//! as a failure.
 
 use super::process::split_cores;
 use super::record::{Columns, Results, Table, mebibytes};
@@ -15,7 +15,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// The number of reads sent together. Their misses are then written together, so a repeated key may miss twice.
+/// The number of reads sent together. The keys that were not found are written only after the whole batch, so a key
+/// that occurs twice in a batch may miss twice.
 const BATCH: usize = 64;
 /// The number of memory samples in a run.
 const SAMPLES: u64 = 100;

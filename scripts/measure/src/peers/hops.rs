@@ -1,8 +1,8 @@
 //! Measures the cost of a request that arrives on a core that does not own its key. The same reads are sent through the
 //! shared port, where any core may accept the connection, and through the port of each key's owner.
 //!
-//! Load and server share the machine's cores, so wall-clock rates mean little. The comparison uses the server's CPU
-//! time per request. The ports alternate between rounds, and the median is reported.
+//! The load generator and the server share the machine's cores, so wall-clock rates mean little. The comparison uses
+//! the server's CPU time per request. The ports alternate between rounds, and the median is reported.
 
 use super::owners::Owners;
 use super::process::allowed_cores;
@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 const KEYS: usize = 100_000;
 /// The pipeline depths to measure.
 const PIPELINES: [usize; 2] = [1, 16];
-/// The factor by which a pipelined round sends more requests. Pipelined requests are cheaper, so more of them are
-/// needed for a round to span many CPU time ticks.
+/// A pipelined round sends this many times as many requests as a round without pipelining. Pipelined requests are
+/// cheaper, so more of them are needed for a round to span many CPU time ticks.
 const MORE_PIPELINED: usize = 4;
 /// The time limit of a round, which keeps the whole run under 90 s.
 const ROUND_MAX: Duration = Duration::from_secs(5);
@@ -80,7 +80,7 @@ struct Bench {
     server: Server,
     owners: Owners,
     reads: Vec<Vec<Vec<u8>>>,
-    /// The hops caused by reading the hop counter itself.
+    /// The number of hops (requests between cores) that one query of the hop counter causes.
     hops_per_query: u64,
 }
 
@@ -136,7 +136,8 @@ impl Bench {
         self.server.client()?.info("stats")?.number("core_hops")
     }
 
-    /// Returns the hops since `before`, excluding those of this query.
+    /// Returns the number of hops since the counter had the value `before`. The hops caused by querying the counter are
+    /// excluded.
     fn hops_since(&self, before: u64) -> Result<u64, String> {
         Ok(self.hops()?.saturating_sub(before + self.hops_per_query))
     }
@@ -331,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn median_is_per_port_and_depth() {
+    fn median_is_computed_per_port_and_pipeline_depth() {
         let round = |port, pipeline, cpu_seconds| Round {
             port,
             pipeline,

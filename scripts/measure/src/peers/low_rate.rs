@@ -29,7 +29,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 struct Effort {
     /// The target number of responses per measurement, within the time limits.
     answers: f64,
-    /// The minimum and maximum duration of a cell, in seconds.
+    /// The minimum and maximum duration of one measurement, in seconds.
     seconds: (f64, f64),
     /// The duration of the idle measurement.
     idle: Duration,
@@ -135,7 +135,8 @@ struct Cell {
 }
 
 impl Cell {
-    /// Measures `services` concurrently. All follow the same schedule, offset so that their requests do not coincide.
+    /// Measures `services` concurrently. All services get the same schedule, but each starts at a slightly different
+    /// time, so that their requests do not coincide.
     fn measure(&self, services: &[Service]) -> Result<Vec<Sample>, String> {
         let clients = usize::from(self.clients);
         let requests = (self.within.as_secs_f64() * f64::from(self.rate)).round() as usize;

@@ -18,7 +18,8 @@ pub(super) struct Options {
     keys: u64,
 }
 
-/// Generates the key and value for an index. Values are not plain numbers, which servers may store specially.
+/// Generates the key and value for an index. Values are not plain numbers, because servers may store numbers in a more
+/// compact form.
 type Pair = fn(u64) -> (String, String);
 
 /// A key such as `key:000000000042`, with a unique 32-byte value.

@@ -1,5 +1,5 @@
-//! Compares our HTTP server with nginx on a 1 kB response, which nginx serves both from memory and from a file. Each
-//! server runs on one core, and wrk on another.
+//! Compares our HTTP server with nginx on a 1 kB response. nginx is measured twice: serving the response from memory,
+//! and serving it from a file. Each server runs on one core, and wrk on another.
 
 use super::process::{Process, free_port, pinned, require, split_cores};
 use super::proxies::nginx;

@@ -93,7 +93,8 @@ impl Process {
         }
     }
 
-    /// Returns whether the program succeeded and all its output, or `None` while it is still running.
+    /// Returns `None` while the program is still running. After it has exited, returns a success flag and the program's
+    /// complete output.
     pub(crate) fn finished(&mut self) -> Result<Option<(bool, String)>, String> {
         let status =
             self.child.try_wait().map_err(|error| format!("cannot wait for {}: {error}", self.name))?;
@@ -155,14 +156,16 @@ impl Drop for Process {
     }
 }
 
-/// Returns a command prefix that sends `signal` to the program when this thread exits for any reason.
+/// Returns a command to which the caller appends a program and its arguments. The kernel sends `signal` to that program
+/// when this thread exits for any reason.
 pub(crate) fn with_parent_death_signal(signal: &str) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", signal]);
     command
 }
 
-/// Returns a command prefix that pins the program to `cores` and kills it when this thread exits.
+/// Returns a command to which the caller appends a program and its arguments. That program is pinned to `cores` and is
+/// killed when this thread exits.
 pub(crate) fn pinned(cores: &str) -> Command {
     let mut command = Command::new("taskset");
     command.args(["-c", cores, "setpriv", "--pdeathsig", "KILL"]);

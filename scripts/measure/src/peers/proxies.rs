@@ -1,10 +1,11 @@
 //! Compares the balancer on one core with haproxy, nginx and minimal relays that parse nothing. wrk generates the load,
 //! and all proxies forward to the same replicas, which respond with 1 kB.
 //!
-//! The proxies are limited as equally as possible. The replicas are four ports of one nginx. The balancer and haproxy
-//! allow 256 requests in flight per replica and queue the rest. The free version of nginx has no such queue and is
-//! unlimited, and the relays use one upstream connection per client. The replicas and wrk share the other core and
-//! saturate first, so the comparison uses requests per CPU-second of the proxy.
+//! The proxies get limits that are as similar as possible. The replicas are four ports of one nginx. The balancer and
+//! haproxy allow 256 requests in flight per replica and queue the rest. The free version of nginx has no such queue and
+//! no limit on requests in flight. The relays use one upstream connection per client. The replicas and wrk share a
+//! second core, which saturates before the proxy's core does, so the comparison uses requests per CPU-second of the
+//! proxy.
 
 use super::process::{Process, free_port, pinned, require, split_cores, with_parent_death_signal};
 use super::record::{Columns, Results, Table, write_all};
@@ -101,7 +102,7 @@ pub(super) fn measure(root: &Path, program: Option<&Path>, options: &Options) ->
 }
 
 impl Setup<'_> {
-    /// Starts the replicas: one nginx on several ports, on the load's core.
+    /// Starts the replicas, which are several ports of one nginx process. That process runs on the same core as wrk.
     fn origin(&self) -> Result<Process, String> {
         let listen: String = self.replicas.iter().map(|at| format!("listen {at} backlog=4096; ")).collect();
         let body = "k".repeat(BYTES);
@@ -199,7 +200,7 @@ impl Setup<'_> {
 }
 
 /// Writes a configuration for a single nginx process without an access log, and appends nginx's arguments to `command`.
-/// All paths are inside `folder`, so it does not need root.
+/// All paths are inside `folder`, so nginx does not need root.
 pub(super) fn nginx(
     command: &mut Command,
     folder: &Path,

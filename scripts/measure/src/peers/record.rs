@@ -130,7 +130,8 @@ impl Environment {
     /// Collects the environment. The recorded command is `script` followed by this process's arguments.
     pub(crate) fn gather(root: &Path, load_before: &str, script: &str) -> Self {
         let arguments: Vec<String> = std::env::args().skip(2).map(|word| without_folder(&word)).collect();
-        // Changes to results and Markdown files do not affect the programs, so they do not mark the commit as changed.
+        // Changes to results and Markdown files do not affect the programs, so they do not count as uncommitted
+        // changes.
         let git_status =
             ["status", "--porcelain", "--untracked-files=no", "--", ".", ":!bench-results", ":!*.md"];
         let changed = !output_of("git", &git_status, root).is_empty();
@@ -153,14 +154,15 @@ impl Environment {
         }))
     }
 
-    /// Restores the absolute paths in the command, for a report that is not recorded in the repository.
+    /// Restores the absolute paths that `gather` removed from the command. Use this for a report that is not recorded
+    /// in the repository.
     pub(crate) fn with_paths(mut self, script: &str) -> Self {
         let arguments: Vec<String> = std::env::args().skip(2).collect();
         self.0["command"] = format!("{script} {}", arguments.join(" ")).into();
         self
     }
 
-    /// Prepends the command of the saved run that this run extends.
+    /// If this run extends the saved run `kept`, prepends the saved run's command to this run's command.
     pub(super) fn after(mut self, kept: Option<&Value>) -> Self {
         if let Some(before) = kept.and_then(|kept| kept["environment"]["command"].as_str()) {
             self.0["command"] = format!("{before}; {}", self.text("command")).into();

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// The timeout for the reply to a readiness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The servers' client limit: 10,000 plus some for filling and queries. The open file limit must allow that many
-/// connections.
+/// The servers' client limit: 10,000 connections for the load, plus spare connections for filling and querying the
+/// server. The open file limit must allow that many connections.
 const CLIENTS_MAX: u32 = 12_000;
 /// The listen backlog, sized so that none of 10,000 simultaneous connections is lost.
 const BACKLOG: u32 = 4096;
@@ -63,7 +63,8 @@ impl Server {
                 command.args(["redis-server", "--save", "", "--loglevel", "warning"]);
                 format!("--bind 127.0.0.1 --port {port} --maxclients {CLIENTS_MAX} --tcp-backlog {BACKLOG}")
             }
-            // One worker thread, because the other servers get one core. Its background threads share that core.
+            // memcached gets one worker thread, because the other servers get one core. Its background threads share
+            // that core.
             Kind::Memcached => {
                 require("memcached", "memcached")?;
                 command.args(["memcached", "--threads", "1", "--user", "root", "--udp-port", "0"]);

@@ -1,7 +1,7 @@
 //! Measures HTTP servers with wrk. The servers alternate, with a fresh process for each run.
 //!
-//! They are compared by responses per second of server CPU time. The CPU time covers the whole run including connection
-//! setup, because wrk does not report when its measurement begins.
+//! The servers are compared by the number of responses that they send per second of their own CPU time. The CPU time
+//! covers the whole run including connection setup, because wrk does not report when its measurement begins.
 
 use super::process::{Process, output, require};
 use super::record;
@@ -134,7 +134,7 @@ pub(super) fn cost<T: Copy + Ord>(samples: &Samples<T>, connections: u64, kind: 
     median(samples.get(&(connections, kind)).into_iter().flatten().map(Sample::per_cpu_second))
 }
 
-/// Converts all samples to JSON. `name` is the key under which the server is stored.
+/// Converts all samples to JSON. `name` is the JSON key for the server's name.
 pub(super) fn json<T: Display>(samples: &Samples<T>, name: &str) -> Value {
     let sample_json = |(connections, kind): &(u64, T), sample: &Sample| {
         let [p50, p99, p999] = sample.latency_us;

@@ -6,7 +6,7 @@
 
 use super::rng::Rng;
 
-/// A prime larger than any `count`, so multiplying by it modulo `count` is a permutation.
+/// A prime larger than any `count`, so multiplying the ranks by this prime modulo `count` permutes them.
 const SCRAMBLE: u64 = 4_294_967_291;
 
 /// Draws numbers below `count`.

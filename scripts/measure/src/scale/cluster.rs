@@ -37,7 +37,8 @@ impl<'a> Cluster<'a> {
             servers.push(Some(machine.start(&layout.command(number), "node.log")?));
         }
         let mut new = Self { layout, servers, cut: Vec::new() };
-        // Check the front server first: if it failed to start, the nodes may wait for it forever.
+        // Check the front server (the balancer or the faas service) first. If it failed to start, the nodes may wait
+        // for it forever.
         (0..new.servers.len()).rev().try_for_each(|number| new.await_ready(number))?;
         let serving = layout.await_serving();
         // If a server has exited, its error is more useful than the errors of the other servers that could not reach

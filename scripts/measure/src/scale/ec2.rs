@@ -254,8 +254,8 @@ fn ubuntu() -> String {
     )
 }
 
-/// Generates an ssh key for this run, and the cloud-init file that authorizes it, schedules the shutdown and allows
-/// `perf` for ordinary users.
+/// Generates an ssh key for this run, and writes a cloud-init file. That file authorizes the key, schedules the
+/// shutdown and allows `perf` for ordinary users.
 fn write_key(folder: &Path, minutes: u32) -> Result<(), String> {
     let describe_error = |error: std::io::Error| format!("{}: {error}", folder.display());
     std::fs::create_dir_all(folder).map_err(describe_error)?;

@@ -1,9 +1,10 @@
-//! Emulates several machines on this one. Each is a network namespace attached to a bridge, and cgroups limit each node
-//! to a share of the CPUs.
+//! Emulates several machines on this one. Each emulated machine is a network namespace attached to a bridge, and
+//! cgroups limit each node to a share of the CPUs.
 //!
 //! To leave nothing behind, the whole run happens in its own network, mount and PID namespaces. When the first process
-//! exits, the kernel kills all others, and the links, addresses and mounts disappear with them. Cgroups do not belong
-//! to a namespace, so a process outside the namespaces removes them.
+//! in the PID namespace exits, the kernel kills all other processes in it. The links, addresses and mounts then
+//! disappear with the namespaces. Cgroups do not belong to a namespace, so a process outside the namespaces removes
+//! them.
 
 use super::machine::{CleanupGuard, Machine, Provider, Role, Wanted};
 use crate::peers::process::{allowed_cores, output, require, with_parent_death_signal};
@@ -90,8 +91,8 @@ struct LocalMachine {
     address: IpAddr,
     number: usize,
     cores: u16,
-    /// The CPUs shared by all servers, or by all clients. The sets are separate, because a load generator that waited
-    /// for a node's CPU would report that wait as latency.
+    /// The CPUs on which this machine runs. All servers share one set of CPUs, and all clients share another. The two
+    /// sets are separate, because a load generator that waited for a node's CPU would report that wait as latency.
     processors: Vec<usize>,
     /// The fraction of each core that the machine may use. `group` is the cgroup that enforces this limit.
     share: f64,
@@ -150,14 +151,14 @@ impl Provider for Here {
         made.collect()
     }
 
-    /// Everything disappears with the namespaces.
+    /// Does nothing, because the machines disappear with the run's namespaces.
     fn end(&mut self) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Returns the number of CPUs for servers: one CPU per server core if that leaves one CPU per client, and otherwise
-/// about half of all CPUs.
+/// Returns the number of CPUs for the servers. If there are enough CPUs for every server core and every client, each
+/// server core gets its own CPU. Otherwise the servers get about half of all CPUs.
 fn for_servers(wanted: &Wanted, processors: usize) -> usize {
     let cores = wanted.servers() * usize::from(wanted.cores);
     if cores + wanted.clients <= processors {
@@ -167,8 +168,9 @@ fn for_servers(wanted: &Wanted, processors: usize) -> usize {
     }
 }
 
-/// Returns the fraction of a CPU that each node may use, or `None` if nodes need not share. If there is a front server,
-/// it is left as much CPU time as all nodes together.
+/// Returns the fraction of a CPU that each node may use, or `None` if the nodes need not share CPUs. If there is a
+/// front server, the nodes together get half of the servers' CPU time, which leaves the other half for the front
+/// server.
 fn share(wanted: &Wanted, processors: usize) -> Option<f64> {
     let processors = for_servers(wanted, processors);
     let parts = wanted.nodes * if wanted.has_front { 2 } else { 1 };

@@ -1,4 +1,5 @@
-//! Generates the load of a step, either with `dht client` or with `loadgen` and an agent on each client machine.
+//! Generates the load of a step, using either `dht client` or `loadgen`. With `loadgen`, each client machine runs an
+//! agent.
 
 use super::experiment::{PHASES, Round};
 use super::findings::{Operation, Step};

@@ -1,8 +1,9 @@
 //! The machines on which a run starts programs, and the providers of those machines.
 //!
 //! Programs must behave the same on local and remote machines, and must not outlive this process. Each program
-//! therefore runs under a wrapper shell that reads its standard input from us. Each line names a signal to forward. The
-//! input closes no matter how this process ends, and the wrapper then stops the program.
+//! therefore runs under a wrapper shell whose standard input is a pipe from this process. Each line on that pipe names
+//! a signal, which the wrapper forwards to the program. The pipe closes even if this process is killed, and the wrapper
+//! then stops the program.
 
 use crate::named::named;
 use std::collections::VecDeque;
@@ -56,7 +57,7 @@ pub(crate) fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-/// A machine that runs programs for a run. All of them stop when this process exits.
+/// A machine on which a run starts programs. All of those programs stop when this process exits.
 pub(crate) trait Machine: Send + Sync {
     fn name(&self) -> &str;
     /// The address that the other machines use.
@@ -70,8 +71,8 @@ pub(crate) trait Machine: Send + Sync {
     fn place(&self) -> u16 {
         0
     }
-    /// Returns the address for the default port `port`. Machines on one host are 100 ports apart, which leaves room for
-    /// the ports of 100 cores.
+    /// Returns the address at which this machine runs the service whose default port is `port`. The ports of machines
+    /// that share a host are 100 apart, which leaves room for the ports of 100 cores.
     fn socket(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.address(), port + 100 * self.place())
     }
@@ -218,7 +219,8 @@ impl RunningProgram {
                     if let Some(rest) = line.strip_prefix(begins) {
                         return Ok(rest.to_owned());
                     }
-                    // The wrapper outlives the program, so the channel would not disconnect.
+                    // The wrapper outlives the program and keeps the channel connected, so the program's exit must be
+                    // detected from its status.
                     if self.status.is_some() {
                         return Err(self.ended());
                     }

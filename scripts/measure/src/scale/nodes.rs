@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for a node to exit after its input is closed. Draining may take 10 s.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The start of the search for free ports, which stays below the kernel's ephemeral range.
+/// The first port that the search for free ports tries. The search stays below the kernel's ephemeral range.
 const PORTS_FROM: u16 = 21_000;
-/// The end of that search.
+/// The port at which the search for free ports ends (exclusive).
 const PORTS_TO: u16 = 32_000;
 
 /// Running nodes. Each exits when its standard input closes, which also happens when this process exits.

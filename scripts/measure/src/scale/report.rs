@@ -1,7 +1,7 @@
 //! Writes the report of a run as a self-contained HTML file, and prints it as text.
 //!
-//! Both are generated only from `findings.json` and the stack files next to it, so they can be regenerated on any
-//! machine. That data comes from other machines and is not trusted: it is escaped, and no file outside the run's
+//! Both versions are generated only from `findings.json` and the stack files next to it, so they can be regenerated on
+//! any machine. That data comes from other machines and is not trusted: it is escaped, and no file outside the run's
 //! directory is opened.
 
 mod chart;

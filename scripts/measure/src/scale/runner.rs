@@ -176,8 +176,8 @@ impl<'a> Run<'a> {
                 }
                 events = self.apply_events(cluster, start)?;
             }
-            // If the duration is known, take the snapshots exactly at its end, because loadgen keeps running for a
-            // while to write its results.
+            // If the duration is known, take the snapshots exactly when the measurement ends, because loadgen keeps
+            // running for a while to write its results.
             let over = match began {
                 Ok(Some(seconds)) => {
                     std::thread::sleep(Duration::from_secs_f64(seconds).saturating_sub(start.elapsed()));

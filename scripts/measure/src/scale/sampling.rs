@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 use xtask::process::cpu_seconds;
 
-/// The sampling frequency in Hz. It is a prime, so that it does not synchronize with timers.
+/// The sampling frequency in Hz. It is a prime, so that sampling does not synchronize with timers.
 const SAMPLE_HZ: u16 = 499;
 /// The sampling time for a step of unknown duration, such as a step of the classic experiment.
 const SECONDS: f64 = 5.0;

@@ -1,7 +1,8 @@
 //! Machines reached by `ssh`: those listed in a file (`--on hosts.toml`) and rented EC2 instances.
 //!
-//! Each machine has a directory for the run. A remote shell waits for its input to close, which happens however this
-//! process ends. The shell then stops every process still running in that directory and removes the directory.
+//! Each machine has a directory for the run. A remote shell waits for its input to close, which happens even if this
+//! process crashes or is killed. The shell then stops every process still running in that directory and removes the
+//! directory.
 
 use super::machine::{Machine, Provider, Wanted};
 use serde::Deserialize;
@@ -213,7 +214,7 @@ impl Provider for Hosts {
         self.assign(wanted)?.into_iter().map(reach).collect()
     }
 
-    /// Each machine cleans up when it is dropped.
+    /// Does nothing, because each machine cleans up when it is dropped.
     fn end(&mut self) -> Result<(), String> {
         Ok(())
     }

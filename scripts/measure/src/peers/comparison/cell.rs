@@ -1,5 +1,5 @@
 //! A cell is one workload of the comparison: a number of connections, a pipeline depth, an operation and a value size.
-//! It is selected and printed by a name such as `50x16/get/small`.
+//! Each cell has a name such as `50x16/get/small`, which is used in `--only` and in reports.
 
 use crate::named::{Named as _, named};
 use clap::ValueEnum;

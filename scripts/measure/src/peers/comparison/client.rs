@@ -1,5 +1,5 @@
-//! Runs the clients: loadgen, the minimal io_uring client lg, redis-benchmark, and this crate's plain client. Each runs
-//! on the load core and reports its request rate and latencies.
+//! Runs the clients: loadgen, the minimal io_uring client lg, redis-benchmark, and this crate's plain client. Each
+//! client runs on the core that is reserved for the load, and reports its request rate and latencies.
 //!
 //! The server's CPU time must cover only the measured requests. An external client first fills and warms up the server,
 //! and does not signal when its measurement begins. The server's CPU time is therefore sampled throughout the run. The
@@ -25,7 +25,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// The fraction of the measured period over which the server's utilization is computed.
 const MIDDLE: f64 = 0.6;
-/// Estimates for the end of a run: the time to compute the results, and the connections closed per second.
+/// Estimates of how long a client takes to exit after its measurement. The client needs `ENDING_SECONDS` to compute its
+/// results, and closes `CLOSES_PER_SECOND` connections per second.
 const ENDING_SECONDS: f64 = 0.1;
 const CLOSES_PER_SECOND: f64 = 20_000.0;
 /// The lowest observed rate at which a client opens connections.
@@ -92,7 +93,8 @@ pub(crate) struct Clients {
     /// The directory for the clients' output.
     pub(crate) scratch: PathBuf,
     /// Whether loadgen may poll instead of sleeping. Disable this for disk benchmarks: disk interrupts may arrive on
-    /// the load core, where the kernel's work after a write then waits up to 4 ms for the polling client.
+    /// the core that runs loadgen. If loadgen polls, the kernel then waits up to 4 ms for that core before it can
+    /// complete a disk write.
     pub(crate) spins: bool,
     /// The rate at which loadgen sends, with Poisson arrivals, or `None` for a closed loop. With a rate, latency is
     /// measured from when a request was due.

@@ -1,10 +1,11 @@
-//! A simple client that visits its connections in turn, reading the replies on each and sending the next requests. It
-//! is the only client here that supports both RESP and memcached's text protocol, so it is used for the comparison with
-//! memcached.
+//! A simple client that visits its connections in turn, reading the replies on each connection and sending the next
+//! requests. It is the only client here that supports both RESP and memcached's text protocol, so it is used for the
+//! comparison with memcached.
 //!
 //! While the client blocks on one connection, the server still has work from the other connections, so the server's CPU
-//! time per request is accurate. Replies may wait to be read, so latency is reported only for a single connection. To
-//! keep the client cheap, requests and expected replies are prepared in advance and compared as bytes.
+//! time per request is accurate. With several connections, a reply may wait until the client visits its connection, so
+//! latency is reported only for runs with a single connection. To keep the client cheap, requests and expected replies
+//! are prepared in advance and compared as bytes.
 
 use super::cell::{Cell, Operation};
 use crate::balancer::load::connected;
@@ -22,7 +23,7 @@ const PREPARED: usize = 16_384;
 const FILL_BATCH: usize = 100;
 /// The zipfian skew of the mix, as in YCSB.
 const THETA: f64 = 0.99;
-/// The number of requests per write in the mixed workload.
+/// In the mixed workload, one in this many requests is a write.
 const MIX_ONE_WRITE_IN: usize = 10;
 
 /// The wire protocol.

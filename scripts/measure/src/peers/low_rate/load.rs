@@ -1,8 +1,8 @@
-//! Clients for low request rates. Each blocks on its own connection and follows a precomputed schedule.
+//! Clients for low request rates. Each client blocks on its own connection and follows a precomputed schedule.
 //!
 //! Only delays caused by the server should count. A sleeping client wakes about 60 µs late, which is as long as a
-//! response takes, so latency is measured from the send. If a request had to wait for the previous response, the server
-//! caused that wait, so it is added to the latency.
+//! response takes. Latency is therefore measured from when a request was sent, not from when it was due. If a request
+//! had to wait for the previous response, the server caused that wait, so the wait is added to the latency.
 
 use super::super::resp;
 use super::super::rng::Rng;
@@ -47,8 +47,8 @@ impl Client {
         }
     }
 
-    /// Sends a request at each offset from `start`, and returns the latencies in microseconds. A request that is
-    /// skipped because the server is too slow counts with its waiting time so far.
+    /// Sends a request at each offset from `start`, and returns the latencies in microseconds. If a request is skipped
+    /// because the server is too slow, its latency is the time that it had waited until then.
     fn ask_at(&mut self, start: Instant, moments: &[Duration]) -> Result<Vec<f64>, String> {
         let mut free = start;
         let mut took = Vec::with_capacity(moments.len());

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 /// The number of keys that clients read.
 const KEYS: usize = 100;
-/// The size of the file that nginx serves, which is about the size of our pages.
+/// The size of the file that nginx serves, which is about the size of the web pages that faas, scheduler and waves
+/// serve.
 const PAGE_BYTES: usize = 4000;
 /// How long a service may take to exit after SIGTERM before it is killed. SIGTERM lets a service clean up its child
 /// processes and temporary files.
@@ -210,7 +211,8 @@ fn start_nginx(folder: &Path, name: &str, server: &str, http: &str) -> Result<(P
     Ok((Process::start("nginx", &mut command)?, at))
 }
 
-/// Fills a key-value server. For dht, clients connect to each core's own port, so the owner of each key is known.
+/// Fills a key-value server and returns the targets for its clients. For dht, each client connects to the port of one
+/// core, so the benchmark controls whether a key belongs to that core or to another core.
 fn store(kind: ServiceKind, at: SocketAddr) -> Result<Vec<Target>, String> {
     let mut client = resp::Client::connect(at)?;
     let keys: Vec<String> = (0..KEYS).map(|number| format!("key:{number:012}")).collect();

@@ -42,7 +42,8 @@ impl Usage {
         Self { cpu_nanos: self.cpu_nanos + other.cpu_nanos, wakes: self.wakes + other.wakes }
     }
 
-    /// Returns the usage since `before`. It saturates at zero, because the counts of exited threads are lost.
+    /// Returns the usage since `before`. The difference saturates at zero, because the totals can decrease when a
+    /// thread exits and its counts are lost.
     pub(super) const fn since(self, before: Self) -> Self {
         Self {
             cpu_nanos: self.cpu_nanos.saturating_sub(before.cpu_nanos),

@@ -30,8 +30,9 @@ struct Run {
     figures: Vec<Figure>,
 }
 
-/// A description, a column name, the cells that identify our row, and the cells that identify each peer's row. A peer's
-/// last cell is its name.
+/// One figure to show. The fields are its description, the name of the column that contains it, the cells that identify
+/// the row of our program, and the cells that identify the row of each peer. The last cell for a peer is also used as
+/// the peer's name.
 type Figure = (String, String, String, Vec<String>);
 
 /// Regenerates the tables.
@@ -88,8 +89,8 @@ fn rows(run: &Run, readme: &str) -> Result<String, String> {
     Ok(rows)
 }
 
-/// Returns the value in `column` of the first row that contains all `cells`, or `None` if that row is in doubt. A line
-/// such as `redis-server:` above a table counts as a cell of each of its rows.
+/// Returns the value in `column` of the first row that contains all `cells`, or `None` if that row is in doubt. A label
+/// line above a table, such as `redis-server:`, is treated as an extra cell in every row of that table.
 fn figure(readme: &str, column: &str, cells: &str) -> Result<Option<String>, String> {
     let missing = || {
         format!("has no column `{column}` in a row with `{cells}`, which bench-results/shown.toml requires")

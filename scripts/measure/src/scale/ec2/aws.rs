@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 /// The default for `AWS_MAX_ATTEMPTS`. The attempts span about a minute.
 const ATTEMPTS: &str = "8";
 
-/// Returns an `aws` command that is terminated when this process exits, so that it sends no requests afterwards.
+/// Returns an `aws` command that is terminated when this process exits, so that `aws` sends no requests afterwards.
 fn command(words: &[String]) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "TERM", "aws"]).args(words).stdin(Stdio::null());

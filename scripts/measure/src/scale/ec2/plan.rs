@@ -19,7 +19,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Looks up the instance type and its price. Fails if it is too expensive, too small or of another architecture.
+    /// Looks up the instance type and its price. Fails if the instances are too expensive, have too few cores, or have
+    /// a different CPU architecture than this machine.
     pub(super) fn new(options: &Ec2Options, wanted: &Wanted) -> Result<Self, String> {
         let (region, kind) = (region(options)?, &options.machine_type);
         let found = aws::json(&words(&format!(
@@ -88,7 +89,8 @@ fn listed_price(region: &str, kind: &str) -> Result<f64, String> {
     price_in(&aws::json(&call)?).ok_or_else(|| "the instance type is not in the price list".to_owned())
 }
 
-/// Extracts the price. Products are JSON strings, whose terms and dimensions have unpredictable keys.
+/// Extracts the price. Each product in the reply is a string that contains JSON. Its terms and price dimensions have
+/// unpredictable keys, so the first of each is used.
 fn price_in(answer: &Value) -> Option<f64> {
     let product: Value = serde_json::from_str(answer["PriceList"][0].as_str()?).ok()?;
     let term = product["terms"]["OnDemand"].as_object()?.values().next()?;

@@ -1,7 +1,7 @@
 //! Groups the steps of a run into curves. The steps of a curve differ only in their number of nodes, cores or clients.
 //!
 //! The number of clients usually grows with the number of nodes. Steps are therefore split into curves by client count
-//! only if the same nodes were measured with different numbers of clients.
+//! only if the same number of nodes and cores was measured with different numbers of clients.
 
 use super::super::findings::Step;
 use super::fit::Fit;
@@ -87,7 +87,8 @@ impl Curve<'_> {
         self.steps.last().map_or(0.0, |step| self.over.of(step))
     }
 
-    /// Returns N and operations per second for either the valid steps or the invalid ones.
+    /// Returns one point per step: the value of the varying quantity (N) and the operations per second. `valid` selects
+    /// whether the valid steps or the invalid steps are returned.
     pub(super) fn points(&self, valid: bool) -> Vec<(f64, f64)> {
         let steps = self.steps.iter().filter(|step| step.doubts.is_empty() == valid);
         steps.map(|step| (self.over.of(step), step.per_second)).collect()

@@ -27,7 +27,7 @@ pub(super) struct Fit {
     free: [bool; UNKNOWNS],
     sums: Sums,
     squares: f64,
-    /// The degrees of freedom. With none, the curve passes through every point and has no error estimate.
+    /// The degrees of freedom. If this is 0, the curve passes through every point and has no error estimate.
     degrees_of_freedom: usize,
 }
 
@@ -54,7 +54,8 @@ impl Fit {
         fits.min_by(|one, other| one.squares.total_cmp(&other.squares))
     }
 
-    /// Fits with only the `free` unknowns nonzero. The target for each row's product with the unknowns is 1.
+    /// Fits the `free` unknowns and fixes the other unknowns at 0. The rows are scaled so that, in a perfect fit, the
+    /// dot product of each row and the unknowns is 1.
     fn with(rows: &[[f64; UNKNOWNS]], free: [bool; UNKNOWNS]) -> Option<Self> {
         let sums = from_fn(|i| from_fn(|j| rows.iter().map(|row| row[i] * row[j]).sum()));
         let unknowns = solve(sums, from_fn(|i| rows.iter().map(|row| row[i]).sum()), free)?;

@@ -103,7 +103,8 @@ fn table(table: &Table) -> String {
     format!("<div class=\"scroll\"><table><thead>{head}</thead><tbody>{body}</tbody></table></div>\n")
 }
 
-/// Draws throughput and latency over the varying quantity, and also over cores if both nodes and cores vary.
+/// Plots throughput and latency against the quantity that varies between steps. If both nodes and cores vary, there is
+/// a pair of charts for each.
 fn charts(findings: &Findings, curves: &[Curve<'_>]) -> String {
     let mut text = "<div class=\"side\">\n".to_owned();
     let cores = Over::Cores.curves(&findings.steps);
@@ -147,7 +148,7 @@ fn rates(curves: &[Curve<'_>], is_classic: bool) -> Chart {
             marks.push(next);
         }
     }
-    // Draw the ideal only for the first curve, because more lines would be mistaken for measurements.
+    // Draw the line for ideal scaling only for the first curve, because more lines would be mistaken for measurements.
     if let Some((curve, last)) = curves.first().map(|curve| (curve, curve.last_n())) {
         let points: Vec<_> = [0.0, last].into_iter().filter_map(|n| Some((n, curve.ideal(n)?))).collect();
         lines.push(Line { name: name(curve, "ideal"), colour: 2, kind: Kind::Expected, points });
