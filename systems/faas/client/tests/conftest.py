@@ -1,4 +1,7 @@
-"""A real service for the tests: RINGWISE_FAAS is the path of the program `faas`. Its workers run this Python."""
+"""Fixtures that run a real service, whose workers use the same Python as the tests.
+
+The environment variable RINGWISE_FAAS must hold the path of the `faas` program.
+"""
 
 import os
 import subprocess
@@ -78,14 +81,17 @@ def client(url):
 
 @pytest.fixture
 def gate():
-    """A file that tasks can see. Those that wait for it continue when it is closed."""
+    """A temporary file on which tasks can block. Closing the file deletes it, which lets the waiting tasks continue."""
     with tempfile.NamedTemporaryFile(prefix="ringwise-gate-") as file:
         yield file
 
 
 @pytest.fixture
 def run_script(tmp_path):
-    """Runs a program whose `client` is connected to the URL, and returns its standard output."""
+    """Returns a function that runs a script and returns its standard output.
+
+    The script can use `client`, which is a Client for the given URL.
+    """
 
     def run(url, text):
         script = tmp_path / "script.py"

@@ -25,7 +25,7 @@ class Handler(BaseHTTPRequestHandler):
     def relay(self, body):
         if self.path.startswith(self.hidden_routes):
             return 404, json.dumps({"detail": "Not Found"}).encode()
-        body = body.replace(b',"data":[]', b"")  # It does not know the field either.
+        body = body.replace(b',"data":[]', b"")  # An older service does not know the `data` field either.
         headers = {name: value for name, value in self.headers.items() if name != "Content-Length"}
         self.upstream.request(self.command, self.path, body, headers)
         response = self.upstream.getresponse()

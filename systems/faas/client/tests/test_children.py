@@ -1,4 +1,4 @@
-"""Child processes submit tasks, however they are started and ended."""
+"""Tasks that a child process submits reach the service, regardless of how the child is started or ended."""
 
 import ringwise
 

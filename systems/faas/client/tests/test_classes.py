@@ -79,11 +79,11 @@ def fail(kind, args, named):
 
 
 @pytest.mark.parametrize("value", [Point(1, 2), Slotted(3), Pair(1, "b"), Row(1), Colour.RED], ids=repr)
-def test_objects_come_back(client, value):
+def test_objects_survive_a_round_trip(client, value):
     assert client.submit(lambda value: [value], value).result(30) == [value]
 
 
-def test_classes_of_the_script_make_objects_there(client):
+def test_classes_of_the_script_can_be_instantiated_on_a_worker(client):
     assert client.submit(made, Point, 1, 2).result(30) == Point(1, 2)
     assert client.submit(made, Pair, 1, 2).result(30) == Pair(1, 2)
     assert client.submit(made, Row, 1).result(30) == Row(1)
@@ -100,7 +100,7 @@ def test_classes_of_the_script_make_objects_there(client):
         (subprocess.CalledProcessError, (), {"returncode": 3, "cmd": "ls"}),
     ],
 )
-def test_exceptions_with_arguments_of_their_own(client, kind, args, named):
+def test_exceptions_with_custom_constructors_survive_a_round_trip(client, kind, args, named):
     expected = kind(*args, **named)
     error = client.submit(fail, kind, args, named).exception(30)
     assert type(error) is kind
@@ -108,7 +108,7 @@ def test_exceptions_with_arguments_of_their_own(client, kind, args, named):
     assert getattr(error, "filename", None) == getattr(expected, "filename", None)
 
 
-def test_caches_travel_empty(client):
+def test_cached_functions_are_sent_with_an_empty_cache(client):
     assert client.submit(fibonacci, 60).result(30) == 1548008755920
     assert client.submit(lambda: (fibonacci(9), fibonacci.cache_info().currsize)).result(30) == (34, 10)
     assert client.submit(lambda cached: cached.twice, Cached(4)).result(30) == 8

@@ -40,14 +40,14 @@ class Colour(Exception):
         return Colour, (self.name, self.code)
 
 
-def test_a_call_and_its_future(client):
+def test_a_future_has_the_result_and_the_task_id(client):
     future = client.submit(double, 21)
     assert future.result(timeout=30) == 42
     assert future.done() and future.exception() is None and not future.cancel()
     assert len(future.task_id) == 36
 
 
-def test_a_decorated_function_is_the_plain_one_too(client):
+def test_a_decorated_function_can_be_called_locally_and_remotely(client):
     @client.function(retries=2, timeout=60, retry_delay=0.1, priority=3)
     def perimeter(r, *, digits=3):
         return round(2 * math.pi * r, digits)
@@ -60,7 +60,7 @@ def test_a_decorated_function_is_the_plain_one_too(client):
     assert other.submit(1).result(30) == 6.283
 
 
-def test_a_decorated_function_is_called_by_another(client):
+def test_a_decorated_function_can_call_another_on_a_worker(client):
     @client.function
     def inner(x):
         return x + 1
@@ -93,14 +93,14 @@ def test_map_over_an_endless_iterable(client):
     assert len(taken) <= 72
 
 
-def test_map_ends_with_its_time(client):
+def test_map_raises_timeout_error_after_its_timeout(client):
     began = time.monotonic()
     with pytest.raises(concurrent.futures.TimeoutError):
         list(client.map(time.sleep, [20], timeout=0.3))
     assert time.monotonic() - began < 10
 
 
-def test_an_exception_is_the_same_one(client):
+def test_a_remote_exception_keeps_its_type_and_arguments(client):
     with pytest.raises(LookupError, match="no such thing"):
         client.submit(fail, "no such thing").result(30)
     with pytest.raises(ZeroDivisionError):
@@ -109,7 +109,7 @@ def test_an_exception_is_the_same_one(client):
     assert isinstance(error, LookupError) and error.args == ("other",)
 
 
-def test_a_traceback_has_the_lines_of_this_computer(client):
+def test_a_remote_traceback_shows_local_source_lines(client):
     future = client.submit(fail, "no such thing")
     shown = str(future.exception(30).__cause__)
     assert f'File "{__file__}", line ' in shown and "in fail\n    raise LookupError(words)\n" in shown
@@ -127,7 +127,7 @@ def test_retries_delay_and_output(client):
         client.function(shout, timeout=math.inf)
 
 
-def test_concurrent_futures_and_asyncio_take_the_futures(client):
+def test_futures_work_with_concurrent_futures_and_asyncio(client):
     futures = [client.submit(double, n) for n in range(20)]
     assert sorted(each.result() for each in concurrent.futures.as_completed(futures, 30)) == list(range(0, 40, 2))
     assert not concurrent.futures.wait(futures, 30).not_done
@@ -156,10 +156,10 @@ def test_callbacks_may_cancel_all_futures():
     for thread in threads:
         thread.join(20)
     assert not concurrent.futures.wait(futures, 0).not_done
-    assert sorted(map(id, told)) == sorted(map(id, futures)), "each once"
+    assert sorted(map(id, told)) == sorted(map(id, futures)), "each future should be cancelled exactly once"
 
 
-def test_cancel_reaches_a_task_that_runs(client):
+def test_cancel_stops_a_running_task(client):
     running = [client.submit(time.sleep, 50) for _ in range(2)]
     while client.service()["tasks"]["running"] < 2:
         time.sleep(0.01)
@@ -171,7 +171,7 @@ def test_cancel_reaches_a_task_that_runs(client):
         running[0].result()
 
 
-def test_cancel_reaches_a_task_when_no_thread_can_begin(service, monkeypatch):
+def test_cancel_stops_a_task_even_if_no_thread_can_be_started(service, monkeypatch):
     """Threads cannot start during interpreter shutdown, from Python 3.12 on."""
     client = ringwise.Client(service.url)
     running = client.submit(time.sleep, 50)
@@ -195,7 +195,7 @@ def test_a_short_task_does_not_wait_for_a_long_one(client):
     began = time.monotonic()
     for number in range(10):
         assert client.submit(double, number).result(20) == 2 * number
-    assert time.monotonic() - began < 20, "each waited for a poll to end"
+    assert time.monotonic() - began < 20, "short tasks should not wait for a long poll to end"
     assert long.cancel()
 
 
@@ -223,7 +223,7 @@ def test_the_error_names_the_unpicklable_part(client):
         client.submit(double, 1, [2, (n for n in [])])
 
 
-def test_after_shutdown_nothing_is_taken(service):
+def test_submit_raises_after_shutdown(service):
     client = ringwise.Client(service.url)
     future = client.submit(double, 1)
     client.shutdown()

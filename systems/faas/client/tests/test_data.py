@@ -19,7 +19,7 @@ def stretch(size):
     return numpy.ones(size), b"a" * size, bytes(size)
 
 
-def test_buffers_come_first_and_texts_last_in_reverse():
+def test_large_parts_list_buffers_first_and_then_bytes_in_reverse_order():
     arrays = [numpy.full(1 << 17, number) for number in range(2)]
     texts = [bytes([number]) * (1 << 20) for number in range(3)]
     value = [texts[0], arrays[0], texts[1], "small", b"small", arrays[1], texts[2], texts[0]]
@@ -41,7 +41,7 @@ def test_large_arguments_and_results(client, url, service):
     assert ones.sum() == 1_200_000 and letters == b"a" * 1_200_000 and zeros == bytes(1_200_000)
 
 
-def test_a_long_list_of_short_things_travels_as_an_array_does(service):
+def test_a_large_list_of_small_items_is_sent_as_separate_data(service):
     words = [f"{n:01000}" for n in range(40_000)]
     client = ringwise.Client(service.url)
     array, text, more = client.submit(lambda *values: values, numpy.ones(200_000), "a" * (1 << 20), words).result(60)

@@ -64,7 +64,7 @@ def test_map_takes_an_endless_iterable(ours, monkeypatch):
     assert list(itertools.islice(results, 30)) == list(range(30))
 
 
-def test_an_error_ends_a_block_with_an_unread_endless_map(service, monkeypatch):
+def test_an_exception_in_a_with_block_stops_an_unread_endless_map(service, monkeypatch):
     monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
     monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
     items = (number for number in range(100_000))
@@ -119,7 +119,7 @@ def test_the_timeout_of_map_bounds_the_wait_for_room(ours, monkeypatch):
         next(results)
 
 
-def test_a_future_runs_times_out_and_ends(executor, gate):
+def test_waits_time_out_while_a_future_is_running(executor, gate):
     future = executor.submit(wait_for, gate.name)
     eventually(future.running)
     for wait in (
@@ -184,7 +184,7 @@ def test_shutdown_waits_for_callbacks_and_refuses_calls(executor, gate):
         "client.shutdown(wait=False); check = lambda: print(future.result(0))",
     ],
 )
-def test_exit_waits_for_callbacks_and_after_shutdown(service, run_script, text):
+def test_exit_waits_for_results_if_there_is_a_callback_or_shutdown_was_called(service, run_script, text):
     program = f"""
         import atexit
         check = lambda: None

@@ -1,4 +1,4 @@
-"""An exceeded limit names its option and value in the exception that the caller gets."""
+"""When a task exceeds a limit, the exception that the caller gets names the limit's option and its value."""
 
 import itertools
 import mmap

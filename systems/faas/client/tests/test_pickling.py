@@ -1,4 +1,4 @@
-"""Tests of the modules that are sent with functions, and of the details that return with exceptions."""
+"""Tests that local modules are sent with functions, and that exceptions come back with their details."""
 
 import importlib
 import traceback
@@ -10,7 +10,7 @@ from ringwise.pickling import remote_exception, text
 from ringwise.unchanged import is_same, used_by
 
 
-def test_modules_beside_the_script_come_along(client, tmp_path, monkeypatch):
+def test_local_modules_are_sent_with_a_function(client, tmp_path, monkeypatch):
     (tmp_path / "prices.py").write_text("import taxes.rates\ndef gross(x):\n    return x * taxes.rates.RATE\n")
     (tmp_path / "taxes").mkdir()
     (tmp_path / "taxes/__init__.py").write_text("")
@@ -25,10 +25,10 @@ def test_modules_beside_the_script_come_along(client, tmp_path, monkeypatch):
     assert client.submit(prices.gross, 10).result(30) == 15
     assert client.submit(lambda money: money.n + 1, rates.Money(4)).result(30) == 5
     assert {"prices", "taxes"} <= modules.local_modules() and "pytest" not in modules.local_modules()
-    assert not cloudpickle.list_registry_pickle_by_value(), "that is undone"
+    assert not cloudpickle.list_registry_pickle_by_value(), "cloudpickle's registry should have been restored"
 
 
-def test_modules_that_a_function_imports_when_it_runs_come_along(client, tmp_path, monkeypatch):
+def test_local_modules_imported_inside_a_function_are_sent_with_it(client, tmp_path, monkeypatch):
     def gross(x):
         import shop.prices
 
@@ -48,7 +48,7 @@ def test_modules_that_a_function_imports_when_it_runs_come_along(client, tmp_pat
         assert [client.submit(gross, 10).result(30) for _ in range(4)] == [10 * rate] * 4
 
 
-def test_imports_of_a_function_are_looked_for_as_python_does(client, tmp_path, monkeypatch):
+def test_imports_inside_a_function_follow_the_usual_import_rules(client, tmp_path, monkeypatch):
     def elsewhere():
         import os
         import sys
@@ -93,7 +93,7 @@ def test_a_function_is_pickled_again_when_something_may_have_changed():
     globals()["NUMBER"] = 2.5
     assert not is_same(used_by(outer), before)
     globals()["NUMBER"] = [1]
-    assert used_by(outer) is None, "a list can change unseen"
+    assert used_by(outer) is None, "a list is mutable, so the function must be pickled again"
     globals()["NUMBER"] = 1.5
     assert used_by(lambda: before) is None and used_by(lambda: modules) is not None
 

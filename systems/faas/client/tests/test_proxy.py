@@ -1,4 +1,4 @@
-"""Every wait is bounded behind a proxy that cannot reach the service, or hangs."""
+"""The client never waits forever when its proxy hangs or cannot reach the service."""
 
 import contextlib
 import json
@@ -15,7 +15,7 @@ FAULTS = [502, 503, 504, "hang"]
 
 
 class Handler(older_service.Handler):
-    """Relays a request unless the server's `fault` returns a status for it, or "hang"."""
+    """Relays a request, unless the server's `fault` callback returns an error status or "hang" for it."""
 
     hidden_routes = ()
 
@@ -58,7 +58,7 @@ def break_down(proxy, fault, monkeypatch):
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_the_first_contact_fails(proxy, fault, monkeypatch):
+def test_the_first_call_raises_if_the_proxy_fails(proxy, fault, monkeypatch):
     break_down(proxy, fault, monkeypatch)
     with pytest.raises(ringwise.NoServiceError, match="timed out" if fault == "hang" else f"status {fault}"):
         ringwise.Client(proxy.url).submit(abs, 1)
@@ -83,7 +83,7 @@ def test_futures_fail_and_shutdown_returns(proxy, fault, monkeypatch):
         assert direct.ask("DELETE", f"/task/{accepted.task_id}")[0] == 200
 
 
-def test_a_short_outage_is_survived(proxy):
+def test_a_call_survives_a_short_outage(proxy):
     faults = [502, None, 503, 504, None, 502]
     proxy.fault = lambda *_: faults.pop(0) if faults else None
     assert ringwise.Client(proxy.url).submit(abs, -1).result(60) == 1

@@ -16,7 +16,10 @@ def one_slot(start):
 
 
 def draws(client, draw, count=6):
-    """Each call has a slot of its own, because a thread that is left running retires the slot."""
+    """Calls `draw` in `count` tasks, each in a fresh slot, and returns the results.
+
+    Each task leaves a thread running, which makes the worker replace the slot.
+    """
 
     def task(_):
         import threading
@@ -27,7 +30,7 @@ def draws(client, draw, count=6):
     return list(client.map(task, range(count), timeout=60))
 
 
-def test_names_from_random_draw_different_numbers(service):
+def test_functions_imported_from_random_differ_between_slots(service):
     plain, gauss, choice = random.random, random.gauss, secrets.choice
     with ringwise.Client(service.url) as client:
         for numbers in zip(*draws(client, lambda: (plain(), gauss(0, 1), choice(range(1 << 60))))):
@@ -36,7 +39,7 @@ def test_names_from_random_draw_different_numbers(service):
         assert len(set(client.map(lambda draw: draw(), [plain] * 6))) == 6
 
 
-def test_names_from_numpy_draw_different_numbers(start):
+def test_functions_imported_from_numpy_random_differ_between_slots(start):
     numpy = pytest.importorskip("numpy")
     rand, normal = numpy.random.rand, numpy.random.normal
     with ringwise.Client(start("--store", "memory", "--preload", "numpy.random").url) as client:

@@ -23,7 +23,7 @@ def fail():
     raise LookupError(len(TABLE))
 
 
-def test_large_variables_go_beside_the_call(start):
+def test_large_globals_are_sent_as_separate_data(start):
     client = ringwise.Client(start("--store", "memory", "--body-max", "1000000").url)
     expected = float(TABLE.sum())
     assert list(client.map(total, range(5))) == [expected + n for n in range(5)]
@@ -33,7 +33,7 @@ def test_large_variables_go_beside_the_call(start):
     assert "in fail" in str(error.__cause__) and "in call" not in str(error.__cause__)
 
 
-def test_a_loop_that_changes_a_variable_registers_a_bounded_number(start):
+def test_a_loop_that_changes_a_global_registers_a_bounded_number_of_functions(start):
     global COUNT
     client = ringwise.Client(start().url)
     futures = []
@@ -43,7 +43,7 @@ def test_a_loop_that_changes_a_variable_registers_a_bounded_number(start):
     assert client.service()["functions"] <= REGISTERED_MAX + 1
 
 
-def test_another_run_of_a_program_has_the_same_functions(start):
+def test_a_second_client_reuses_registered_functions(start):
     url = start().url
     for _ in range(3):
         assert ringwise.Client(url).submit(count).result(30) == COUNT

@@ -7,7 +7,7 @@ import pytest
 import ringwise
 
 
-def test_nobody_listens():
+def test_a_refused_connection_raises_no_service_error():
     began = time.monotonic()
     with socket.socket() as reserved:  # A bound socket that does not listen refuses connections.
         reserved.bind(("127.0.0.1", 0))
@@ -17,7 +17,7 @@ def test_nobody_listens():
     assert time.monotonic() - began < 20
 
 
-def test_the_environment_names_the_service(monkeypatch):
+def test_the_url_defaults_to_the_environment_variable(monkeypatch):
     monkeypatch.setenv("RINGWISE_URL", "http://127.0.0.1:2/")
     assert ringwise.Client().url == "http://127.0.0.1:2"
     assert ringwise.Client("127.0.0.1:3").url == "http://127.0.0.1:3"
@@ -25,7 +25,7 @@ def test_the_environment_names_the_service(monkeypatch):
         ringwise.Client("ftp://there")
 
 
-def test_a_token_is_wanted(start, tmp_path, monkeypatch):
+def test_a_missing_or_wrong_token_raises_token_error(start, tmp_path, monkeypatch):
     (tmp_path / "tokens").write_text("right-token-0123456789\n")
     (tmp_path / "tokens").chmod(0o600)
     service = start("--store", "memory", "--auth-file", str(tmp_path / "tokens"), "--allow-unrestricted")
@@ -38,7 +38,7 @@ def test_a_token_is_wanted(start, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("store", ["log", "memory"])
-def test_a_restart_is_survived(start, tmp_path, store):
+def test_calls_survive_a_restart_of_the_service(start, tmp_path, store):
     options = ["--store", f"log:{tmp_path}/data" if store == "log" else "memory"]
     service = start(*options)
     client = ringwise.Client(service.url)
@@ -52,7 +52,7 @@ def test_a_restart_is_survived(start, tmp_path, store):
     assert results == [2**n for n in range(20)] + [None] + [3**n for n in range(20)]
 
 
-def test_a_full_service_is_waited_for(start, caplog):
+def test_the_client_waits_until_a_full_service_has_room(start, caplog):
     client = ringwise.Client(start("--store", "memory", "--tasks-max", "5").url)
     assert list(client.map(time.sleep, [0.01] * 20)) == [None] * 20
     assert list(client.map(abs, range(-100, 0))) == list(range(100, 0, -1))
@@ -70,7 +70,7 @@ def test_a_function_over_the_limit_is_rejected_without_blocking_others(start):
     assert in_use.cancel()
 
 
-def test_a_refusal_reaches_its_future_alone(start):
+def test_a_rejected_call_fails_only_its_own_future(start):
     client = ringwise.Client(start("--store", "memory", "--body-max", "100000").url)
     client.submit(len, "").result(30)
     futures = [client.submit(len, "a" * size) for size in (10, 200_000, 20)]

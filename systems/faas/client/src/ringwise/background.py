@@ -18,14 +18,17 @@ from .connection import Connection, Service
 Item = TypeVar("Item")
 
 IDLE_SECONDS_MAX = 10.0
-# How often a waiting thread checks its deadline, and whether it has to `help_out`.
+# How often a waiting thread checks its deadline, and checks whether it must process a batch itself (see `help_out`).
 RECHECK_SECONDS = 0.05
 
 _current = threading.local()
 
 
 def current_queue() -> object | None:
-    """Returns the queue that the calling thread serves. Future callbacks run there and must not wait for it."""
+    """Returns the queue that the calling thread serves, or None if it is not a background thread.
+
+    The callbacks of futures run in these threads, so a callback must not wait for its own thread's queue.
+    """
     return getattr(_current, "queue", None)
 
 
@@ -61,7 +64,7 @@ class BackgroundQueue(Generic[Item]):
                 self.threads += 1
                 try:
                     threading.Thread(target=self._run, name=f"ringwise {type(self).__name__}", daemon=True).start()
-                except RuntimeError:  # The interpreter is ending; `help_out` handles them.
+                except RuntimeError:  # The interpreter is exiting, so `help_out` must handle the items.
                     self.threads -= 1
 
     def drain(self) -> list[Item]:

@@ -1,7 +1,7 @@
-"""Detects child processes, which can end without running any exit handler.
+"""Detects whether this is a child process, because a child can end without running any exit handler.
 
-`multiprocessing.Pool` ends its workers with SIGTERM, and a child of `os.fork` usually ends with `os._exit`. A child process
-therefore cannot leave calls to a background thread.
+`multiprocessing.Pool` ends its workers with SIGTERM, and a child of `os.fork` usually ends with `os._exit`. Calls that
+are still queued for a background thread would then be lost, so a child must wait until its calls are sent.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ def is_child() -> bool:
 
 
 def at_multiprocessing_exit(handler: Callable[[], None]) -> None:
-    """Runs the handler when this `multiprocessing.Process` ends. Before Python 3.13 those skip `atexit`."""
+    """Registers `handler` to run when this process ends, if `multiprocessing` started the process.
+
+    Before Python 3.13, such processes do not run `atexit` handlers.
+    """
     if _is_of_multiprocessing():
         import multiprocessing.util
 

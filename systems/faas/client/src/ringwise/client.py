@@ -1,4 +1,4 @@
-"""The client: an executor of `concurrent.futures` whose workers are those of a faas service."""
+"""The client: a `concurrent.futures` executor that runs calls on the workers of a faas service."""
 
 from __future__ import annotations
 
@@ -51,12 +51,16 @@ class Client(concurrent.futures.Executor, Owner):
         self._start()
 
     def _start(self) -> None:
-        """Also runs in a forked child, which has none of the parent's threads and must not use its locks or futures."""
+        """Creates the client's queues and locks.
+
+        This runs again in a forked child, which has none of the parent's threads and must not use the parent's locks or
+        futures.
+        """
         self._all_finished = threading.Condition()
         self._is_shut = self._has_answered = self._is_child = False
         # A dict keeps the order of submission.
         self._unfinished: dict[TaskFuture[Any], None] = {}
-        # Maps that have items left to submit, and whose results have not been asked for.
+        # The `map` calls that still have items to submit, and whose results the program has not started to read.
         self._unread: set[Calls] = set()
         self._states = States(self._service)
         self._results = Results(self._service, self._resubmit)
@@ -89,7 +93,10 @@ class Client(concurrent.futures.Executor, Owner):
         return lambda function: Function(self, function, options)
 
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
-        """Runs `function(*args, **kwargs)` on a worker. In a child process, returns once the service has the call."""
+        """Runs `function(*args, **kwargs)` on a worker, and returns its future.
+
+        In a child process, this method blocks until the service has accepted the call.
+        """
         plain, options = unwrapped(function)
         future = self._submit(self._prepare(plain), options, args, kwargs)
         if self._is_child:
@@ -140,10 +147,10 @@ class Client(concurrent.futures.Executor, Owner):
         return calls.results(self._unread.discard)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """Refuses further calls. `cancel_futures` cancels the tasks that have not started.
+        """Stops accepting new calls. With `cancel_futures`, also cancels the tasks that have not started.
 
-        With `wait`, returns when all futures are done and their callbacks have run. Otherwise the program's exit waits
-        for that.
+        With `wait`, this method blocks until all futures are done and their callbacks have run. Without `wait`, it
+        returns without waiting for them, and the program waits for them when it exits.
         """
         self._is_shut = True
         try:
@@ -221,7 +228,7 @@ class Client(concurrent.futures.Executor, Owner):
         return future
 
     def _on_accepted(self, calls: list[Call]) -> None:
-        # A future that was cancelled before its task had an ID could not notify the service, so do that now.
+        # If a future was cancelled before its task had an ID, the cancellation could not be sent. Send it now.
         cancelled = [str(call.future.task_id) for call in calls if call.future.cancelled()]
         if cancelled:
             self._cancellations.put(cancelled)
@@ -232,7 +239,7 @@ class Client(concurrent.futures.Executor, Owner):
             self._submissions.submit(call)
 
     def _submit_unread(self) -> None:
-        """Every call of a `map` runs, even if its results are never read."""
+        """Submits the remaining items of unread maps, because every call must run even if its result is never read."""
         while self._unread:
             self._unread.pop().submit_next(sys.maxsize)
 
@@ -240,7 +247,8 @@ class Client(concurrent.futures.Executor, Owner):
         self._unread.clear()
         for call in self._submissions.drain():
             call.future.cancel()
-        # The batch that is being sent gets its IDs, so that the service can tell which of its tasks have started.
+        # Wait until the batch that is being sent has its task IDs. They are needed to ask the service to cancel only
+        # the tasks that have not started.
         self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
         accepted = []
         for future in reversed(list(self._unfinished)):
@@ -269,7 +277,10 @@ class Client(concurrent.futures.Executor, Owner):
         return (self._is_shut or future._has_callbacks) and not future.cancelled()
 
     def _finish(self) -> None:
-        """At exit: sends all calls. Waits for results only after `shutdown`, or where a callback expects them."""
+        """Sends all pending calls when the program exits.
+
+        It waits for a result only if `shutdown` was called or the future has a callback.
+        """
         if hasattr(sys, "last_type"):
             self._unread.clear()  # The program has failed, and the input of a map may be endless.
         self._submit_unread()

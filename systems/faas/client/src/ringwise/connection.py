@@ -20,15 +20,18 @@ from .errors import NoServiceError, ServiceError, TokenError
 
 LOG = logging.getLogger("ringwise")
 
-# How long a service that has answered before may be unavailable: a restart with a large log takes some seconds.
+# How long requests are retried while a service that has responded before is unavailable. A restart with a large log
+# takes several seconds.
 AWAY_SECONDS_MAX = 60.0
-# Each attempt may use the rest of that time, but gets at least this long on top of the requested wait.
+# The minimum timeout of one attempt, in addition to any time that the service was asked to wait. An attempt gets longer
+# if more of `AWAY_SECONDS_MAX` remains.
 ANSWER_SECONDS_MIN = 10.0
-# The server may have closed a connection that has been idle for longer, and a request would notice too late.
+# A connection that has been idle for longer than this is reopened before use. The server may have closed it, and the
+# client would otherwise find out only after sending the request.
 IDLE_SECONDS_MAX = 5.0
 PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.02, 1.0
 
-# The service is shutting down or its disk is full, or a proxy cannot reach it.
+# These statuses mean that the service is shutting down, that its disk is full, or that a proxy cannot reach it.
 UNAVAILABLE = {502, 503, 504}
 
 
@@ -48,7 +51,7 @@ class Service:
             self.headers["Authorization"] = f"Bearer {token}"
 
     def connect(self) -> http.client.HTTPConnection:
-        """A connection that is opened by its first request."""
+        """Returns a new HTTP connection. Its socket is opened by the first request."""
         kind = http.client.HTTPSConnection if self.is_encrypted else http.client.HTTPConnection
         return kind(self.host, self.port, timeout=AWAY_SECONDS_MAX)
 
@@ -62,7 +65,7 @@ class Connection:
         self.used_at = 0.0
 
     def close(self) -> None:
-        """Closes it; the next request opens it again."""
+        """Closes the connection. The next request opens it again."""
         self.http.close()
 
     def ask(self, method: str, path: str, document: Any = None, **how: Any) -> tuple[int, Any]:
@@ -88,11 +91,15 @@ class Connection:
         is_wanted: Callable[[], bool] = lambda: True,
         room_max: float = math.inf,
     ) -> tuple[int, bytes]:
-        """Sends a request, retries it after transient failures, and returns the status and body. Times are in seconds.
+        """Sends a request, retries it after transient failures, and returns the status and body.
 
-        `wait` is how long the service was asked to wait. Raises NoServiceError when the service has been unreachable,
-        silent or `UNAVAILABLE` for `away_max`, or at the first network error without `reconnects`. Each attempt gets at
-        least `answer_min`. Status 429 is retried for `room_max`, and then returned. Retries end when `is_wanted` is false.
+        All times are in seconds. The timeout of each attempt is at least `answer_min` plus `wait`, where `wait` is how
+        long the request asks the service to wait before responding. A response with status 429 is retried for up to
+        `room_max`, and is then returned to the caller.
+
+        Raises NoServiceError once the service has been unreachable, silent or `UNAVAILABLE` for `away_max`. If
+        `reconnects` is false, the first network error raises it. Raises ServiceError instead of retrying if
+        `is_wanted()` returns false.
         """
         away_max = AWAY_SECONDS_MAX if away_max is None else away_max
         answer_min = ANSWER_SECONDS_MIN if answer_min is None else answer_min

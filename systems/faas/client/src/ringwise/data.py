@@ -1,9 +1,10 @@
 """Transfers large arguments and results separately from the pickle. Each is identified by its hash and sent once.
 
-Buffers, such as those of arrays, use the out-of-band mechanism of pickle protocol 5. Large `bytes` objects become
-persistent IDs. These count from the end of the list of hashes, because the buffers come first and their number is not
-known until pickling ends. A pickle that is still too large becomes a buffer itself, inside a small pickle that loads
-it.
+A call or result has one list of hashes for its large parts. Buffers, such as those of arrays, use the out-of-band
+mechanism of pickle protocol 5 and come first in the list. Large `bytes` objects are replaced by persistent IDs. A
+persistent ID is an index from the end of the list, because the number of buffers is not known until pickling ends.
+
+If the pickle is still too large, it is sent as a buffer itself, and the payload is a small pickle that loads it.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class DataStore:
         self.supported: bool | None = None
 
     def is_supported(self) -> bool:
-        """Whether the service supports separate data. An older one does not, and gets everything in the payload."""
+        """Whether the service accepts large data separately. For an older service, everything goes in the payload."""
         with self.lock:
             if self.supported is None:
                 connection = Connection(self.service)
@@ -57,9 +58,10 @@ class DataStore:
             return self.supported
 
     def add(self, content: Any) -> tuple[Data, int]:
-        """Returns the `Data` for these bytes, and how many bytes of memory that added."""
+        """Returns the `Data` for these bytes, and the bytes of memory newly used (0 if the store had them already)."""
         size, owner = memoryview(content).nbytes, getattr(content, "obj", content)
-        for each in list(self.contents.values()):  # `startswith` is 20 times faster than hashing; `==` is not.
+        # Look for a stored copy first. Comparing with `startswith` is 20 times faster than hashing, unlike `==`.
+        for each in list(self.contents.values()):
             if len(each.content) == size and (each.content is owner or each.content.startswith(content)):
                 return each, 0
         sha256 = hashlib.sha256(content).hexdigest()
@@ -92,7 +94,10 @@ class _Pickler(Pickler):
 
 
 class _BytesPickler(_Pickler):
-    """Also keeps large `bytes` out. It is ten times slower, because `persistent_id` is called for every object."""
+    """Also keeps large `bytes` objects out of the pickle.
+
+    This pickler is ten times slower than `_Pickler`, because `persistent_id` is called for every object.
+    """
 
     def __init__(self, file: io.BytesIO) -> None:
         self.texts: list[bytes] = []
@@ -118,7 +123,10 @@ def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
 
 
 class _Pickled:
-    """Unpickles as the value of another pickle, which is sent out of band after its own `count` buffers."""
+    """A placeholder whose unpickling loads a second, large pickle and returns that pickle's value.
+
+    The large pickle is sent as an out-of-band buffer, after the `count` buffers that it uses.
+    """
 
     def __init__(self, count: int) -> None:
         self.count = count
@@ -149,7 +157,8 @@ class _Unpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> Any:
         """Keeps cloudpickle from overwriting a class of this process with the copy in a result.
 
-        The methods of the copy have other globals, and they are no longer decorated with `Client.function`.
+        Overwriting would break the class: the copy's methods have different globals, and have lost their
+        `Client.function` decorators.
         """
         found = super().find_class(module, name)
         if name == SET_CLASS_STATE and module.startswith("cloudpickle"):

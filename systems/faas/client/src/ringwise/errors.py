@@ -20,11 +20,14 @@ class PicklingError(TypeError):
 
 
 class RemoteError(Exception):
-    """A task failed with an exception that cannot be unpickled locally. This carries its message."""
+    """A task failed with an exception that cannot be unpickled locally. This error carries the original message."""
 
 
 class RemoteTraceback(Exception):
-    """A failed task's traceback on its worker. As in `concurrent.futures`, it is the exception's cause."""
+    """The traceback of a failed task on its worker.
+
+    As in `concurrent.futures`, it is attached to the task's exception as `__cause__`.
+    """
 
     def __init__(self, text: str) -> None:
         super().__init__(text)

@@ -27,7 +27,7 @@ class TaskOptions(NamedTuple):
     delay: float | None = None
     """The delay before the task may start, in seconds."""
     priority: int | None = None
-    """From -10 to 10; higher ones begin earlier."""
+    """The priority, from -10 to 10. Tasks with a higher priority start earlier."""
 
     def changed_by(self, other: TaskOptions) -> TaskOptions:
         """Returns these options, overridden by those of `other` that are not None."""
@@ -112,7 +112,7 @@ class Function(Generic[T]):
         delay: float | None = None,
         priority: int | None = None,
     ) -> Function[T]:
-        """The same function with other options: `area.options(priority=5).submit(3)`."""
+        """Returns the same function with different options, as in `area.options(priority=5).submit(3)`."""
         self._check_bound()
         options = TaskOptions(retries, retry_delay, timeout, delay, priority)
         return Function(self._client, self.function, self.task_options.changed_by(options))
@@ -121,7 +121,11 @@ class Function(Generic[T]):
         self._is_member = True
 
     def _check_bound(self) -> None:
-        """Outside Python 3.9 to 3.12, `classmethod` does not call `__get__`, so `Class.method.submit` has no class."""
+        """Raises TypeError if this function is a class method that has not been bound to its class.
+
+        This happens if `@classmethod` is above `@client.function`, because `classmethod` calls `__get__` on the object
+        that it wraps only in Python 3.9 to 3.12.
+        """
         if self._is_member or not inspect.isfunction(self.function):
             return
         code, (scope, _, name) = self.function.__code__, self.function.__qualname__.rpartition(".")
@@ -130,7 +134,7 @@ class Function(Generic[T]):
 
 
 def unwrapped(function: Callable[..., T]) -> tuple[Callable[..., T], TaskOptions]:
-    """The plain function, and the options with which it was decorated."""
+    """Returns the undecorated function, and the options with which it was decorated."""
     if isinstance(function, Function):
         return function.function, function.task_options
     if isinstance(function, types.MethodType) and isinstance(function.__func__, Function):

@@ -26,7 +26,7 @@ class Owner:
     """The interface that a future needs from its client."""
 
     def cancel_task(self, future: TaskFuture[Any]) -> None:
-        """Ends the task wherever it is."""
+        """Cancels the future's task, whether it is queued or running."""
         raise NotImplementedError
 
     def cancel_all(self) -> None:
@@ -62,15 +62,18 @@ class TaskFuture(_Future[T]):
         return self.task_id is not None and not self.done() and self._owner.is_task_running(self) and not self.done()
 
     def add_done_callback(self, fn: Callable[[concurrent.futures.Future[T]], object]) -> None:
-        """Calls `fn` with the future when it is done. The program does not exit before that."""
+        """Calls `fn` with the future when it is done. At exit, the program waits until the callback has run."""
         self._has_callbacks = True
         super().add_done_callback(fn)
 
     def cancel(self) -> bool:
-        """Cancels the task, even if it is running. Returns False if it has ended, or belongs to a parent process."""
+        """Cancels the task, even if it is running.
+
+        Returns False if the task has already ended, or if it was submitted by the parent of this forked process.
+        """
         if self._process != os.getpid():
             return self.cancelled()
-        # This calls callbacks, which may cancel other futures and this one again.
+        # `super().cancel()` runs the callbacks, which may cancel other futures or call this method again.
         if not super().cancel():
             return False
         if self._cancel_once.acquire(blocking=False):

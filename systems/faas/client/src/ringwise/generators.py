@@ -1,8 +1,8 @@
-"""Random number generators in pickles.
+"""Decides how random number generators are pickled.
 
-`from random import random` names a method of the module's global generator. Pickling that generator by value would give
-every slot the same numbers, so it is pickled by name. A generator that the user created is pickled with its state, and each
-slot advances its own copy, as the processes of a `ProcessPoolExecutor` do.
+`from random import random` imports a method of the module's global generator. Pickling that generator by value would
+give every slot the same numbers, so it is pickled by name. A generator that the user created is pickled with its state,
+and each slot advances its own copy, as the processes of a `ProcessPoolExecutor` do.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class _Module:
 
 
 def by_name(value: Any) -> tuple[Any, ...] | None:
-    """How to pickle a generator that is global or has no state; None for any other value."""
+    """Returns the `__reduce__` tuple for a global or stateless generator, and None for any other value."""
     if type(value) is random.SystemRandom:
         return random.SystemRandom, ()
     for module, attribute in _GLOBAL:

@@ -1,4 +1,4 @@
-"""Sends the source of local modules that a function imports only when it runs."""
+"""Sends the source of local modules that are imported inside a function's body, and so only when it runs."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, 
 
 
 def _imported(code: types.CodeType, package: str) -> set[str]:
-    """Returns the top-level modules that the code imports. Disassembly is slow, so code without imports skips it."""
+    """Returns the top-level modules that the code imports.
+
+    Disassembly is slow, so the code is disassembled only if it contains an import opcode.
+    """
     inner = [constant for constant in code.co_consts if isinstance(constant, types.CodeType)]
     found = set().union(*(_imported(each, package) for each in inner))
     if dis.opmap["IMPORT_NAME"] in code.co_code[::2]:
@@ -62,7 +65,10 @@ def _imported(code: types.CodeType, package: str) -> set[str]:
 
 @functools.lru_cache(FILES_MAX)
 def _read(file: str, _changed_ns: int, _size: int) -> tuple[str, set[str]]:
-    """Returns a file's source and imports. Relative imports are omitted, because its whole package is sent anyway."""
+    """Returns a file's source and the modules that it imports.
+
+    Relative imports are omitted, because the whole package that contains the file is sent anyway.
+    """
     text = importlib.util.decode_source(Path(file).read_bytes())
     return text, _imported(compile(text, file, "exec"), "")
 

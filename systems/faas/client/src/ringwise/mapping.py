@@ -18,12 +18,16 @@ from .progress import DRAW_SECONDS, Progress
 
 # How many items are read ahead from iterables without a length, which may be infinite.
 AHEAD_MAX = 100_000
-# With large chunks, there must still be enough tasks to keep several hundred slots busy.
+# The minimum number of chunks that are read ahead. Even with large chunks, there must be enough tasks to keep several
+# hundred slots busy.
 CHUNKS_AHEAD_MIN = 4096
 
 
 def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps a function to run several calls. The closure is pickled by value, so workers do not need ringwise."""
+    """Wraps a function so that one task runs several calls of it.
+
+    The wrapper is a closure, which is pickled by value, so workers do not need ringwise installed.
+    """
 
     def call_each(*calls: tuple[Any, ...]) -> list[Any]:
         return [function(*args) for args in calls]
@@ -33,7 +37,7 @@ def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize: int | None) -> int:
-    """Checks the arguments of `map`, and returns how many tasks it submits before it returns."""
+    """Checks the arguments of `map`, and returns how many tasks `map` submits before it returns its iterator."""
     if chunksize < 1:
         raise ValueError("chunksize must be at least 1")
     if buffersize is None:
@@ -47,7 +51,10 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
 
 
 class Calls:
-    """The pending calls of a `map`. `submit` returns None if the deadline `until` passed before there was room."""
+    """The pending calls of a `map`.
+
+    The `submit` callback submits one task. It returns None if the send queue is still full at the deadline `until`.
+    """
 
     def __init__(
         self,
@@ -78,7 +85,7 @@ class Calls:
                 self.progress.draw()
 
     def results(self, on_first_read: Callable[[Calls], None]) -> Iterator[Any]:
-        """Yields the results in order, and submits one more task for each."""
+        """Yields the results in order. Each time a task's result is read, one more task is submitted."""
         on_first_read(self)
         try:
             while self.futures:

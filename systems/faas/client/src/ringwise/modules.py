@@ -20,14 +20,18 @@ cloudpickle: Any = importlib.import_module("cloudpickle")
 
 # cloudpickle's registry of modules to pickle by value is global to the process.
 _LOCK = threading.RLock()
-if hasattr(os, "register_at_fork"):  # A child must not inherit the lock from a thread that it does not have.
+# Hold the lock across a fork. Otherwise another thread might hold it, and that thread does not exist in the child.
+if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_LOCK.acquire, after_in_parent=_LOCK.release, after_in_child=_LOCK.release)
 _OURS = {"__main__", "cloudpickle", "ringwise"}
 _STANDARD_LIBRARY = os.path.dirname(os.path.realpath(os.__file__))
 
 
 class _Known:
-    """Caches the scan of all modules, which every call needs and which takes a millisecond per thousand modules."""
+    """Caches the list of local modules.
+
+    Every call needs the list, and building it takes a millisecond per thousand imported modules.
+    """
 
     seen: tuple[int, str] = (0, "")
     local: frozenset[str] = frozenset()

@@ -1,4 +1,4 @@
-"""Extends cloudpickle to handle the parts of by-value functions and classes that it omits or cannot pickle."""
+"""Extends cloudpickle to handle the parts of functions and classes that cloudpickle omits or cannot pickle."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from .modules import cloudpickle, is_installed
 
 _CACHED = type(functools.lru_cache()(len))
 
-# The classes of this process that were pickled, so that results do not replace their attributes with copies.
+# The classes that this process has pickled by value. When a result contains a copy of such a class, the copy must not
+# replace the attributes of the original.
 SENT_CLASSES: weakref.WeakSet[type] = weakref.WeakSet()
 
 
@@ -55,7 +56,7 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
 
 
 def dumps(value: Any) -> bytes:
-    """A value as one pickle."""
+    """Pickles a value into a single byte string, without separating its large parts."""
     file = io.BytesIO()
     Pickler(file).dump(value)
     return file.getvalue()

@@ -17,7 +17,7 @@ from .errors import PicklingError, RemoteError, RemoteTraceback
 from .modules import by_value
 from .unchanged import names
 
-# Values of these types are pickled by the standard library, ten times as fast.
+# Values of these types are pickled with the standard `pickle` module, which is ten times as fast as cloudpickle.
 _SIMPLE = {int, float, str, bytes, bool, complex, type(None)}
 # The newest protocol that every supported Python 3 can read.
 _PROTOCOL = 4
@@ -26,7 +26,7 @@ _DEPTH_MAX, _PARTS_MAX = 6, 2000
 
 
 class PickledFunction:
-    """A function as bytes, and its id in the service once it is registered."""
+    """A pickled function, and the ID that the service assigns to it on registration."""
 
     __slots__ = ("code", "digest", "function_id", "name")
 
@@ -71,11 +71,14 @@ def guarded(dumps: Callable[[Any], Any], value: Any, name: str) -> Any:
 
 
 def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:
-    """Describes the path to the innermost unpicklable part, such as "`lock` in `helper`" for a helper's global."""
+    """Describes the path to the innermost part of `value` that cannot be pickled.
+
+    For example, if the function `helper` uses a global `lock`, the path is "`lock` (lock) in `helper`".
+    """
     for name, part in _parts(value):
         if id(part) in seen or len(seen) > _PARTS_MAX:
             continue
-        seen[id(part)] = part  # Kept, so that no other object gets its id.
+        seen[id(part)] = part  # Keep the part alive, so that no other object reuses its id.
         try:
             pickler.dumps(part)
         except Exception:  # noqa: BLE001 (any code may run there)
@@ -135,7 +138,7 @@ def with_source(traceback: str) -> str:
 
 
 def remote_exception(result: str, contents: list[bytearray], words: str, traceback: str) -> BaseException:
-    """The exception of a failed task, with its traceback as the cause."""
+    """Returns the exception of a failed task, with the worker's traceback attached as its `__cause__`."""
     try:
         error = loaded(result, contents) if result else RemoteError(words or "the task failed")
     except RemoteError as unloadable:

@@ -32,7 +32,7 @@ class Progress:
 
     @classmethod
     def of(cls, name: str, iterables: tuple[Iterable[Any], ...]) -> Progress:
-        """A line for a map over these iterables."""
+        """Creates the progress line for a `map` over these iterables."""
         lengths = [operator.length_hint(iterable, -1) for iterable in iterables]
         known = [length for length in lengths if length >= 0]
         return cls(name, min(known) if known else None, sys.stderr)
@@ -72,7 +72,7 @@ class Progress:
         return (named if len(named) < width else text)[: width - 1]
 
     def _width(self) -> int:
-        """The terminal's width now: it may have changed."""
+        """Returns the terminal's current width. It is read each time, because the user may resize the terminal."""
         try:
             return os.get_terminal_size(self.stream.fileno()).columns or WIDTH_USUAL
         except (OSError, ValueError, AttributeError):
@@ -94,14 +94,17 @@ class Progress:
 
 
 class Notebook:
-    """A notebook cell output that is updated in place. Carriage returns would pile up in the saved notebook."""
+    """Shows progress as a notebook cell output that is updated in place.
+
+    Redrawing with carriage returns, as on a terminal, would store every version of the line in the saved notebook.
+    """
 
     def __init__(self) -> None:
         self.display: Any = importlib.import_module("IPython.display")
         self.handle: Any = None
 
     def show(self, line: str) -> None:
-        """Shows this line in place of the last."""
+        """Replaces the displayed line with `line`."""
         content = {"text/plain": line}
         if self.handle is None:
             self.handle = self.display.display(content, raw=True, display_id=True)

@@ -1,8 +1,8 @@
-"""Sends functions to the service. Small ones are registered once, and the others are sent with each call.
+"""Sends functions to the service. Small functions are registered once, and the others are sent with each call.
 
-A function is sent with each call if its variables hold large data, which is then transferred like a large argument. So
-is every function after a program's first hundred, because a loop that changes a function's variables creates a new
-function on each iteration.
+A function is sent with each call if its variables hold large data, which is then transferred like a large argument.
+Once a program has registered a hundred functions, each further function is also sent with each call. This bounds the
+registrations of a loop that changes a function's variables, and so creates a new function on every iteration.
 """
 
 from __future__ import annotations
@@ -19,12 +19,15 @@ from .pickling import PickledCall, PickledFunction, guarded
 from .unchanged import is_same, used_by
 
 REGISTERED_MAX = 100
-# The number of per-call functions whose generator states a slot keeps.
+# A slot remembers the random number generator states of at most this many functions that are sent with each call.
 GENERATOR_STATES_MAX = 100
 
 
 def _caller() -> Callable[..., Any]:
-    """Returns the stub that is registered for a per-call function. As a closure, it needs no ringwise on workers."""
+    """Returns the stub that is registered in place of a function that is sent with each call.
+
+    The stub is a closure, which is pickled by value, so workers do not need ringwise installed.
+    """
 
     # The function is unpickled for each call, so the slot keeps the states of its random number generators here.
     states: dict[bytes, list[Any]] = {}
@@ -62,7 +65,7 @@ class Prepared(NamedTuple):
     """The data that is sent with each call: the function's pickle and its buffers."""
 
     def call(self, args: tuple[Any, ...], kwargs: dict[str, Any], store: DataStore) -> PickledCall:
-        """A call with these arguments."""
+        """Pickles a call of this function with these arguments."""
         if self.parts:
             args, kwargs = (tuple(pickle.PickleBuffer(part.content) for part in self.parts), args, kwargs), {}
         return PickledCall(args, kwargs, store)

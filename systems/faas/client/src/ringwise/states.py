@@ -12,14 +12,15 @@ from .errors import ServiceError
 from .futures import TaskFuture
 from .tasks import Cancellations
 
-# The timeout of `running()`, and how long it returns False without a request after a failure.
+# The timeout of the request that `running()` sends, and the pause after such a request fails. During the pause,
+# `running()` returns False without asking the service.
 STATUS_SECONDS_MAX, STATUS_PAUSE_SECONDS = 3.0, 3.0
 # How long `shutdown` retries a service that is unavailable.
 CANCEL_AWAY_SECONDS_MAX = 3.0
 
 
 class States:
-    """Makes these requests synchronously, in the calling thread."""
+    """Sends requests about whether tasks have started. They run synchronously, in the calling thread."""
 
     def __init__(self, service: Service) -> None:
         self.service = service
@@ -33,7 +34,7 @@ class States:
             self.connection.close()
 
     def is_running(self, future: TaskFuture[Any]) -> bool:
-        """Whether the task has left the queue. Its future is running until the result has arrived."""
+        """Whether the task has left the queue. A future counts as running from then until its result arrives."""
         with self.lock:
             if time.monotonic() < self.paused_until:
                 return False
@@ -51,7 +52,10 @@ class States:
         return status == 200 and answer["status"] != "QUEUED"
 
     def cancel_queued(self, futures: list[TaskFuture[Any]]) -> None:
-        """Cancels the accepted tasks that have not started. The service decides, so no task is ended halfway."""
+        """Cancels those of the accepted tasks that have not started.
+
+        The service checks and cancels in one step, so a task that starts in the meantime is not interrupted.
+        """
         step = Cancellations.ids_max
         with contextlib.closing(Connection(self.service)) as connection:
             for start in range(0, len(futures), step):
@@ -63,7 +67,7 @@ class States:
                 )
                 if status == 200:
                     queued = [by_id[task_id] for task_id in answer["task_ids"]]
-                else:  # An older service.
+                else:  # An older service lacks this route, so check each task separately.
                     queued = [future for future in by_id.values() if not future.running()]
                 for future in queued:
                     future.cancel()

@@ -1,4 +1,4 @@
-"""The threads between futures and the service, which submit calls in batches, poll for results and cancel tasks."""
+"""Background threads that submit calls in batches, poll for results and cancel tasks on behalf of futures."""
 
 from __future__ import annotations
 
@@ -19,17 +19,18 @@ from .function import TaskOptions
 from .futures import TaskFuture
 from .pickling import PickledCall, PickledFunction, loaded, remote_exception, text, with_source
 
-# The limits of one request, which are well below the service's.
+# The maximum number of calls and bytes in one request. Both are well below the service's own limits.
 BATCH_CALLS_MAX, BATCH_BYTES_MAX = 1000, 4 << 20
-# Larger payloads are not kept for resubmission in case the service forgets the task.
+# A payload of up to this size is kept after it is sent, so that it can be resubmitted if the service loses the task.
 KEPT_BYTES_MAX = 1 << 20
 # The most bytes that may be queued for sending. Beyond this, `map` blocks its caller.
 WAITING_BYTES_MAX = 128 << 20
-# How long registration retries while the service is full. Space may never free up, and other calls are blocked.
+# How long a registration is retried while the service has no room for more functions. The time is short, because room
+# may never become free, and no other call is sent in the meantime.
 FUNCTION_ROOM_SECONDS_MAX = 5.0
-# How often a task is sent if the service keeps forgetting it, as `--store memory` does on a restart.
+# The maximum number of times that a task is sent. A service with `--store memory` loses its tasks on every restart.
 SENDS_MAX = 4
-# How often data is uploaded. The service may evict it before the call that needs it arrives.
+# The maximum number of times that a call's data is uploaded. The service may evict the data before the call arrives.
 UPLOADS_MAX = 5
 
 CANCELLED = "the task was cancelled"
@@ -81,7 +82,11 @@ def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | N
 
 
 class Submissions(BackgroundQueue[Call]):
-    """Submits calls. The next batch accumulates while a request is in flight, so a single call is never delayed."""
+    """Submits calls in batches.
+
+    Calls are sent as soon as no request is in flight, so a lone call is never delayed. Calls that arrive during a
+    request form the next batch.
+    """
 
     def __init__(self, service: Service, on_accepted: Callable[[list[Call]], None]) -> None:
         super().__init__(service)
@@ -91,7 +96,7 @@ class Submissions(BackgroundQueue[Call]):
         self.calls_max = BATCH_CALLS_MAX
 
     def submit(self, call: Call) -> None:
-        """Sends a call."""
+        """Queues a call to be sent."""
         with self.changed:
             self.bytes_waiting += call.size
             self.put([call])
@@ -133,7 +138,7 @@ class Submissions(BackgroundQueue[Call]):
         try:
             self._send(items, connection)
         except NoServiceError as error:
-            # The waiting calls fail too. Otherwise each further batch would wait for the service as long again.
+            # Fail the queued calls too. Otherwise each of their batches would wait for the whole timeout again.
             unsent = [call for call in items if call.future.task_id is None] + self.drain()
             LOG.error("%d calls could not be sent: %s", len(unsent), error)
             for call in unsent:
@@ -160,7 +165,7 @@ class Submissions(BackgroundQueue[Call]):
                 call.fail(error)
 
     def _register(self, function: PickledFunction, connection: Connection) -> ServiceError | None:
-        """Registers a function. If the service rejects it, returns the error for all of its calls."""
+        """Registers a function. If the service rejects it, returns the error with which its calls must fail."""
         version = "{}.{}".format(*sys.version_info)
         document = {"name": function.name, "payload": text(function.code)}
         if b"cloudpickle" in function.code:  # Only a function pickled by value needs this Python version.
@@ -179,7 +184,8 @@ class Submissions(BackgroundQueue[Call]):
         def is_wanted() -> bool:
             return not all(call.future.done() for call in calls)
 
-        # Batches get a key too, so that a service that supports it runs nothing twice after a lost response.
+        # A batch gets an idempotency key just as a single call does. If the response is lost and the batch is resent, a
+        # service that supports keys on batches does not run it twice.
         key = uuid.uuid4().hex
         if len(tasks) == 1:
             status, answer = connection.ask("POST", "/execute_function", tasks[0], key=key, is_wanted=is_wanted)
@@ -202,7 +208,8 @@ class Submissions(BackgroundQueue[Call]):
             upload(answer["missing"], data, connection)
             self._execute(calls, connection, uploads + 1)
         elif status == 429:
-            # A batch is accepted whole or not at all. A smaller one may fit, and a single call waits for room.
+            # The service is full, and it accepts a batch only as a whole. Send each half separately, because a smaller
+            # batch may fit. Once a batch is down to a single call, the request is retried until there is room.
             self.calls_max = len(calls) // 2
             for half in (calls[: self.calls_max], calls[self.calls_max :]):
                 self._send(half, connection)
@@ -227,9 +234,11 @@ class Results(BackgroundQueue[Call]):
 
     threads_max = 8
     ids_max = 1000
-    # The last free thread uses the shorter wait, so that it soon picks up new tasks.
+    # The durations of a long poll. When all other threads are already polling, the last thread uses the shorter
+    # duration, so that it is soon free to pick up new tasks.
     wait_seconds_max, wait_seconds_last = 10.0, 0.1
-    # Pause before starting another poll, because one in flight may return soon and take over the new tasks.
+    # The pause before a second concurrent poll is started. A poll that is in flight may return during the pause, and a
+    # single poll can then cover both its remaining tasks and the new ones.
     pause_seconds = 0.002
 
     def __init__(self, service: Service, on_forgotten: Callable[[list[Call]], None]) -> None:
@@ -263,7 +272,8 @@ class Results(BackgroundQueue[Call]):
                 self.polls -= 1
         found = [(calls.pop(result["task_id"]), result) for result in ended if result["task_id"] in calls]
         if calls:
-            # Tasks end roughly in order, so poll the rest of a batch that has made progress first.
+            # Tasks end roughly in the order of submission. If some tasks of this batch have ended, the rest are likely
+            # to end next, so put them at the front of the queue.
             self.put(calls.values(), first=bool(found) and self.has_batches)
         try:
             for call, result in found:
@@ -272,7 +282,10 @@ class Results(BackgroundQueue[Call]):
             self._fail([call for call, _ in found], error)
 
     def _fail(self, calls: list[Call], error: Exception) -> None:
-        """When the service is unavailable the waiting tasks fail too, instead of waiting for it batch after batch."""
+        """Fails these calls with `error`.
+
+        If the service is unavailable, the queued calls fail too, so that each batch need not wait for its own timeout.
+        """
         for call in calls + (self.drain() if isinstance(error, NoServiceError) else []):
             call.fail(error)
 
@@ -283,7 +296,8 @@ class Results(BackgroundQueue[Call]):
         try:
             return self._poll(calls, connection, wait, away_max=0.0)
         except NoServiceError:
-            # A proxy may end a long poll with 504. Only a request without a wait shows if the service is down.
+            # A proxy may end a long poll with 504 even though the service is up. Retry without the long wait, because
+            # only the failure of such a request shows that the service is down.
             away_max = max(0.0, began_at + transport.AWAY_SECONDS_MAX - time.monotonic())
             return self._poll(calls, connection, 0.0, away_max)
 
@@ -297,7 +311,7 @@ class Results(BackgroundQueue[Call]):
                 return list(answer["results"])
             if status not in (404, 405, 422):
                 raise ServiceError(f"the service refuses to give results: {sentence(status, answer)}")
-            self.has_batches = False  # An older service: one at a time.
+            self.has_batches = False  # An older service needs one request per task.
         results = []
         for task_id in calls:
             wait = min(wait, 0.02 if self.waiting or len(calls) > 1 else 1.0)
@@ -317,7 +331,7 @@ class Results(BackgroundQueue[Call]):
             why = result.get("error") or "it was restarted, or exceeded --result-ttl, --results-max or --bytes-max"
             return call.fail(RemoteError(f"the service has forgotten the task {future.task_id}: {why}"))
         if result.get("error") == CANCELLED and not result.get("traceback"):
-            future.cancel()  # By `shutdown`, or by another client.
+            future.cancel()  # `shutdown` or another client has cancelled the task.
         if future.done():
             return
         future.output = result.get("output") or ""
@@ -336,7 +350,7 @@ class Results(BackgroundQueue[Call]):
 
 
 class Cancellations(BackgroundQueue[str]):
-    """Sends cancellations. It has its own connection, because the others may be blocked in a long poll."""
+    """Sends cancellations. It has its own connection, because the result connections may be blocked in long polls."""
 
     ids_max = 10_000
     has_batches = True

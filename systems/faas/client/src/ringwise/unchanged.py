@@ -1,7 +1,8 @@
-"""Detects that a function is unchanged since it was pickled, so that a loop of `submit` need not pickle it again.
+"""Detects that a function is unchanged since it was pickled, so that repeated `submit` calls can reuse the pickle.
 
-The check compares the objects that the function uses. If all are immutable, identical objects imply an identical
-pickle. If any is mutable (a list, a class from the script, a local module), the function is always pickled again.
+The check compares the objects that the function uses. If all of them are immutable and are the same objects as before,
+the pickle would be the same too. If any of them is mutable (a list, a class from the script, a local module), the
+function is always pickled again.
 """
 
 from __future__ import annotations
