@@ -49,7 +49,8 @@ pub(crate) struct Api {
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
     waiters: Waiters,
-    /// Registrations in progress on this core: the waiting requests, and the number of cores that lack the function.
+    /// The function registrations in progress on this core. Each has the requests that wait for it, and the number of
+    /// cores that have not confirmed the function yet.
     registrations: BTreeMap<Uuid, (Vec<Requester>, u16)>,
     queries: BTreeMap<u64, BroadcastQuery>,
     last_query: u64,
@@ -156,8 +157,8 @@ impl Api {
         Ok(())
     }
 
-    /// Runs the actions that were waiting for changes to become durable. If the disk is full, their clients get an
-    /// error.
+    /// Runs the actions that were waiting for changes to become durable. If the disk is full, the clients that wait for
+    /// those changes get an error.
     pub(crate) fn follow_up(&mut self, store: &mut Store, cx: &mut impl Cx) {
         while let Some(next) = store.next_committed(cx.clocks()) {
             match next {

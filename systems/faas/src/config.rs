@@ -18,7 +18,7 @@ pub struct Config {
     pub compatibility: ApiCompatibility,
     /// Clients and workers must present one of these tokens. If there are none, no token is required.
     pub tokens: Tokens,
-    /// Whether other users of this machine are served when there are no tokens.
+    /// Whether the service accepts connections from other users of this machine when no tokens are configured.
     pub allows_other_users: bool,
     /// Additional host names of this machine. Requests for any other host are rejected.
     pub host_names: Vec<Box<str>>,
@@ -88,11 +88,11 @@ impl Mode {
 /// Response details that can be adjusted for clients written for similar services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiCompatibility {
-    /// The status when a function or a task was created: 201, or 200.
+    /// The HTTP status of a response that creates a function or task: 201, or 200 in [`LAX`](Self::LAX).
     pub created_status: u16,
-    /// The status for an unknown function or task: 404.
+    /// The HTTP status for an unknown function or task. Both presets use 404.
     pub unknown_status: u16,
-    /// The status for the result of a task that has not ended: 200.
+    /// The HTTP status for a request for the result of a task that has not ended. Both presets use 200.
     pub pending_status: u16,
     /// Whether registration rejects a payload that cannot be a pickled function.
     pub checks_functions: bool,
@@ -138,8 +138,8 @@ pub struct Limits {
     /// Results have a separate budget of the same size. When it is exceeded, the oldest results are evicted, starting
     /// with those that a client has fetched.
     pub bytes_max: usize,
-    /// The maximum size of one large argument or result, in bytes, capped at half of `data_bytes_max`. A larger upload
-    /// gets 413.
+    /// The maximum size of one large argument or result, in bytes. The effective limit is at most half of
+    /// `data_bytes_max`. A larger upload gets 413.
     pub data_max: usize,
     /// The maximum bytes of large arguments and results across all cores. Unreferenced data is evicted first.
     pub data_bytes_max: usize,

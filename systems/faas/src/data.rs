@@ -1,9 +1,9 @@
 //! Large arguments and results (*data*), which are stored separately from their tasks and identified by their hash.
 //!
-//! Every core has every entry, and the cores share the bytes without copying them. Core 0 is the coordinator. It logs
-//! the entries, and tracks which cores have tasks or results that refer to each entry. It also instructs all cores to
-//! remove unreferenced entries. If the total size is still over the limit, results are evicted. If too much is in
-//! memory, the bytes move to files and the entries remain.
+//! Every core has an entry for every piece of data, and the cores share the bytes without copying them. Core 0 is the
+//! coordinator. It logs the entries, tracks which cores have tasks or results that refer to each entry, and instructs
+//! all cores to remove unreferenced entries. If the total size still exceeds the limit after that, core 0 has results
+//! evicted. If the data in memory exceeds its own limit, core 0 moves bytes to files and keeps their entries.
 
 mod incoming;
 mod uses;
@@ -18,7 +18,7 @@ use machine::{Blob, CoreId, Instant};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// SHA-256 of the bytes.
+/// The ID of a piece of data, which is the SHA-256 of its bytes.
 pub(crate) use machine::BlobKey as DataId;
 
 /// Converts IDs to the raw hashes used in messages and log records.
@@ -32,20 +32,21 @@ pub(crate) fn ids(hashes: &[[u8; 32]]) -> Arc<[DataId]> {
     if hashes.is_empty() { Arc::default() } else { hashes.iter().copied().map(DataId).collect() }
 }
 
-/// How long data is protected from eviction after it was uploaded or its result was fetched. The uploader is about to
-/// submit a task that refers to it, and the client that fetched the result is about to download it.
+/// How long data is protected from eviction after it was uploaded, or after a result that refers to it was fetched. In
+/// the first case the client is about to submit a task that refers to the data. In the second case the client is about
+/// to download the data.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Why a core needs a piece of data. The highest value takes precedence.
+/// Why a core needs a piece of data. If several reasons apply, the one with the highest value counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DataNeed {
     #[default]
     None = 0,
-    /// Only results that clients have already fetched refer to it.
+    /// The data is referred to only by results that clients have already fetched.
     Fetched = 1,
-    /// A result that has not been fetched refers to it.
+    /// The data is referred to by a result that has not been fetched.
     Result = 2,
-    /// An unfinished task refers to it.
+    /// The data is referred to by an unfinished task.
     Task = 3,
 }
 
@@ -67,12 +68,13 @@ pub(crate) struct DataStore {
     /// Data that arrived on this core and is not yet known to be durable. The value is `true` if the data is blocked by
     /// a full disk.
     pub awaited: BTreeMap<DataId, bool>,
-    /// Queued messages about data, each for one core or (`None`) all other cores. Each event sends a limited number.
+    /// Messages about data that wait to be sent. Each goes to the given core, or to all other cores if the core is
+    /// `None`. Only a limited number are sent per event.
     pub outbox: VecDeque<(Option<CoreId>, Message, Option<Blob>)>,
     /// The entry that is being reassembled from log records during recovery.
     pub recovering: Option<IncomingData>,
-    /// The entries that the snapshot still has to write, and how many bytes of the last entry in the list are already
-    /// written.
+    /// The entries that the snapshot still has to write. They are written from the end of the list, and the number is
+    /// how many bytes of the last entry have been written already.
     pub unsaved: (Vec<DataId>, usize),
 }
 
@@ -172,8 +174,8 @@ impl DataStore {
         self.memory_bytes -= entry.bytes.take().map_or(0, |bytes| bytes.len());
     }
 
-    /// If more than `memory_max` bytes are in memory, picks the next entry to move to a file. The largest goes first,
-    /// because it frees the most memory per write. Data that unfinished tasks need goes last.
+    /// If more than `memory_max` bytes are in memory, picks the next entry to move to a file. The largest entry is
+    /// moved first, because that frees the most memory per write. Data that unfinished tasks need is moved last.
     pub(crate) fn next_for_file(&self, memory_max: usize) -> Option<(DataId, Blob)> {
         if self.memory_bytes <= memory_max {
             return None;
@@ -222,9 +224,9 @@ impl DataStore {
         }
     }
 
-    /// Returns the next unreferenced entry to remove. An entry is removed after `ttl`. If the store exceeds
-    /// `bytes_max`, an entry is removed as soon as its grace period is over. [`check_at`](Self::check_at) returns when
-    /// to call this again.
+    /// Returns the next unreferenced entry that is due for removal. An entry is normally removed once it has been
+    /// unused for `ttl`. While the store exceeds `bytes_max`, entries are removed at once, except that a new upload is
+    /// kept for its grace period. [`check_at`](Self::check_at) returns when to call this again.
     pub(crate) fn next_removal(&mut self, now: Instant, ttl: Duration, bytes_max: usize) -> Option<DataId> {
         let is_full = self.bytes > bytes_max;
         let until = |entry: &Entry| match (is_full, entry.is_new) {
@@ -238,8 +240,9 @@ impl DataStore {
         first.filter(|(until, _)| *until <= now).map(|(_, id)| id)
     }
 
-    /// If the store still exceeds `bytes_max`, returns the next entry whose results must be evicted, and the cores that
-    /// hold those results. Fetched results go first, then the oldest.
+    /// If the store still exceeds `bytes_max`, picks an entry to free by evicting the results that refer to it. Returns
+    /// the entry and the cores that hold those results. Entries of fetched results are picked first, and then the
+    /// oldest entries.
     pub(crate) fn next_expiry(&mut self, now: Instant, bytes_max: usize) -> Option<(DataId, Vec<CoreId>)> {
         if self.bytes <= bytes_max {
             return None;

@@ -86,7 +86,8 @@ impl Functions {
     pub(crate) fn record_run(&mut self, id: Uuid, micros: u64) {
         if let Some(function) = self.0.get_mut(&id) {
             let mean = function.run_us.map_or(micros, |mean| mean - mean / 8 + micros / 8);
-            // An outlier replaces the mean, so that other tasks are not queued behind the next slow run.
+            // A run that is much slower than the mean replaces the mean. The function then stops counting as short, so
+            // other tasks are not queued behind its next run.
             function.run_us = Some(if micros > mean * 16 { micros } else { mean });
         }
     }

@@ -6,22 +6,22 @@
 //! receives its results. A core whose workers have room borrows tasks from the other cores.
 //!
 //! Invariants:
-//! - An accepted task ends exactly once, whichever process is killed.
-//! - The result of an attempt whose lease has ended is ignored. A lease ends with its worker's session, results carry
-//!   their session, and session numbers are unique even across restarts.
+//! - An accepted task ends exactly once, even if the service, a worker or a function's process is killed.
+//! - The result of an attempt whose lease has ended is ignored. A lease ends when its worker's session ends. Each result
+//!   carries its session number, and session numbers are unique even across restarts.
 //! - A durable service sends no response or result that a power failure could undo.
 //! - An idle service uses no CPU: nothing polls, and a timer is set only when something is due.
 //!
 //! | topic | module |
 //! |---|---|
-//! | events of the runtime, passed on to the parts below | `service` |
+//! | routing of runtime events to the modules below | `service` |
 //! | REST interface: routes, validation, responses | [`api`] |
-//! | queue, retries, results, clients that wait for them | `tasks` |
+//! | the task queue, retries, results, and clients that wait for results | `tasks` |
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
 //! | log, snapshots, recovery | `persistence` |
 //! | large arguments and results | `data` |
 //! | the worker program: connection to the service, process pool | [`worker`] |
-//! | what runs in Python, and the sandbox of functions | [`python`], `restrictions` |
+//! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |
 
 #![forbid(unsafe_code)]
 

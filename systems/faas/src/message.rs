@@ -21,16 +21,16 @@ pub enum Message {
     TaskRequest { requester: Requester, request: TaskRequest, task: u128 },
     /// A call with an idempotency key that the receiver owns. The client waits up to `wait_ms` for the result.
     Execute { requester: Requester, call: PackedCall, wait_ms: u64, key: Vec<u8> },
-    /// The body of a request for a batch with an idempotency key that the receiver owns.
+    /// A batch request whose idempotency key the receiver owns. `body` is the request's unparsed body.
     ExecuteBatch { requester: Requester, key: Vec<u8>, body: Vec<u8> },
-    /// The response to a request that came to the receiver.
+    /// The response to an HTTP request that arrived on the receiving core, which sends it on to the client.
     Response { requester: Requester, status: u16, body: Vec<u8> },
     /// Announces a newly registered function. The receiver replies with `FunctionAdded`.
     AddFunction { id: u128, name: String, python: String, code: Vec<u8> },
     /// Confirms an `AddFunction`.
     FunctionAdded { id: u128 },
-    /// The sender proposes to evict these functions, which it has not used since `used`. See
-    /// `persistence/functions.rs`.
+    /// The sender proposes to evict these functions. None of them has been used on the sending core after the time
+    /// `used`. See `persistence/functions.rs`.
     RetireFunctions { functions: Vec<u128>, used: u64 },
     /// The reply to `RetireFunctions`: the proposed functions that the sender still needs.
     FunctionsNeeded { functions: Vec<u128> },
@@ -57,16 +57,16 @@ pub enum Message {
         data: Vec<[u8; 32]>,
         value: Vec<u8>,
     },
-    /// The worker of a task that the receiver lent is lost.
+    /// The receiver lent this task to the sender, and the worker or process that had the task was lost.
     AttemptLost { task: u128, attempt: u32, reason: String },
-    /// A task that the sender lent was cancelled.
+    /// The sender lent this task to the receiver, and a client has since cancelled it.
     CancelAttempt { task: u128, attempt: u32 },
     /// Sends new data to core 0, or durable data from core 0 to another core. The blob holds the bytes. Empty data has
     /// no blob.
     AddData { id: [u8; 32] },
-    /// Data that arrived on the receiver is now durable.
+    /// Data that was uploaded to the receiving core is now durable.
     DataAdded { id: [u8; 32] },
-    /// The disk is full. Data that arrived on the receiver will be stored once there is space.
+    /// The disk is full. Data that was uploaded to the receiving core will be stored once there is space.
     DataStalled { id: [u8; 32] },
     /// The sender's `DataNeed` for this data has changed.
     UseData { id: [u8; 32], need: u8 },
@@ -74,7 +74,7 @@ pub enum Message {
     ExpireData { id: [u8; 32] },
     /// The data is unreferenced and has been removed.
     RemoveData { id: [u8; 32], has_file: bool },
-    /// The reply to a `RemoveData` with `has_file` set.
+    /// Confirms a `RemoveData` that had `has_file` set. Core 0 deletes the file once every core has confirmed.
     FileReleased { id: [u8; 32] },
     /// The data has moved from memory to a file.
     DataInFile { id: [u8; 32], length: u64 },
@@ -90,8 +90,8 @@ pub enum Message {
     Workers { kinds: Vec<WorkerKind> },
     /// Asks for the results of these tasks, which the receiver owns. See `api/many_results.rs`.
     Results { number: u64, bytes_max: u64, tasks: Vec<u128> },
-    /// The reply to `Results`, as comma-separated JSON. `is_stalled` means that a result cannot be stored on the full
-    /// disk.
+    /// The reply to `Results`. `results` holds comma-separated JSON objects. `is_stalled` means that a result cannot be
+    /// stored because the disk is full.
     ResultsPart { number: u64, is_stalled: bool, results: Vec<u8> },
     /// Ends a `Results` question. `is_used` is true if the client's response included the receiver's part.
     ResultsEnd { number: u64, is_used: bool },
@@ -99,7 +99,8 @@ pub enum Message {
     CancelTasks { number: u64, only_queued: bool, tasks: Vec<u128> },
     /// A query to all cores. See `api/broadcast_query.rs`.
     Query { number: u64, topic: u8, limit: u32 },
-    /// The sender's part of the reply to a query: the formatted items and their number.
+    /// The sender's part of the reply to a query. `text` holds the formatted items, and `count` is the number of tasks
+    /// that matched or were cancelled.
     QueryPart { number: u64, count: u64, text: String },
 }
 

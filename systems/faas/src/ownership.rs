@@ -1,4 +1,4 @@
-//! Which core owns a task, a function or an idempotency key: the consistent-hash ring of this node.
+//! Maps each task, function and idempotency key to the core that owns it, using a consistent-hash ring.
 
 use crate::uuid::Uuid;
 use machine::{CoreId, NodeId, Rng, Seed, ShardInfo};
@@ -36,7 +36,8 @@ impl Ownership {
         }
     }
 
-    /// Returns a new ID for the first task of a batch. Its last two bytes hold the number of cores.
+    /// Returns a new ID, owned by `core`, for the first task of a batch. The last two bytes of the ID hold the current
+    /// number of cores, so that [`batch`](Self::batch) can derive the same IDs after that number has changed.
     pub(crate) fn first_of_batch(&self, core: CoreId, rng: &mut Rng) -> Uuid {
         loop {
             let id = Uuid(Uuid::random(rng).0 & !0xffff | u128::from(self.cores));
@@ -46,8 +47,8 @@ impl Ownership {
         }
     }
 
-    /// Derives the IDs of a batch from the first, such that one core owns them all. The IDs stay the same even if the
-    /// number of cores changes later.
+    /// Derives all task IDs of a batch from its first ID, such that one core owns them all. The same IDs are derived
+    /// even if the number of cores changes later.
     pub(crate) fn batch(&self, first: Uuid, count: usize) -> Vec<Uuid> {
         let cores = first.0 as u16;
         if cores != self.cores {

@@ -1,8 +1,9 @@
 //! Persistence: the functions and tasks that one core stores, with a log of every change and snapshots.
 //!
-//! The service never sends a response that a power failure could undo, such as a registration, an accepted task or a
-//! result. Every change goes through [`Store`], which appends a record to the log. [`Store::next_committed`] returns
-//! the action that follows a change once its record is durable, or immediately if there is no log.
+//! The service never sends a response that a power failure could undo. It confirms a registration or a task, or returns
+//! a result, only once that is durable. Every change goes through [`Store`], which appends a record to the log. A
+//! change can have an action attached, such as a response. [`Store::next_committed`] returns that action once the
+//! record is durable, or immediately if there is no log.
 
 mod data;
 mod data_files;
@@ -39,7 +40,7 @@ use std::sync::Arc;
 /// The core that logs data and decides what is removed.
 const DATA_CORE: CoreId = CoreId(0);
 
-/// The maximum number of tasks per event that are failed because no worker can run them.
+/// The service fails tasks that no worker can run, but at most this many per event.
 const REFUSED_MAX: usize = 1000;
 
 /// How long an idempotency key is remembered, and how many a core remembers at most.
@@ -64,7 +65,8 @@ pub(crate) struct Store {
     /// The tasks that this core owns. Only the store's methods may change their logged state.
     pub tasks: Tasks,
     pub worker_kinds: WorkerKinds,
-    /// How many tasks were ended in this event because no worker can run them, and when to look for more.
+    /// The number of tasks that were failed in this event because no worker can run them, and the time at which to look
+    /// for more such tasks.
     refused: (usize, Option<Instant>),
     /// Maps each idempotency key to its task.
     idempotency_keys: Keys<Uuid>,
@@ -103,8 +105,9 @@ impl Store {
         self.config = config;
     }
 
-    /// Applies a record from any core's log, because tasks change owner if the number of cores has changed. Every core
-    /// recovers all functions. Applying a record twice has no further effect.
+    /// Applies a recovered record. Each core reads the logs of all cores and keeps the tasks that it now owns, because
+    /// a task's owner changes when the number of cores changes. Every core recovers all functions. Applying a record
+    /// twice has no further effect.
     pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
         let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = stored;
         let Ok(record) = record::read(bytes) else { return };
@@ -233,8 +236,8 @@ impl Store {
 
     /// Handles the task at the front of the queue when no worker of this core can take it now. If no worker on any core
     /// could ever run the task, the task fails. Otherwise, if this core's workers have room for other tasks
-    /// (`has_room`), the task's function is skipped until the next event. Returns whether to continue with the next
-    /// task.
+    /// (`has_room`), all tasks of the same function are skipped until the next event. Returns whether the caller should
+    /// continue with the next task.
     pub(crate) fn pass_next(&mut self, has_room: bool, cx: &mut impl Context) -> bool {
         let Some(id) = self.tasks.next_task() else { return false };
         let Some((function, has_data)) = self.tasks.next_function() else { return false };
@@ -268,7 +271,8 @@ impl Store {
         self.refused.1
     }
 
-    /// Leases the next task to `holder`. Another core only gets a task that its free workers can run.
+    /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
+    /// skipped.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
             self.tasks.end_passes();
@@ -369,8 +373,8 @@ impl Store {
         self.log.stalled.push_back(AfterCommit::TaskEnded(id));
     }
 
-    /// Returns the task's pickled value or exception, which is empty if the task has not ended. `Err` holds the ID of
-    /// data that must be loaded first.
+    /// Returns the task's pickled value or exception, which is empty if the task has not ended. If the value must first
+    /// be read from a file, requests that read and returns the ID of the data as `Err`.
     pub(crate) fn result_value(&mut self, id: Uuid) -> Result<Loaded, DataId> {
         let Some((_, TaskState::Ended(result))) = self.tasks.find(id) else {
             return Ok(Ok(Blob::from(Vec::new())));

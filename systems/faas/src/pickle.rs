@@ -1,7 +1,8 @@
 //! Validates pickles without unpickling them, and builds the few pickles that the service itself sends.
 //!
-//! A pickle is a program. Inspection reads each opcode and skips its operand, without executing anything. The opcodes
-//! are those of protocols 2 to 5, which begin with PROTO, as listed in Python's `Lib/pickletools.py`.
+//! A pickle is a program. Inspection reads each opcode and skips its operand, without executing anything. Protocols 2
+//! to 5 are supported, and their pickles always begin with the PROTO opcode. Python's `Lib/pickletools.py` lists the
+//! opcodes.
 
 /// The result of inspecting a pickle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ impl core::fmt::Display for PickleError {
 /// The shape of an opcode's operand.
 enum Operand {
     Bytes(usize),
-    /// A length field of this many bytes, followed by that length of data.
+    /// The operand starts with a length field of this many bytes. That field gives the length of the data that follows.
     Counted(usize),
     Lines(u8),
 }

@@ -25,7 +25,7 @@ pub const SOURCE: &str = concat!(
     module!("zygote"),
 );
 
-/// The environment variable that carries the source. As an argument, the source would clutter the process list.
+/// The environment variable that passes the source to Python. A command-line argument would clutter the process list.
 pub const SOURCE_VARIABLE: &str = "RINGWISE_SLOT";
 
 /// The argument of `python -c` that runs the source.

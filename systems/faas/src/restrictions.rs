@@ -1,7 +1,8 @@
 //! The sandbox restrictions on processes that run functions. `python/restrictions.py` and `python/slot.py` apply them,
-//! and each worker reports which are active on its machine.
+//! and each worker reports which restrictions are active on its machine.
 
-/// The name of each restriction, as used in Python and in responses. Its index is its bit in a worker's registration.
+/// The name of each restriction, as used in Python and in responses. A name's index in this array is the number of its
+/// bit in a worker's registration.
 pub const RESTRICTIONS: [&str; 10] = [
     // No program that a function starts has more rights than the function.
     "no-new-privileges",

@@ -1,7 +1,7 @@
 //! The tasks that one core owns: a table of all of them, and the queue of those that have not ended.
 //!
-//! A task waits in the queue until a worker takes it under a lease. When a lease is lost the task is tried again, until its
-//! attempts are used up. Its result counts only if it comes from the holder of the lease.
+//! A task waits in the queue until a worker takes it under a lease. When a lease is lost, the task is retried until its
+//! attempts are used up. A result is accepted only if it comes from the current holder of the lease.
 
 mod queue;
 mod results;
@@ -88,7 +88,8 @@ pub(crate) struct Tasks {
     /// The counts since this process started.
     counts: Counts,
     /// The counts from replaying the log. They can be lower than the counts that the previous process reported.
-    /// Prometheus would treat that drop as a reset and count the tasks twice, so metrics leave them out.
+    /// Prometheus would treat that drop as a reset to zero and count the recovered tasks a second time, so these counts
+    /// are left out of the metrics.
     recovered: Counts,
     /// The references from tasks to large arguments and results.
     pub data_uses: DataUses,

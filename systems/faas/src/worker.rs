@@ -5,10 +5,10 @@
 //!
 //! Invariants:
 //! - Every received task is reported exactly once, unless its session ends first. In that case the service takes the
-//!   task back and ignores anything that remains of it here.
+//!   task back and ignores any later report on it.
 //! - A function that exits, hangs or corrupts its process affects only its own task.
 //! - No slot process survives when the worker is killed. The runtime's supervisor and the kernel's parent-death signal
-//!   ensure this, as does a PID namespace per slot if the worker runs as root.
+//!   ensure this. If the worker runs as root, each slot also has its own PID namespace, whose processes end with the slot.
 
 mod config;
 mod data_files;

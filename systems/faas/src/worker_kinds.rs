@@ -1,6 +1,6 @@
-//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. A function that was pickled by
-//! value contains bytecode, so it runs only on the Python version that pickled it. Workers of an earlier version do not
-//! support large data.
+//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. Workers differ in two ways. The
+//! first is their Python version: a function that was pickled by value contains bytecode, so it runs only on the
+//! version that pickled it. The second is support for large data, which workers from earlier faas releases lack.
 
 use crate::functions::Function;
 pub(crate) use crate::message::WorkerKind;
@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 /// How long to wait after the set of workers changes before concluding that no worker can run a task.
 const WORKER_WAIT: Duration = Duration::from_secs(3);
 
-/// The corresponding wait after a restart, when workers on other machines may take a long time to reconnect.
+/// Replaces `WORKER_WAIT` after a restart of the service, because workers on other machines may take a long time to
+/// reconnect.
 const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 
 /// A task's requirements for a worker.
@@ -43,15 +44,17 @@ pub(crate) struct WorkerKinds {
     by_core: Vec<BTreeSet<WorkerKind>>,
     /// The kinds that have room, according to each core's last announcement.
     with_room: Vec<BTreeSet<WorkerKind>>,
-    /// Every kind seen since startup. A worker that has left may come back.
+    /// Every kind of worker seen since startup. Tasks keep waiting for these kinds, because a worker that has left may
+    /// come back.
     seen: BTreeSet<WorkerKind>,
-    /// When the set of workers is considered complete.
+    /// From this time on, no further kinds of workers are expected, and tasks that no worker can run are failed.
     complete_at: Instant,
     worker_wait: Duration,
 }
 
 impl WorkerKinds {
-    /// If all workers are known to be of one kind (`are_the_same`), there is no need to wait for more after the first.
+    /// Creates an empty table. `are_the_same` means that all workers are known to be of one kind. Once the first worker
+    /// has registered, there is then no reason to wait for other kinds.
     pub(crate) fn new(cores: u16, are_the_same: bool) -> Self {
         let none = vec![BTreeSet::new(); cores.into()];
         let worker_wait = if are_the_same { Duration::ZERO } else { WORKER_WAIT };
@@ -78,14 +81,15 @@ impl WorkerKinds {
         self.with_room[core.index()] = kinds;
     }
 
-    /// Whether a core has room for a task, as far as is known.
+    /// Whether, according to its last announcement, `core` has a worker with room that meets `needs`.
     pub(crate) fn have_room(&self, core: CoreId, needs: Needs<'_>) -> bool {
         needs == Needs::default() || needs.are_met_by(&self.with_room[core.index()])
     }
 
-    /// Returns why no worker can run a task, and the time after which the task should fail. The time is `None` if a
-    /// suitable worker has been seen before. Returns `None` if a worker can run the task, or if there are no workers at
-    /// all.
+    /// If no connected worker can run a task, returns the reason and the time from which the task should be failed.
+    /// That time is `None` if a suitable worker has been seen before, in which case the task keeps waiting.
+    ///
+    /// The whole result is `None` if a worker can run the task, or if there are no workers at all.
     pub(crate) fn mismatch(&self, needs: Needs<'_>) -> Option<(String, Option<Instant>)> {
         if self.by_core.iter().all(BTreeSet::is_empty)
             || self.by_core.iter().any(|kinds| needs.are_met_by(kinds))

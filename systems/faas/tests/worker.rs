@@ -364,7 +364,7 @@ fn large_tasks_results_and_data_are_sent_in_parts() {
 }
 
 #[test]
-fn heartbeats_pass_between_the_parts_of_a_long_result() {
+fn heartbeats_are_sent_between_the_parts_of_a_long_result() {
     let (mut simulation, log, slot) = start(1);
     let service = simulation.served()[0];
     // Throttle the connection, so that sending the result takes ten seconds.

@@ -1,5 +1,5 @@
-//! Queries to all cores: the task list, the worker list and the summary. Each core formats its own part, and the core
-//! that received the request joins the parts.
+//! Queries that need an answer from every core: the task list, the worker list and the summary. Each core formats its
+//! own part, and the core that received the request joins the parts.
 
 use super::routes::Endpoint;
 use super::{Api, responses, validation};
@@ -16,7 +16,8 @@ use web::{Request, RequestId};
 const LIST_DEFAULT: u32 = 100;
 const LIST_MAX: u32 = 10_000;
 
-/// The task filters, each with its name in the `state` parameter. A filter's index is the topic of its query.
+/// The task filters, each with its name in the `state` parameter. A query that lists tasks uses the index of its filter
+/// as its `topic`.
 const TASKS: [(&str, fn(TaskState<'_>) -> bool); 10] = [
     ("", |_| true),
     ("QUEUED", |state| matches!(state, TaskState::Queued | TaskState::Delayed)),
@@ -37,12 +38,14 @@ fn ended(state: TaskState<'_>, is_wanted: fn(Outcome) -> bool) -> bool {
 /// The topics of the queries that do not list tasks.
 pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
-/// A bulk cancellation, which is collected like a query. Each part is the number of tasks that a core cancelled.
+/// The topic of a bulk cancellation, whose answers are collected like those of a query. Each core answers with the
+/// number of tasks that it cancelled.
 pub(super) const CANCELLED: u8 = 102;
 /// Like `CANCELLED`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
 pub(super) const CANCELLED_QUEUED: u8 = 103;
 
-/// Separates a core's workers from the reason why a worker is missing. Compact JSON never contains a newline.
+/// In a core's answer, this character separates the list of workers from the reason why the core's local worker is not
+/// running. Compact JSON never contains a newline.
 const SEPARATOR: char = '\n';
 
 /// In a core's part, each task is prefixed with its acceptance time (Unix microseconds), padded to this many digits.
@@ -219,7 +222,8 @@ fn summary(dispatcher: &Dispatcher) -> String {
     )
 }
 
-/// Joins the workers of all cores, and the reasons why any are missing.
+/// Joins the worker lists of all cores into one response, together with the reasons why any local workers are not
+/// running.
 fn joined_workers(parts: &[String]) -> String {
     let (mut workers, mut missing) = (Vec::new(), Vec::new());
     for part in parts {

@@ -41,8 +41,8 @@ impl Api {
         if store.data.has(&id)
             && let Some(bytes) = store.data.get(&id)
         {
-            // The body is discarded as it arrives. Adding the data again keeps core 0 from evicting it before a task
-            // uses it.
+            // The data is already stored, so the body is discarded as it arrives. Adding the data again renews it,
+            // which keeps core 0 from evicting it before a task uses it.
             self.uploads.stored.entry(id).or_default().push((request.id, 200));
             store.add_data(id, bytes, cx);
             return Ok(());
@@ -129,8 +129,8 @@ impl Api {
         }
     }
 
-    /// Responds to the uploads of data that is now durable, if `core` is this core. The store notifies other cores
-    /// itself.
+    /// Handles data that has become durable. `core` is the core that received the upload. If that is this core,
+    /// responds to the upload. Any other core gets a message from the store instead.
     pub(super) fn on_data_stored(&mut self, id: DataId, core: CoreId, cx: &mut impl Context) {
         if core == cx.core() {
             self.on_data_added(id, cx);

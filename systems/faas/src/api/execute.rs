@@ -58,7 +58,7 @@ impl Api {
         Err(refusal(self.config.compatibility.unknown_status, &format!("there is no function {id}")))
     }
 
-    /// How long the client waits for a result, in milliseconds.
+    /// Returns how long the client wants to wait for a result, in milliseconds, capped at `wait_max`.
     pub(super) fn wait_ms(&self, request: &Request<'_, Endpoint>) -> Result<u64, Response> {
         let seconds = match request.query().get("wait") {
             None => 0.0,
@@ -150,8 +150,8 @@ impl Api {
         cx: &mut impl Cx,
     ) {
         let Some(id) = store.task_of_key(key, cx.wall_time()) else {
-            // Validate the request again: another core may have validated it first, and the function or data may have
-            // been removed here since.
+            // Check the call again. If another core received the request, that core checked it, but the function or
+            // data may have been removed from this core since then.
             let checked = self
                 .check_function(call.function, store)
                 .and_then(|()| check_data(call.data.iter().copied(), store))

@@ -2,8 +2,8 @@
 //!
 //! The core that received the request sends a *question* to every core that owns one of the tasks. Each owner replies
 //! immediately with the results that it has. If an owner has no results, it keeps the question and replies again when
-//! the first task ends. Once the client has its response, all owners are notified. They then drop the question, and
-//! mark results as fetched only if the response included them.
+//! the first of its tasks ends. Once the client has its response, all owners are notified. Each owner then drops the
+//! question, and marks its results as fetched only if the response included them.
 
 use super::responses::{self, DISK_FULL, refusal};
 use super::routes::Endpoint;
@@ -26,8 +26,9 @@ const WAIT_MAX_S: f64 = 60.0;
 /// No more results are added once a response reaches this many bytes. The next request gets the rest.
 const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// The maximum numbers of answers to questions, and of responses to clients, per event. An answer takes one message,
-/// and a response takes one message per owner.
+/// Limits on the work in one event: the number of questions that this core answers as an owner, and the number of
+/// timed-out clients that it responds to. The second limit is lower, because an answer sends one message, whereas a
+/// response sends one message to each owner.
 const ANSWERS_MAX: usize = 1000;
 const RESPONSES_MAX: usize = 16;
 
@@ -67,7 +68,7 @@ struct Asked {
     is_over: bool,
     /// A task has ended, but its result cannot be stored because the disk is full.
     is_stalled: bool,
-    /// Comma-separated JSON results, each part with the core that sent it.
+    /// The results received so far. Each part is a comma-separated list of JSON objects, with the core that sent it.
     parts: Vec<(CoreId, Blob)>,
 }
 
@@ -179,8 +180,8 @@ impl Api {
         true
     }
 
-    /// Schedules the questions about an ended task to be answered at the end of this event, whether or not its result
-    /// is durable.
+    /// Schedules the questions about a task that has ended to be answered at the end of this event. This is called both
+    /// when the task's result has become durable and when a full disk prevents that.
     pub(super) fn answer_questions_about(&mut self, task: Uuid) {
         let Questions { by_task, answerable, .. } = &mut self.questions;
         answerable.extend(by_task.get(&task).into_iter().flatten());

@@ -20,7 +20,7 @@ impl From<ValidationError> for Response {
     }
 }
 
-/// The error message for clients while nothing can be stored.
+/// The error message that clients get while the disk is full or has failed.
 pub(super) const DISK_FULL: &str = "the disk is full or has failed, so nothing can be stored: make room in the \
     --data directory, then try again";
 
@@ -64,7 +64,8 @@ fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'stat
     }
 }
 
-/// `GET /status/{id}`. `missing` is the reason why no worker can run the task, if there is one.
+/// Builds the response to `GET /status/{id}`. `missing` is the reason why no worker can run the task, if there is such
+/// a reason.
 pub(super) fn status(
     compatibility: &ApiCompatibility,
     task: &Task,
@@ -144,12 +145,12 @@ pub(super) fn write_result(
     into.push(b'}');
 }
 
-/// Writes the entry in a list of results for a task that does not exist.
+/// Writes the entry of a `POST /results` response for a task that does not exist.
 pub(super) fn write_unknown(id: Uuid, into: &mut Vec<u8>) {
     let _ = write!(into, "{{\"task_id\":\"{id}\",\"status\":\"UNKNOWN\"}}");
 }
 
-/// Writes the entry in a list of results for a result whose file cannot be read.
+/// Writes the entry of a `POST /results` response for a task whose result file cannot be read.
 pub(super) fn write_unreadable(id: Uuid, why: &str, into: &mut Vec<u8>) {
     let _ = write!(
         into,
@@ -174,7 +175,7 @@ fn begin(body: &mut Vec<u8>, task: &Task, status: &str) {
     body.push(b'"');
 }
 
-/// One task of `GET /tasks`.
+/// Writes the entry for one task in the response to `GET /tasks`.
 pub(super) fn write_task(
     compatibility: &ApiCompatibility,
     task: &Task,

@@ -13,8 +13,8 @@ use core::time::Duration;
 use machine::CoreId;
 use web::Request;
 
-/// The maximum number of tasks cancelled per request, and per message to an owner. Each cancellation may cause another
-/// message.
+/// The maximum number of tasks in one cancellation request, and in one message to the core that owns them. Messages are
+/// kept small because the owner may have to send a further message for each task that it cancels.
 const CANCEL_MAX: usize = 10_000;
 const CANCEL_STEP: usize = 1000;
 

@@ -30,7 +30,8 @@ pub struct Register<'b> {
     /// The runtime that executes the function. The default is Python.
     #[serde(default)]
     pub runtime: Option<String>,
-    /// The version of the Python that pickled the callable by value, such as `3.11`.
+    /// The Python version that pickled the callable, such as `3.11`. Clients send it if the callable was pickled by
+    /// value.
     #[serde(default)]
     pub python: Option<String>,
 }

@@ -70,13 +70,14 @@ impl DataUses {
         self.uses.get(id).map_or(DataNeed::None, Uses::need)
     }
 
-    /// Returns the ended tasks that refer to the data, or nothing if an unfinished task also does.
+    /// Returns the ended tasks that refer to the data. The list is empty if an unfinished task also refers to the data.
     pub(crate) fn only_results(&self, id: &DataId) -> Vec<Uuid> {
         let uses = self.uses.get(id).filter(|uses| uses.tasks == 0);
         uses.map_or_else(Vec::new, |uses| uses.results.keys().copied().collect())
     }
 
-    /// Returns the data whose need has changed since the last call.
+    /// Returns each piece of data for which this core's [`DataNeed`] has changed since the last call, with the new
+    /// need.
     pub(crate) fn take_changes(&mut self) -> Vec<(DataId, DataNeed)> {
         let mut changes = Vec::new();
         for id in core::mem::take(&mut self.changed) {

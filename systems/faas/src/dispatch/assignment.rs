@@ -50,7 +50,8 @@ impl Dispatcher {
                     workers.values().any(|worker| worker.room(None) > 0),
                     workers.values().any(|worker| worker.can_run(needs)),
                 );
-                // Stop if the workers are merely busy. A task that needs another kind of worker must not block other
+                // Stop if a suitable worker exists and all workers are merely busy. Otherwise the task needs another
+                // kind of worker, so `pass_next` skips or fails it to keep it from blocking the tasks of other
                 // functions.
                 if (can_wait && !has_room) || !store.pass_next(has_room, cx) {
                     return;
@@ -77,8 +78,9 @@ impl Dispatcher {
                 match send_data(&task, worker, &mut self.store, cx) {
                     Ok(true) => send_tasks(vec![task], worker, &self.store, &mut self.scratch, cx),
                     Ok(false) => {
-                        // The worker has not received the task yet, so it may still send heartbeats at the slower idle
-                        // rate. Restart its timeout.
+                        // The task's data must first be read from a file. The worker has not received the task yet, so
+                        // it may still send heartbeats at the slower idle rate. Restart its heartbeat timeout, so that
+                        // it is not considered lost.
                         worker.last_seen = cx.now();
                         worker.batch.push(task);
                     }
@@ -104,7 +106,8 @@ impl Dispatcher {
     }
 }
 
-/// Sends the task's data that the worker lacks. Returns `false` if some of it must first be read from a file.
+/// Sends the worker each piece of the task's data that it does not have yet. Returns `false` if a piece must first be
+/// read from a file.
 fn send_data(
     task: &LeasedTask,
     worker: &mut Worker,

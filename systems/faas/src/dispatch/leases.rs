@@ -1,5 +1,5 @@
-//! Leases. A worker holds a task until it reports on it or is lost. The end of each lease is reported to the core that
-//! owns the task, which may be another core.
+//! Leases. A worker holds the lease on a task until the worker reports the task's outcome or is lost. The end of each
+//! lease is reported to the core that owns the task, which may be another core.
 
 use super::Dispatcher;
 use super::protocol;
@@ -10,7 +10,8 @@ use core::time::Duration;
 use machine::{ConnId, Context, CoreId, Instant, Peer};
 use state::queue::State;
 
-/// A result that is held back until its data is durable. The worker's lease has ended, but the owner is still waiting.
+/// A result that is held back until its data is durable. The worker's lease has ended, but the core that owns the task
+/// has not received the result yet.
 #[derive(Debug)]
 pub(super) struct HeldResult {
     result: AttemptResult,
@@ -69,7 +70,7 @@ impl Dispatcher {
         cx.send_with_blob(Peer::Core(owner), message, blob);
     }
 
-    /// Reports the loss of an attempt that may have started, because its worker or process was lost.
+    /// Reports to the task's owner that an attempt was lost with its worker or process. The attempt may have started.
     pub(super) fn lose_attempt(
         &mut self,
         attempt: Attempt,
@@ -103,7 +104,8 @@ impl Dispatcher {
         }
     }
 
-    /// Ends all leases of a worker. Attempts that cannot have started do not count against their tasks.
+    /// Ends all leases of a lost worker. An attempt that cannot have started yet does not count towards its task's
+    /// limit on attempts.
     pub(super) fn lose_worker(&mut self, conn: ConnId, reason: &str, cx: &mut impl Cx) {
         let Some(worker) = self.workers.remove(&conn) else { return };
         self.workers_changed |= worker.info.is_some();
@@ -119,8 +121,8 @@ impl Dispatcher {
 
     /// Disconnects workers that hold tasks but have gone silent. Returns when to call this again.
     ///
-    /// When a process exits, its connection closes immediately. This check is only needed for a machine that
-    /// disappears, so the timeout can be long enough to tolerate a machine that is merely busy.
+    /// When a worker's process exits, its connection closes immediately. This check is only needed when the worker's
+    /// whole machine disappears, so the timeout can be long enough to tolerate a machine that is merely busy.
     pub(crate) fn check_heartbeats(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         if !self.is_busy() {
             self.check_at = None;
@@ -183,8 +185,9 @@ impl Dispatcher {
         }
         let mut frame = Vec::new();
         protocol::write_cancel(&mut frame, attempt.task, attempt.number);
-        // Send the cancellation immediately, in case the task is running. Queue it again behind any pending frames, in
-        // case the task has not been sent yet. The worker ignores cancellations of unknown tasks.
+        // The cancellation is sent twice. The first copy bypasses the send queue, so that a running task stops at once.
+        // The second copy goes behind any queued frames, because the task itself may still be among them. The worker
+        // ignores cancellations of unknown tasks.
         cx.write(worker.conn, &frame);
         if worker.sender.is_waiting() {
             worker.sender.send(worker.conn, &mut frame, cx);

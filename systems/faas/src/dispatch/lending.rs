@@ -1,5 +1,5 @@
-//! Lending of tasks between cores. A core whose workers have room announces this to the other cores, and those with
-//! excess tasks send it some. No messages are sent while all workers are busy.
+//! Lending of tasks between cores. A core whose workers have room announces this to the other cores, and cores with
+//! excess tasks then lend it some of those tasks. No messages are sent while all workers are busy.
 
 use super::Dispatcher;
 use super::worker_registry::Worker;
@@ -10,11 +10,12 @@ use crate::worker_kinds::WorkerKind;
 use machine::{Blob, CoreId, Peer};
 use std::collections::{BTreeSet, VecDeque};
 
-/// The maximum number of tasks lent per event. The next event continues.
+/// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, room is announced only once it reaches `1 / ANNOUNCED_PART` of the tasks that the workers
-/// hold. Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
+/// While all slots are busy, a core announces room only when its workers could take at least `1 / ANNOUNCED_PART` as
+/// many tasks as they already hold. Announcing after every task would wake two cores each time, and the workers have
+/// enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]
@@ -34,8 +35,9 @@ struct Announced {
     left: u32,
     /// The kinds of the workers that had room.
     kinds: BTreeSet<WorkerKind>,
-    /// A task has been returned to that core since the announcement. The next announcement counts only free slots,
-    /// because some tasks cannot be held in reserve and would otherwise bounce between the cores forever.
+    /// This core has returned a task to the other core since the announcement. The next announcement then counts only
+    /// free slots, and not room for reserve tasks. Workers hold only short tasks in reserve, so a long task would
+    /// otherwise be lent and returned forever.
     is_refused: bool,
 }
 
@@ -45,7 +47,7 @@ impl Lending {
         Self { borrowed: VecDeque::new(), room: vec![0; cores], announced: vec![Announced::default(); cores] }
     }
 
-    /// The function of the next borrowed task, and whether it has large data.
+    /// Returns the function of the next borrowed task, and whether the task has large data.
     pub(super) fn next_function(&self) -> Option<(Uuid, bool)> {
         self.borrowed.front().map(|task| (task.call.function, !task.call.data.is_empty()))
     }
@@ -58,14 +60,15 @@ impl Lending {
         self.borrowed.retain(|task| task.attempt != attempt);
     }
 
-    /// Returns an unstarted borrowed task to its owner, because another core may have room for it.
+    /// Sends a borrowed task that has not started back to its owner, because another core may have room for it.
     pub(super) fn return_task(&mut self, attempt: Attempt, owner: CoreId, cx: &mut impl Cx) {
         let announced = &mut self.announced[owner.index()];
         (announced.left, announced.is_refused) = (0, true);
         cx.send_to_core(owner, Message::ReturnTask { task: attempt.task.0, attempt: attempt.number });
     }
 
-    /// Returns the next borrowed task to its owner for lack of room. The result is `false` if no task is borrowed.
+    /// Sends the next borrowed task back to its owner, because no worker here has room for it. Returns `false` if there
+    /// is no borrowed task.
     pub(super) fn return_next(&mut self, cx: &mut impl Cx) -> bool {
         let Some(task) = self.borrowed.pop_front() else { return false };
         self.return_task(task.attempt, task.owner, cx);
@@ -108,7 +111,7 @@ impl Dispatcher {
     }
 
     fn lend(&mut self, cx: &mut impl Cx) {
-        // Cores whose free workers cannot run any waiting task.
+        // The cores that are skipped, because their free workers cannot run any of the waiting tasks.
         let mut passed = Vec::new();
         for _ in 0..LEND_MAX {
             let room = &mut self.lending.room;
@@ -145,7 +148,8 @@ impl Dispatcher {
             let (tasks, run_us) =
                 if announced.is_refused { (free, None) } else { (with_reserve, *last_run_us) };
             let with_room = workers.values().filter(|worker| worker.room(run_us) > 0);
-            // Also announce a kind of worker that had no room before, because tasks on that core may be waiting for it.
+            // Announce again if all announced room has been used, or if the room has doubled. Also announce again if a
+            // new kind of worker has room, because the other core may have tasks that only this kind can run.
             let is_worth_announcing = announced.left == 0
                 || tasks >= 2 * announced.left
                 || with_room.clone().any(|worker| !announced.kinds.iter().any(|kind| worker.is_of(kind)));

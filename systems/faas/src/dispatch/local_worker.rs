@@ -1,5 +1,5 @@
-//! The local worker, which the service starts for each core with that core's share of the slots. If it exits, it is
-//! restarted with a backoff that grows until a worker registers.
+//! The local worker, which the service starts for each core with that core's share of the slots. A worker that exits is
+//! restarted after a backoff. The backoff grows with each exit, and is reset when a worker registers.
 
 use super::Dispatcher;
 use crate::config::Workers;
@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The longest line of a worker's output that is logged in one piece, in bytes.
 const LINE_MAX: usize = 4096;
 
-/// The maximum number of characters of the worker's last output line that are shown as the reason for its exit.
+/// The worker's last line of output is shown as the reason for its exit, truncated to this many characters.
 const REASON_CHARS: usize = 500;
 
 #[derive(Debug, Default)]

@@ -8,25 +8,25 @@
 //! | kind | from | body |
 //! |---|---|---|
 //! | 1 REGISTRATION | worker | [`Registration`]: the worker's identity and capacity. Always its first frame |
-//! | 2 REQUEST_TASK | worker | how many more tasks it requests (4), besides those it requested before |
+//! | 2 REQUEST_TASK | worker | the number of tasks requested (4), which is added to the worker's earlier requests |
 //! | 3 NEW_TASK | service | [`Task`]s, up to the body's end |
 //! | 4 NO_TASK | service | empty: no task is available, and earlier requests remain open |
 //! | 5 RESULT_READY | worker | the session in which the tasks were received (8), then [`Report`]s, up to the body's end |
 //! | 6 ACK | service | [`Ack`]: a registration is accepted or refused, or reports have arrived |
 //! | 7 HEARTBEAT | both | [`Heartbeat`]; the service sends it back |
-//! | 8 CANCEL | service | a task (16) and its attempt (4): the worker ends it, and reports that |
+//! | 8 CANCEL | service | a task ID (16) and an attempt number (4). The worker stops the attempt and reports it as cancelled |
 //! | 9 PART | both | the next bytes of a frame that is longer than [`PART_MAX`] |
 //! | 10 DATA | both | [`DataPiece`]: the next bytes of a large argument or result |
 //!
 //! Long frames and data are sent in parts as the connection becomes writable, and other frames are interleaved with the
-//! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 are used only with *version 2*,
-//! which the worker offers in its registration and the service confirms in its welcome. The opening always carries
-//! version 1.
+//! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 are used only with *version 2*.
+//! The worker offers that version in its registration, and the service confirms it in its *welcome*, which is the ACK
+//! that accepts the registration. The opening always carries version 1.
 //!
 //! A worker in pull mode gets at most as many tasks as it has requested on this connection. A worker in push mode gets
-//! one task per free slot. For functions that run for less than a millisecond it gets extra tasks, up to its window, so
-//! that a slot need not wait for its next task. If a worker has no room for a task after all, it returns the task: see
-//! [`AttemptEnd::Returned`].
+//! one task per free slot. If a function runs for less than a millisecond, the worker also gets extra tasks of that
+//! function, up to [`Registration::window`], so that a slot need not wait for its next task. If a worker has no room
+//! for a task after all, it returns the task: see [`AttemptEnd::Returned`].
 //!
 //! Each connection is a *session*, identified by a random number that the service sends in its welcome. Leases end with
 //! their session: a worker that loses its connection kills its running tasks and discards its reports. A report carries
@@ -68,7 +68,7 @@ pub const MAGIC: [u8; 4] = *b"RWFW";
 /// The version in an opening.
 pub const VERSION: u16 = 1;
 
-/// The first version, in a registration or welcome, that supports PART and DATA frames.
+/// The first protocol version that supports PART and DATA frames. It appears only in a registration or a welcome.
 pub const VERSION_WITH_PARTS: u16 = 2;
 
 /// The size of the opening, in bytes.
@@ -77,15 +77,15 @@ pub const OPENING: usize = 8;
 /// The size of a frame header, in bytes.
 pub const HEADER: usize = 8;
 
-/// The maximum size of a function, payload or result, in bytes. A function and a payload can share a frame, which must
-/// fit into a connection's output buffer (64 MiB).
+/// The maximum size of a function, payload or result, in bytes. One frame can hold both a function and a payload, and
+/// that frame must fit into a connection's output buffer (64 MiB).
 pub const PAYLOAD_MAX: usize = 30 * 1024 * 1024;
 
 /// The maximum size of a body, in bytes: a function, a payload and their metadata.
 pub const BODY_MAX: usize = 2 * PAYLOAD_MAX + 1024 * 1024;
 
-/// The maximum size of a part, in bytes. On a 5 MB/s link a part delays other frames by 50 ms, and headers add one byte
-/// in 30,000.
+/// The maximum size of a part, in bytes. The size is a compromise: on a 5 MB/s link, one part delays other frames by 50
+/// ms, and the part headers add only one byte per 30,000 bytes of content.
 pub const PART_MAX: usize = 256 * 1024;
 
 /// The maximum number of tasks, reports or acknowledgements per frame, so that one frame cannot occupy a core for long.
@@ -164,7 +164,8 @@ pub enum Ack<'a> {
     },
     /// The registration is refused for this reason. The service closes the connection.
     Refused(&'a str),
-    /// The reports for these tasks and attempts have arrived, even if too late to count. The worker can forget them.
+    /// The reports for these tasks and attempts have arrived, so the worker can forget them. This includes reports that
+    /// the service ignored because they came too late.
     Reports(Items<'a, (Uuid, u32)>),
 }
 
@@ -231,8 +232,8 @@ pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
     }
 }
 
-/// Consumes the next frame from `input`, after first consuming the opening if necessary. The caller passes `need` on to
-/// [`Input::require`].
+/// Consumes the next frame from `input`, after first consuming the opening if necessary. If the frame is incomplete,
+/// the caller must pass the outcome's `need` to [`Input::require`].
 pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Outcome<Frame<'a>, String> {
     if !*has_opened {
         match read_opening(input.bytes()) {
@@ -252,7 +253,8 @@ pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Ou
     outcome
 }
 
-/// Reads the first frame of `bytes`. Once the header has arrived, `need` is the length of the whole frame.
+/// Reads the first frame of `bytes`. If the header is complete but the body is not, the `need` of the returned
+/// [`Outcome::Partial`] is the length of the whole frame.
 pub fn read_frame(bytes: &[u8]) -> Outcome<Frame<'_>, String> {
     let Some((&[l0, l1, l2, l3, kind, zeros @ ..], rest)) = bytes.split_first_chunk::<HEADER>() else {
         return Outcome::Partial { need: HEADER };

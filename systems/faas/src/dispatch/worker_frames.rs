@@ -14,7 +14,8 @@ use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
 use machine::{Blob, ConnId, Context, Input, User};
 use wire::Outcome as Read;
 
-/// The maximum size of a worker's first frame, in bytes. It arrives before the worker is authenticated.
+/// The maximum size of a worker's first frame, in bytes. The limit is small because the worker is not authenticated
+/// until this frame has been read.
 const REGISTRATION_MAX: usize = 64 * 1024;
 
 impl Dispatcher {
@@ -163,8 +164,8 @@ impl Dispatcher {
                 (Outcome::Failed, value, message)
             }
             AttemptEnd::Returned { reason, message } => {
-                // Mark the data that the worker lacks for resending, even if the worker could not store it because its
-                // disk was full.
+                // The report lists the data that the worker lacks. Remove that data from `known_data`, so that it is
+                // sent again. Do this whatever the reason is, because a worker whose disk was full reports `SlotLost`.
                 for id in &*data {
                     worker.known_data.remove(id);
                 }

@@ -1,8 +1,8 @@
 //! The workers that are connected to one core: their capacity, their leases, and which of them gets the next task.
 //!
-//! A worker may hold tasks in *reserve*, beyond those that it is running. A reserve keeps it from waiting for its next
-//! task, but a reserved task is stuck behind the running one even if another worker is free. So only tasks of short
-//! functions are held in reserve, and only a few milliseconds' worth.
+//! A worker may hold tasks in *reserve*, beyond those that it is running. With a reserve, the worker need not wait for
+//! its next task. However, a reserved task is stuck behind the running one even if another worker is free. So only
+//! tasks of short functions are held in reserve, and their total run time is limited to a few milliseconds per slot.
 
 use super::protocol::{FrameParts, FrameSender, Registration, Session, WorkerMode};
 use crate::data::{DataId, IncomingData};
@@ -12,7 +12,7 @@ use crate::worker_kinds::{Needs, WorkerKind, minor_version};
 use machine::{ConnId, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum work in reserve per slot, in microseconds.
+/// The maximum expected run time of all tasks that a worker holds, per slot, in microseconds. It limits the reserve.
 const RESERVE_US: u64 = 4000;
 
 /// The maximum run time of a function whose tasks may be held in reserve, in microseconds.
@@ -74,7 +74,7 @@ pub(crate) struct WorkerInfo {
     pub dill: Box<str>,
     /// A bit set of the worker's active sandbox restrictions.
     pub restrictions: u16,
-    /// Why the other restrictions are unavailable.
+    /// Why the inactive restrictions are unavailable.
     pub remarks: Box<str>,
 }
 
@@ -178,7 +178,7 @@ impl Worker {
         }
         self.assigned += 1;
         self.requested = self.requested.saturating_sub(1);
-        // A function that has never run may be slow, so it is charged a slot's whole reserve.
+        // A function that has never run may be slow, so assume that its task uses up a slot's whole reserve.
         let cost_us = run_us.map_or(RESERVE_US, |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
         let lease = Lease { owner: task.owner, function: task.call.function, cost_us, order: self.assigned };
@@ -205,7 +205,8 @@ impl Worker {
         self.leases.contains_key(&attempt)
     }
 
-    /// Returns a lost worker's leases in assignment order, and how many of the first ones may have started.
+    /// Returns a lost worker's leases in the order of assignment, and a count. Only that many leases at the front of
+    /// the list may have started.
     pub(super) fn into_leases(self) -> (Vec<(Attempt, Lease)>, usize) {
         let mut leases: Vec<_> = self.leases.into_iter().collect();
         leases.sort_unstable_by_key(|(_, lease)| lease.order);

@@ -1,9 +1,10 @@
 //! Logging, snapshots and replication of large data across cores.
 //!
 //! The core that receives data sends it to core 0, which logs it. Once the data is durable, core 0 sends it to all
-//! cores, including any that may have just removed it. So a core only holds durable data, and every core eventually has
-//! it. Only then is the upload acknowledged, or a result that refers to the data completed. If core 0 removes data that
-//! another core has just started to use, that core sends it back.
+//! cores, including any that may have just removed it. The other cores therefore hold only durable data, and every core
+//! eventually has all of it. An upload is acknowledged, and a result that refers to the data is completed, only after
+//! the data is durable. If core 0 removes data that another core has just started to use, that core sends the data back
+//! to core 0.
 
 use super::record::Record;
 use super::{AfterCommit, DATA_CORE, Store};
@@ -16,7 +17,8 @@ use sha2::{Digest as _, Sha256};
 /// A result of at least this many bytes is stored as data, so that it can be moved to a file.
 const LARGE_RESULT_BYTES: usize = 1024 * 1024;
 
-/// The maximum bytes of data per record. The log writes records whole, so splitting lets it interleave other records.
+/// The maximum bytes of data per record. The log writes each record in one piece, so large data is split to let other
+/// records be written in between.
 const RECORD_BYTES: usize = 1024 * 1024;
 
 /// The number of data messages sent per event: a quarter of the runtime's limit.
@@ -202,8 +204,8 @@ impl Store {
         }
     }
 
-    /// At startup, sends the data that core 0 has recovered to all cores. The data is treated as newly uploaded,
-    /// because no core has reported a need for it yet.
+    /// At startup, sends the data that core 0 has recovered to all cores. No core has reported a need for the data yet,
+    /// so it is treated as newly uploaded to protect it from immediate eviction.
     pub(crate) fn distribute_data(&mut self, cx: &mut impl Cx) {
         self.data.recovering = None;
         for id in self.data.ids().collect::<Vec<_>>() {

@@ -1,9 +1,12 @@
-//! Spills data to files. Above `data_memory_max`, core 0 moves bytes to the blob store and reads them back on demand.
+//! Spills data to files. When the data in memory exceeds `data_memory_max`, core 0 moves bytes to the blob store, and
+//! reads them back on demand.
 //!
 //! Data is logged first, so nothing is lost if a file cannot be written. The log refers to a file only once the file is
-//! durable, and from then on snapshots contain only the reference. A core may start to use data while core 0 is
-//! removing it. If the data is in a file, that core has no bytes to send back. The file is therefore kept until every
-//! core has confirmed the removal.
+//! durable, and from then on snapshots contain only the reference.
+//!
+//! A core may start to use data while core 0 is removing it. Normally that core sends its copy of the bytes back to
+//! core 0, but it has no copy if the data is in a file. The file is therefore kept until every core has confirmed the
+//! removal.
 
 use super::record::Record;
 use super::{DATA_CORE, Store};
@@ -26,7 +29,8 @@ pub(crate) type Loaded = Result<Blob, Box<str>>;
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     asked: BTreeSet<DataId>,
-    /// The reply that the current event delivered. Waiting requests must use it before the event ends.
+    /// The reply from core 0 that the current event delivered. It is dropped at the end of the event, so the waiting
+    /// requests must use it before then.
     pub(super) answer: Option<(DataId, Loaded)>,
 }
 
@@ -43,8 +47,8 @@ pub(super) struct DataFiles {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Writer {
-    /// Writing is disabled until the files have been listed, because a new file would otherwise be mistaken for a
-    /// leftover. Without a disk, writing stays disabled.
+    /// Writing is disabled until the existing files have been listed at startup. Otherwise a new file could appear in
+    /// the listing and be deleted as a leftover. Without a disk, writing stays disabled.
     #[default]
     Off,
     /// The next file may be written at or after this time.
@@ -147,8 +151,8 @@ impl Store {
         }
     }
 
-    /// Removes data whose file is lost from all cores. A client that refers to the data is then asked to upload it
-    /// again.
+    /// Handles a missing or damaged file by removing its data from all cores. A client that refers to the data is then
+    /// asked to upload it again.
     fn lose_file(&mut self, id: DataId, error: &BlobError, cx: &mut impl Context) {
         if self.data.file_length(&id).is_some() {
             (self.config.log_line)(&unreadable(id, error));
@@ -173,7 +177,8 @@ impl Store {
         }
     }
 
-    /// Counts a core's confirmation of a removal. A core that needs the data reports that before it confirms.
+    /// Counts a core's confirmation of a removal, and deletes the file after the last one. This is safe because a core
+    /// that still needs the data reports its need before it confirms.
     pub(crate) fn on_file_released(&mut self, id: DataId, cx: &mut impl Context) {
         let Some(file) = self.files.removed.get_mut(&id) else { return };
         file.answers_missing -= 1;

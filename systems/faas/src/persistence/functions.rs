@@ -1,9 +1,9 @@
 //! Registration of functions, and their eviction when there are too many.
 //!
 //! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore
-//! proposes its least recently used functions to all cores, including itself. Each core replies with the proposed
-//! functions that it still needs, and rejects calls to the others until it receives the outcome. No task is ever left
-//! without its function.
+//! proposes its least recently used functions for eviction to all cores, including itself. Each core replies with the
+//! proposed functions that it still needs. Until it receives the outcome, it rejects calls to the remaining proposed
+//! functions. No task is ever left without its function.
 
 use super::record::Record;
 use super::{AfterCommit, Store};
@@ -14,7 +14,8 @@ use core::time::Duration;
 use machine::{Blob, Context, CoreId, Instant};
 use std::collections::BTreeSet;
 
-/// One round evicts `1 / STEP_PART` of the limit. It starts before the limit is reached, so that clients rarely wait.
+/// One eviction round proposes `1 / STEP_PART` of `functions_max`. A round starts before that limit is reached, so that
+/// clients rarely have to wait for room.
 const STEP_PART: usize = 64;
 
 /// An upper bound on the time that a newly registered function takes to reach the other cores.
@@ -65,7 +66,8 @@ impl Store {
         count < functions_max
     }
 
-    /// Replies to a proposal from core `by` to evict functions that it has not used since `used`.
+    /// Replies to core `by`, which proposes to evict `functions`. That core has not used any of them after the time
+    /// `used`.
     pub(crate) fn retire_functions(
         &mut self,
         by: CoreId,
@@ -117,7 +119,7 @@ impl Store {
         }
     }
 
-    /// Cancels the eviction that core `by` proposed for functions that some core still needs.
+    /// Makes the `kept` functions callable again. Core `by` proposed to evict them, but some core still needs them.
     pub(crate) fn keep_functions(&mut self, by: CoreId, kept: impl Iterator<Item = Uuid>, now: Instant) {
         for id in kept {
             if let Some(function) = self.functions.get_mut(id) {

@@ -23,13 +23,14 @@ pub(crate) enum AfterCommit {
     FunctionStored(Uuid),
     /// Data that arrived on the given core has been stored.
     DataStored(DataId, CoreId),
-    /// `count` tasks were cancelled for a query of `core`. `ids` lists them as JSON strings if the response needs them.
+    /// `count` tasks were cancelled for the bulk cancellation `query`, which arrived on `core`. If the response must
+    /// list the tasks, `ids` holds their IDs as comma-separated JSON strings.
     Cancelled { core: CoreId, query: u64, count: u64, ids: String },
 }
 
 impl AfterCommit {
-    /// Whether this action responds to a client. If it stalls, the client gets an error instead and the action is
-    /// dropped.
+    /// Whether this action responds to a client. If a full disk blocks such an action, the client gets an error instead
+    /// and the action is dropped.
     fn is_response(&self) -> bool {
         match self {
             Self::Respond(..) | Self::Wait(..) | Self::Cancelled { .. } => true,

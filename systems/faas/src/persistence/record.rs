@@ -1,6 +1,7 @@
 //! The log records, one for each change. Later versions must be able to read them, so their encoding must not change.
-//! Optional details of a task or its result go in a separate record that precedes the main one, because earlier
-//! versions skip kinds that they do not know.
+//!
+//! Optional details of a task or its result go in a separate record that precedes the main one. Earlier versions skip
+//! record kinds that they do not know, so they can still read the main record.
 
 use crate::data::DataId;
 use crate::encoding::{BodyReader, InvalidBody};
@@ -16,7 +17,8 @@ pub(crate) enum Record<'a> {
     /// A task ended.
     Ended { id: Uuid, outcome: Outcome, at: u64, times: Times, attempts: u32, value: &'a [u8] },
     /// An attempt was sent to a worker, so the next attempt gets a new number. Nothing waits for this record to become
-    /// durable. If a power failure loses it, the two attempts are still distinguished by their workers' sessions.
+    /// durable. If a power failure loses the record, the next attempt reuses the number, but the two attempts can still
+    /// be distinguished by their workers' sessions.
     Sent { id: Uuid, attempt: u32 },
     /// An attempt was returned before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },

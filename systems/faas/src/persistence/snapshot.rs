@@ -13,7 +13,8 @@ use core::time::Duration;
 use machine::{Context, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
-/// A snapshot starts once the log has grown by this many bytes, or by twice the snapshot's size if that is more.
+/// A snapshot starts once the log has grown by this many bytes since the last snapshot began. If twice the size of the
+/// stored tasks and data is larger, the log must grow by that much instead.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// The maximum number of tasks written per step.
@@ -98,7 +99,8 @@ impl Store {
         snapshot.stage = SnapshotStage::Writing(self.log.end, all);
     }
 
-    /// Writes the records that reproduce a task's current state. An ending task is written as ended.
+    /// Writes the records that reproduce a task's current state. A task whose result is not durable yet
+    /// (`Stage::Ending`) is written as ended.
     fn write_task(&mut self, id: Uuid, cx: &mut impl Context) {
         let Self { tasks, snapshot, .. } = self;
         let Some((task, _)) = tasks.find(id) else { return };

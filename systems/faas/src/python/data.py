@@ -1,8 +1,10 @@
 """Large parts of arguments and results, which are stored in files named by their SHA-256.
 
-Buffers (arrays) use the out-of-band mechanism of pickle protocol 5. Large `bytes` objects become persistent IDs
-("ringwise.data", n). The list of hashes starts with the buffers, in order, and n counts from its end. A pickle that is
-still too large becomes a buffer itself, inside a small pickle that loads it.
+A task or report has one list of hashes for its large parts. Buffers, such as those of arrays, use the out-of-band
+mechanism of pickle protocol 5 and come first in the list, in order. A large `bytes` object is replaced by the
+persistent ID ("ringwise.data", n), where n is an index from the end of the list.
+
+If the pickle is still too large, it is stored as a buffer itself, and the payload is a small pickle that loads it.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from typing import Any
 PIECE_MIN = 1024 * 1024
 KIND = "ringwise.data"
 OUT = "data-out"
-TAKEN_SECONDS_MAX = 10.0  # The wait for the worker to take files. If it does not, it kills the slot.
+TAKEN_SECONDS_MAX = 10.0  # How long `Writer.wait` waits for the worker to take the files of a result.
 
 
 def loads(payload: Any, folder: str, hashes: Sequence[str]) -> Any:
@@ -48,7 +50,7 @@ def mapped(paths: list[str]) -> Iterator[mmap.mmap]:
 
 
 class Pickled:
-    """Wraps a value whose pickle is too large, so that this pickle becomes an out-of-band buffer."""
+    """Wraps a value whose pickle is too large for a payload, so that the pickle is sent as an out-of-band buffer."""
 
     def __init__(self, value: Any, base: Any) -> None:
         self.buffers: list[pickle.PickleBuffer] = []
@@ -67,7 +69,7 @@ class Pickled:
 
 
 class Writer:
-    """Writes the large parts of results to files. The worker takes them when it receives the report."""
+    """Writes the large parts of results to files. The worker reads and deletes the files when it gets the report."""
 
     def __init__(self, place: str, payload_max: int) -> None:
         self.place, self.payload_max = os.path.join(place, OUT), payload_max
@@ -145,7 +147,7 @@ class Writer:
             self.untaken = {name for name in self.untaken if os.path.exists(os.path.join(self.place, name))}
 
     def wait(self) -> None:
-        """Waits for the worker to take the files, which are deleted when the slot exits."""
+        """Waits for the worker to take the files. A slot must do this before it exits, because exiting deletes them."""
         until = time.monotonic() + TAKEN_SECONDS_MAX
         while self.untaken and time.monotonic() < until:
             time.sleep(0.005)

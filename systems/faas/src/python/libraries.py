@@ -41,19 +41,24 @@ class Libraries:
         self.handlers = [reference() for reference in self.references]
 
     def restore(self) -> None:
-        """Must run before the task's output is collected, because closing things here may print."""
+        """Undoes a task's changes to the standard library's state.
+
+        This must run before the task's output is collected, because closing handlers and helpers may print.
+        """
         if getattr(events, "_event_loop_policy", None) is not None:
             self.forget_loop()
         if "multiprocessing" in sys.modules:
             methods, tracker = start_methods(), resource_tracker()
             if methods is not None:
                 methods._actual_context = self.start_method
-            # The fork server, the default from Python 3.14 on, keeps the tracker alive, so it must end first.
+            # The fork server keeps the resource tracker alive, so it must be stopped first. It is the default start
+            # method from Python 3.14 on.
             server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
             if server is not None and server._forkserver_pid is not None:
                 end_helper(server._forkserver_alive_fd, server._forkserver_pid)
                 server.__init__()
-            # The directory for its sockets is removed with the task's other files.
+            # Forget the directory that holds the sockets of `multiprocessing`. It is deleted with the task's other
+            # files.
             sys.modules["multiprocessing"].current_process()._config.pop("tempdir", None)
             if tracker is not None and tracker._fd is not None:
                 end_helper(tracker._fd, tracker._pid)
@@ -62,7 +67,11 @@ class Libraries:
             self.remove_handlers()
 
     def forget_loop(self) -> None:
-        """Resets the event loop. `get_event_loop` fails after `asyncio.run`, and a loop left open holds files."""
+        """Resets the event loop policy.
+
+        Otherwise `get_event_loop` would fail in the next task after an `asyncio.run`, and a loop that was left open
+        would keep its file descriptors.
+        """
         events._event_loop_policy = self.policy
         local = getattr(self.policy, "_local", None)
         if local is not None:
@@ -93,7 +102,10 @@ def resource_tracker() -> Any:
 
 
 def end_helper(pipe: int, pid: int) -> None:
-    """Waits for a helper process of `multiprocessing`, which ends when every process has closed its pipe."""
+    """Stops a helper process of `multiprocessing` and waits for it to exit.
+
+    The helper exits once every process has closed its end of `pipe`.
+    """
     os.close(pipe)
     until = time.monotonic() + HELPER_SECONDS_MAX
     try:

@@ -1,4 +1,4 @@
-"""Names the worker option, and its value, behind an exception that a resource limit caused."""
+"""Finds the resource limit that caused an exception, so that the message can name the worker option and its value."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ CAUSES_MAX = 10  # How far the chain of causes is followed.
 
 
 def exceeded(error: BaseException | None, config: dict[str, Any], restrictions: set[str], has_forked: bool) -> str:
-    """Describes the limits that can have caused the error or one of its causes; empty if there are none."""
+    """Describes the limits that may have caused the error or any error in its chain. Returns "" if there are none."""
     options = {
         "memory": f"--slot-memory-mib {config['memory'] >> 20}",
         "file-size": f"--slot-file-mib {config['file_size'] >> 20}",
@@ -33,7 +33,7 @@ def suspects(error: BaseException, has_forked: bool) -> list[str]:
     if isinstance(error, MemoryError):
         return ["memory"]
     if isinstance(error, OSError):
-        # Without a fork, EAGAIN comes from non-blocking I/O.
+        # EAGAIN points to the process limit only if the task has forked. Otherwise it comes from non-blocking I/O.
         forks = ["processes"] if has_forked else []
         return {errno.ENOMEM: ["memory"], errno.EFBIG: ["file-size"], errno.EAGAIN: forks}.get(error.errno or 0, [])
     if isinstance(error, subprocess.CalledProcessError):
@@ -44,9 +44,12 @@ def suspects(error: BaseException, has_forked: bool) -> list[str]:
 
 
 def annotated(error: BaseException, limit: str) -> BaseException:
-    """The exception with the limit in its message, or in a note if its class formats the message."""
+    """Returns the exception with `limit` added to its message.
+
+    If the exception's class may format its own message, `limit` is added as a note instead.
+    """
     if isinstance(error, MemoryError):
-        # numpy's subclass ignores `args`.
+        # Create a new exception, because numpy's subclass of MemoryError does not take its message from `args`.
         return MemoryError(f"{error} ({limit})" if error.args else limit)
     if isinstance(error, OSError) and error.strerror:
         error.strerror = f"{error.strerror} ({limit})"

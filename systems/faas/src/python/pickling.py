@@ -63,7 +63,8 @@ def share_by_value() -> None:
         return cloudpickle.Pickler.reducer_override(pickler, value)
 
     def dumps(value: Any, protocol: int | None = None) -> Any:
-        # The descriptors that a spawning process inherits. Pickling twice must not add them twice.
+        # While `multiprocessing` spawns a process, pickling adds the descriptors that the child inherits to this list.
+        # If the value must be pickled a second time, the additions of the first attempt are removed below.
         inherited = getattr(multiprocessing.context.get_spawning_popen(), "_fds", [])
         count = len(inherited)
         file = io.BytesIO()
@@ -104,7 +105,11 @@ def guarded(plain: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def guard_types(inner: types.ModuleType, plain: Callable[[str], Any]) -> None:
-    """Guards cloudpickle, which looks up the code type by name and calls it to build code objects."""
+    """Makes cloudpickle reject code from another Python version.
+
+    cloudpickle looks up the code type by name and calls it to build code objects, so the lookup is changed to return a
+    stand-in that checks the version first.
+    """
 
     class Code(type):
         __call__ = staticmethod(guarded(types.CodeType))
@@ -147,7 +152,7 @@ def dumps(value: Any, by: Any = None) -> bytes:
 
 
 def load_function(code: Any) -> tuple[Callable[..., Any], Any]:
-    """The function, and the pickler for its results."""
+    """Unpickles a function. Returns the function and the pickler to use for its results."""
     text = bytes(code)
     try:
         function = loads(code)
@@ -199,7 +204,10 @@ def install_hint(error: BaseException) -> str:
 
 
 class Remade:
-    """Unpickles as the exception without calling `__init__`, whose parameters may differ from `args`."""
+    """Wraps an exception so that unpickling recreates it without calling `__init__`.
+
+    The default method passes `args` to `__init__`, which fails if `__init__` has different parameters.
+    """
 
     def __init__(self, error: BaseException) -> None:
         self.error = error
@@ -213,7 +221,11 @@ class Remade:
 
 
 def pickled_error(error: BaseException, by: Any = None) -> bytes:
-    """Pickles the exception if it survives a round trip, and otherwise a RuntimeError with its type and message."""
+    """Pickles an exception.
+
+    If the exception cannot be pickled and unpickled again, a RuntimeError with its type name and message is pickled
+    instead.
+    """
     has_init = isinstance(type(error).__init__, types.FunctionType)
     has_reduce = isinstance(type(error).__reduce__, types.FunctionType)
     for value in (Remade(error), error) if has_init and not has_reduce else (error,):

@@ -29,7 +29,11 @@ def show_name(name: str) -> None:
 
 
 def become(user: int, keeps_search: bool) -> None:
-    """Drops root. `keeps_search` retains the capability to read any file, in case this Python is not public."""
+    """Switches from root to `user`.
+
+    With `keeps_search`, the process keeps the capability to read any file. It needs that if Python's files or a mounted
+    directory are not world-readable.
+    """
     if keeps_search:
         call("prctl", PR_SET_KEEPCAPS, 1, 0, 0, 0)
     os.setgroups([])
@@ -84,7 +88,11 @@ def run_in_child(work: Callable[[], Any]) -> Any:
 
 
 def run_as_init(on_end: Callable[[int], None]) -> None:
-    """Acts as init of a slot's PID namespace, whose exit kills all its processes. Returns only in the slot."""
+    """Forks the slot, and stays behind as the init process of the slot's PID namespace.
+
+    This function returns only in the slot. The init process exits when the slot does, and the kernel then kills all
+    other processes in the namespace.
+    """
     slot = os.fork()
     if slot == 0:
         call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
@@ -111,7 +119,7 @@ def end_group(pid: int) -> None:
 
 
 def end_strays(known: dict[int, int]) -> None:
-    """Kills processes that left their slot's process group. They became our children when the slot exited."""
+    """Kills processes that left their slot's process group. They became the zygote's children when the slot exited."""
     try:
         with open(f"/proc/self/task/{os.getpid()}/children") as file:
             pids = [int(pid) for pid in file.read().split()]

@@ -3,11 +3,13 @@
 Numbers are little-endian, sizes in parentheses are in bytes, and each record has a 4-byte length prefix.
 
 Hello, from the slot: launch number (8), secret (16).
-Task, from the worker: task (16), attempt (4), function (16), flags (1), code length (4), code, then with flag 4 a
-    count (2) and hashes (32 each), and finally the arguments.
-Report, from the slot: task (16), attempt (4), outcome (1), kind (1), retires (1), run time in us (8), the lengths of
-    message (2), output (4) and traceback (4), count of hashes (2), hashes (32 each), message, output, traceback, and
-    finally the pickled value or exception.
+
+Task, from the worker: task ID (16), attempt (4), function ID (16), flags (1), code length (4), code, and finally the
+pickled arguments. If the flag HAS_DATA is set, a count (2) and that many hashes (32 each) precede the arguments.
+
+Report, from the slot: task ID (16), attempt (4), outcome (1), failure kind (1), whether the slot is about to exit (1),
+run time in microseconds (8), message length (2), output length (4), traceback length (4), number of hashes (2),
+hashes (32 each), message, output, traceback, and finally the pickled value or exception.
 
 The hashes identify data that is stored in files. See data.py.
 """

@@ -17,7 +17,8 @@ LANDLOCK_CREATE_RULESET, LANDLOCK_ADD_RULE, LANDLOCK_RESTRICT_SELF = 444, 445, 4
 LANDLOCK_VERSION, LANDLOCK_PATH_BENEATH = 1, 1
 EXECUTE, READ_FILE, READ_DIR, MAKE_BLOCK, MOVE = 1 << 0, 1 << 2, 1 << 3, 1 << 11, 1 << 13
 
-# The first Landlock version that can allow moving and linking files between directories. Earlier ones forbid it.
+# The first Landlock version that can allow files to be moved or linked between directories. With an earlier version,
+# any ruleset forbids this.
 CAN_MOVE = 2
 
 SYSTEM = "/bin /lib /lib32 /lib64 /libx32 /nix/store /opt /proc /run/systemd/resolve /sbin /usr"
@@ -47,7 +48,11 @@ def hide(places: Iterable[str]) -> None:
 
 
 def isolate(is_needed: bool) -> None:
-    """Blocks inspection of other processes, as any ruleset does. Unless needed, skipped if that would forbid moves."""
+    """Prevents this process from inspecting processes outside its sandbox.
+
+    Any Landlock ruleset has this effect, so a harmless one is applied. With a version before `CAN_MOVE`, a ruleset also
+    forbids moving files between directories, so it is then applied only if `is_needed` is true.
+    """
     if is_needed or landlock_version() >= CAN_MOVE:
         restrict(MAKE_BLOCK, [])
 

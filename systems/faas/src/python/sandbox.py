@@ -17,10 +17,10 @@ class Sandbox:
         self.mounts: list[str] = config.get("mounts") or config.get("mount") or []
         self.restrictions: set[str] = set()
         self.remarks: list[str] = []
-        self.open_places: list[str] = []  # The paths to which a slot with the read-any-file capability is confined.
+        self.open_places: list[str] = []  # If slots get the capability to read any file, these paths confine them.
 
     def set_up(self) -> str | None:
-        """Sets up the sandbox. Returns the reason if functions must not run on this machine."""
+        """Sets up the sandbox. Returns an error message if functions must not run on this machine, or else None."""
         missing = [place for place in self.mounts if not os.path.exists(place)]
         if missing:
             return f"--mount {missing[0]}: there is no such folder"
@@ -119,7 +119,10 @@ class Sandbox:
         return None
 
     def try_secrets(self) -> bool | str:
-        """Returns True if a sandboxed process can read neither hidden paths nor other processes, else the reason."""
+        """Checks that a sandboxed process can read neither the hidden paths nor the zygote's environment.
+
+        Returns True on success, and otherwise a message that names the readable path.
+        """
         processes.drop_capabilities()
         call("prctl", PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
         if landlock_version():

@@ -28,20 +28,26 @@ from .restrictions import call, confine, isolate, landlock_version
 from .state import FORKS, UMASK, State
 
 CONN = 500  # The connection to the worker. output.py reserves the neighbouring descriptors.
-LOG = 504  # The worker's log, for errors until the slot is ready. Standard error belongs to tasks.
+LOG = 504  # The worker's log, which gets the slot's start-up errors. Standard error is reserved for task output.
 LOST = 113  # The exit status of a slot whose connection to the worker was closed by user code.
 MAPPED_TIMES = 8  # The ratio of address space to memory. numpy and its threads map far more than they use.
-CPU_SLACK_SECONDS = 0.25  # The CPU limit is renewed only when tasks have used this much.
+CPU_SLACK_SECONDS = 0.25  # The CPU limit is renewed only after tasks have used this much CPU time.
 LATER = types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType
 
 
 def called(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
-    """Provides a frame with separate globals, which `exec` and `eval` see if they are the function."""
+    """Calls the function. The slot runs this code with a fresh dict of globals for each task.
+
+    If the task's function is `exec` or `eval`, it uses its caller's globals, and these must not be the slot's own.
+    """
     return function(*args, **kwargs)
 
 
 def interrupt(*_: Any) -> None:
-    """Replaces the default SIGINT handler, which each `asyncio.run` would spend a third of its time swapping."""
+    """Raises KeyboardInterrupt, as Python's default SIGINT handler does.
+
+    `asyncio.run` replaces and restores the handler only if it is the default one, and that takes a third of its time.
+    """
     raise KeyboardInterrupt
 
 
@@ -117,7 +123,7 @@ class Slot:
             if bound and name.replace("_", "-") in self.restrictions:
                 most = resource.getrlimit(which)[1]
                 bound = bound if most == resource.RLIM_INFINITY else min(bound, most)
-                # Keep the hard CPU limit, so that the soft limit can be renewed for each task.
+                # Leave the hard CPU limit unchanged, so that the soft limit can be raised again for each task.
                 resource.setrlimit(which, (bound, most if name == "cpu" else bound))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         if "own-user" in self.restrictions:

@@ -29,7 +29,9 @@ from .libraries import Libraries
 from .output import Output
 from .restrictions import libc
 
-CLOSED = 16  # How many descriptors above stderr must be closed. A leak shows there, as the lowest is used first.
+# This many descriptors above stderr are checked after each task, and all of them must be closed. The kernel assigns the
+# lowest free number, so a descriptor that a task leaked shows up in this range.
+CLOSED = 16
 SIGNALS = range(1, 65)
 TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
 LIMITS = resource.RLIMIT_AS, resource.RLIMIT_DATA, resource.RLIMIT_NOFILE
@@ -43,7 +45,11 @@ class Descriptor(ctypes.Structure):
 
 
 class Environment:
-    """The environment as both Python and C code see it. It is in our memory, so task variables are set in place."""
+    """The process environment, as both Python and C code see it.
+
+    The strings that C code reads are kept in buffers that this object owns, so the variables that describe a task can
+    be overwritten in place.
+    """
 
     def __init__(self) -> None:
         self.python, self.pointer = os.environ, ctypes.c_void_p.in_dll(libc, "environ")
@@ -100,7 +106,10 @@ def set_lists(both: tuple[list[str], list[str]]) -> None:
 
 
 def set_finders(finders: list[Any]) -> None:
-    """Removes the finders and modules that came with a function. Finders of imported modules, such as six's, stay."""
+    """Restores `sys.meta_path`, and removes the modules that were sent with a function.
+
+    A finder that an imported module has installed, as `six` does, is kept.
+    """
     added = [finder for finder in sys.meta_path if finder not in finders]
     for finder in added:
         for name in getattr(finder, "modules", ()):
@@ -110,7 +119,7 @@ def set_finders(finders: list[Any]) -> None:
 
 
 def is_of_module(finder: Any) -> bool:
-    """Whether its class belongs to an imported module, and not to a function."""
+    """Whether the finder's class is defined by an imported module, rather than sent with a function."""
     kind = finder if isinstance(finder, type) else type(finder)
     return getattr(sys.modules.get(kind.__module__), kind.__name__, None) is kind
 
@@ -147,7 +156,10 @@ def settings() -> Iterator[Setting]:
 
 
 def noted_settings() -> Iterator[tuple[str, Setting]]:
-    """Yields the settings that need the kernel or libc to read, each with the function that changes it."""
+    """Yields the settings that can only be read through the kernel or libc.
+
+    Each comes with the name of the function that changes it, so that it is read only if a task called that function.
+    """
     place = partial(locale._setlocale, locale.LC_ALL)  # type: ignore[attr-defined]
     yield "_setlocale", (place, place)
     yield "signal", (handlers, set_handlers)
@@ -228,7 +240,7 @@ class State:
             self.stat = (0, 0, 0) if kept else directory_stat()
 
     def is_alone(self) -> bool:
-        """Whether the task left no threads, processes, open files or changed limits that would affect the next."""
+        """Whether the slot can be reused: the task left no threads, processes, open files or changed limits behind."""
         if _thread._count() > 0:
             return False
         if self.noted:
@@ -267,7 +279,10 @@ class State:
 
 
 def peek(address: int) -> Any:
-    """Returns a view of the start of a generator's state, which changes on seeding but not for hundreds of draws."""
+    """Returns a view of the first bytes of a random number generator's state.
+
+    Seeding changes these bytes, whereas drawing numbers changes them only once in several hundred draws.
+    """
     return (ctypes.c_char * 16).from_address(address)
 
 

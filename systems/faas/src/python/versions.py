@@ -1,4 +1,7 @@
-"""Checks that bytecode comes from this minor version of Python. Foreign bytecode can crash or compute wrong results."""
+"""Checks that bytecode was compiled by this minor version of Python.
+
+Bytecode from another version can crash the interpreter or compute wrong results.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,11 @@ GENERATORS = 0x20 | 0x80 | 0x200
 LEAVES = {"RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE", "INTERPRETER_EXIT"}
 HAS_DEPTHS = sys.version_info >= (3, 9)  # 3.8 runs `finally` as a subroutine, whose stack depth is hard to track.
 GOES = {"JUMP_ABSOLUTE", "JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
-# The optimizer turns other instructions into these, which take no argument, and leaves the old argument in place.
+# Python's optimizer rewrites other instructions into these. They take no argument, but the old argument byte remains.
 REWRITTEN = {"NOP", "ROT_TWO", "ROT_THREE", "ROT_FOUR"}
 
 KNOWN_MAX = 1000
-known: set[tuple[Any, ...]] = set()  # Code that passed, so that a function sent with every call is checked once.
+known: set[tuple[Any, ...]] = set()  # Code that passed the check, so that a resent function is checked once.
 
 
 class Numbers(NamedTuple):
@@ -70,14 +73,18 @@ def find_maker(fields: Sequence[Any]) -> str | None:
         is_ours = all(opcode.opname[number][0] != "<" for number in code[::2])
     else:
         is_ours = fits(fields, numbers_of_ours())
-    # Build the code object only after that check, because unknown opcodes make Python write past its end.
+    # Build the code object only if `is_ours` is true, because unknown opcodes make Python write past the end of the
+    # code.
     if is_ours and can_run(CodeType(*fields)):
         return None
     return maker(fields)
 
 
 def maker(fields: Sequence[Any]) -> str:
-    """Guesses the version that created the code. Never returns this version, although the code may just be corrupt."""
+    """Guesses which other Python version created code that this version has rejected.
+
+    The result is never this version, even though the code may really be corrupt code from this version.
+    """
     found = LAYOUTS.get(len(fields), "")
     if len(fields) == 16 and is_of_310(fields):
         found = "3.10"
@@ -89,10 +96,10 @@ def maker(fields: Sequence[Any]) -> str:
 
 
 def is_of_310(fields: Sequence[Any]) -> bool:
-    """Whether the line table has the format of 3.10, which covers the whole code.
+    """Whether the line table has the format of Python 3.10, in which the ranges cover the whole bytecode.
 
-    The table of 3.8 and 3.9 does so too if the function ends with unreachable code, but it begins with an empty range.
-    In 3.10 a range is empty only if it skips 127 lines.
+    The ranges of a 3.8 or 3.9 table also cover the whole bytecode if the function ends with unreachable code, but such
+    a table begins with an empty range. In 3.10, a range is empty only if it skips 127 lines.
     """
     lines = fields[13]
     if not isinstance(lines, bytes) or sum(lines[::2]) != len(fields[CODE]):
@@ -101,7 +108,7 @@ def is_of_310(fields: Sequence[Any]) -> bool:
 
 
 def fits(fields: Sequence[Any], numbers: Numbers) -> bool:
-    """Whether the code has the expected prologue, and zeroed inline caches exactly where this version has them."""
+    """Whether the code has the expected prologue, and has zeroed inline caches wherever this version expects them."""
     code, free, cells = fields[CODE], len(fields[16]), len(fields[17])
     found: dict[int, int] = {}
     at = 0

@@ -1,8 +1,16 @@
 """The zygote: it imports the preloaded modules and then forks a process for each slot, so that slots start warm.
 
-It reads one line of JSON settings, and then commands (<). It writes events (>):
-< start LAUNCH SECRET   < kill LAUNCH
-> ready {json}   > ended LAUNCH exit|signal N   > gone LAUNCH   > unstarted LAUNCH WORDS
+It first reads one line of JSON settings from the worker. After that, each line is a command. LAUNCH is the number that
+identifies a slot's process:
+    start LAUNCH SECRET
+    kill LAUNCH
+
+It writes these events to the worker, one per line:
+    ready JSON
+    failed MESSAGE
+    ended LAUNCH exit|signal NUMBER
+    gone LAUNCH
+    unstarted LAUNCH MESSAGE
 """
 
 from __future__ import annotations
@@ -148,7 +156,7 @@ def first_line() -> dict[str, Any]:
     config: dict[str, Any] = json.loads(line)
     config["pid"] = os.getpid()
     if not config["user_base"]:
-        # Derive the range from the PID, so that no two slots on a machine share a user.
+        # Derive the range of user IDs from the PID, so that no two slots on a machine share a user.
         config["user_base"] = 1000000000 + os.getpid() % 16384 * 65536
     return config
 

@@ -47,7 +47,7 @@ impl Tasks {
         self.front().map(|task| task.id)
     }
 
-    /// The function of the next task, and whether it has large data.
+    /// Returns the function of the next task, and whether the task has large data.
     pub(crate) fn next_function(&mut self) -> Option<(Uuid, bool)> {
         self.front().map(|task| (task.call.function, !task.call.data.is_empty()))
     }
@@ -112,7 +112,8 @@ impl Tasks {
     /// Frees the number of a task's latest attempt, which never started. The next attempt reuses the number, so that
     /// only attempts that started are counted.
     ///
-    /// Reusing the number is safe: a worker reports once on each lease, and reports of an ended session are ignored.
+    /// Reusing the number is safe, because no earlier report with that number can still be accepted. A worker reports
+    /// only once on each lease, and reports from an ended session are ignored.
     pub(crate) fn release_number(&mut self, attempt: Attempt) {
         let Some(item) = self.queue_key(attempt.task) else { return };
         let Some(task) = self.get_mut(attempt.task).filter(|task| task.attempts == attempt.number) else {

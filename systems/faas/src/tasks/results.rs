@@ -184,7 +184,8 @@ impl Tasks {
     }
 }
 
-/// Builds the result value of a task that the service itself failed, as an exception of `class` or as text.
+/// Builds the result value for a task that the service, rather than a worker, has marked as failed. Depending on
+/// `format`, the value is a pickled exception of `class` or a pickled string.
 pub(crate) fn failure(format: FailureFormat, class: &str, message: &str) -> Blob {
     Blob::from(match format {
         FailureFormat::Exception => pickle::exception(class, message),

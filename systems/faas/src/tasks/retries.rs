@@ -107,16 +107,16 @@ impl Tasks {
         true
     }
 
-    /// Returns how many attempts would count against a task after a restart. An active lease does not count, because it
-    /// ends with this process.
+    /// Returns how many attempts would count towards the task's limit after a restart. An attempt that is currently
+    /// leased is excluded, because its lease would end only as a result of the restart.
     pub(crate) fn attempts_used(&self, id: Uuid) -> u32 {
         let Some(item) = self.queue_key(id) else { return 0 };
         let is_leased = matches!(self.queue.state(item), Some(State::Leased(_)));
         self.queue.tried(item).saturating_sub(u32::from(is_leased))
     }
 
-    /// Records during recovery that attempt `number` was started, so that the next attempt gets a new number. `used` is
-    /// the number of attempts that count against the task, if that changed.
+    /// Records during recovery that attempt `number` was started, so that the next attempt gets a new number. If `used`
+    /// is given, it replaces the number of attempts that count towards the task's limit.
     pub(crate) fn recover_attempt(&mut self, id: Uuid, number: u32, used: Option<u32>) {
         let Some(item) = self.queue_key(id) else { return };
         let Some(task) = self.get_mut(id) else { return };

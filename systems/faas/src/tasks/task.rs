@@ -109,8 +109,9 @@ pub(crate) struct TaskResult {
 }
 
 impl TaskResult {
-    /// Returns the data that holds the value, if the value is large. In that case `value` is empty, and the last ID in
-    /// `data` identifies the value. This is unambiguous, because a pickle is never empty.
+    /// If the value is so large that it is stored as data, returns the ID of that data. Such a result has an empty
+    /// `value`, and the last ID in `data` identifies the value. An empty `value` cannot mean anything else, because a
+    /// pickle is never empty.
     pub(crate) fn value_data(&self) -> Option<DataId> {
         self.data.last().copied().filter(|_| self.value.is_empty())
     }
@@ -191,7 +192,7 @@ pub(crate) struct Attempt {
 pub(crate) enum LeaseHolder {
     /// A worker that is connected to this core.
     Worker(ConnId),
-    /// Another core, for one of its workers.
+    /// Another core, which has borrowed the task for one of its workers.
     Core(CoreId),
 }
 

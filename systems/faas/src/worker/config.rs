@@ -50,7 +50,7 @@ pub struct Config {
 /// The resource limits of a slot. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotLimits {
-    /// The address space of a process, in bytes.
+    /// The writable memory of a process, in bytes. The process's address space is limited to eight times this value.
     pub memory: u64,
     /// The size of a file, in bytes.
     pub file_size: u64,

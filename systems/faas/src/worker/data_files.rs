@@ -1,6 +1,6 @@
-//! A cache of data from the service, kept in files that slots map into memory. Each piece of data is stored once,
-//! however many tasks use it. Above the size limit, the least recently used data that no task needs is evicted. The
-//! service resends it on demand.
+//! A cache of data from the service, kept in files that slots map into memory. Each piece of data is stored once, no
+//! matter how many tasks use it. When the cache exceeds its size limit, the least recently used data that no task needs
+//! is evicted. The service resends evicted data on demand.
 
 use crate::data::DataId;
 use crate::dispatch::protocol::DataPiece;
@@ -22,8 +22,8 @@ pub trait Files: fmt::Debug + Send + Sync {
     /// Returns a human-readable message if the file cannot be published.
     fn publish(&self, from: &str, to: &str) -> Result<(), String>;
 
-    /// Reads and then removes a file that a slot has written. A slot may have replaced it with something else, so only
-    /// a regular file is read. `SlotLimits` bounds its size.
+    /// Reads and then removes a file that a slot has written. The slot may have put something else at that path, so
+    /// only a regular file is read. `SlotLimits` bounds the file's size.
     ///
     /// # Errors
     /// Returns a human-readable message if the path is not a regular file or cannot be read.
@@ -123,8 +123,8 @@ impl DataFiles {
         self.failed.as_ref().filter(|(failed, _)| *failed == id).map(|(_, why)| &**why)
     }
 
-    /// Evicts data until the cache is within its limit. Data that was never used is kept, because its task is on the
-    /// way.
+    /// Evicts data until the cache is within its limit. Data that was never used is kept, because the service sends
+    /// data ahead of the task that needs it, and that task has yet to arrive.
     pub(super) fn trim(&mut self, is_needed: impl Fn(DataId) -> bool) {
         while self.bytes_max > 0 && self.bytes > self.bytes_max {
             let unneeded = self.entries.iter().filter(|(id, entry)| entry.used.is_some() && !is_needed(**id));

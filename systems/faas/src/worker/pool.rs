@@ -90,7 +90,8 @@ impl SlotPool {
         self.waiting.len() + self.slots.iter().map(|slot| slot.sent.len()).sum::<usize>()
     }
 
-    /// Returns how many tasks the pool may hold: one per slot, plus `window` while tasks are quick.
+    /// Returns how many tasks the pool may hold. This is one task per slot, plus `window` more while run times are
+    /// short on average.
     pub(super) fn capacity(&self, window: usize) -> usize {
         let slots = self.slots.iter().filter(|slot| slot.is_reliable()).count();
         if self.run_times.are_quick() && slots > 0 { slots + window } else { slots }
@@ -118,8 +119,8 @@ impl SlotPool {
         }
     }
 
-    /// Picks an idle slot. If none is idle, a task of a quick function gets the least loaded slot that is running quick
-    /// tasks.
+    /// Picks a slot for a task of `function`, preferring an idle slot. If none is idle and the function is quick, picks
+    /// the least loaded of the slots that are running quick tasks.
     fn free_slot(&self, function: Uuid, now: Instant) -> Option<usize> {
         let ready = || self.slots.iter().enumerate().filter(|(_, slot)| slot.stage == Stage::Ready);
         if let Some((at, _)) = ready().find(|(_, slot)| slot.sent.is_empty()) {
@@ -174,8 +175,8 @@ impl SlotPool {
         self.report(task.session, &task.report((0, 0), end), cx);
     }
 
-    /// Returns a task whose data is missing, so that the service resends the data. If the data could not be stored, the
-    /// attempt counts as lost.
+    /// Sends a task whose data is missing back to the service, which then resends the data. If the data is missing
+    /// because this worker could not store it, the attempt counts as lost.
     pub(super) fn return_without_data(
         &mut self,
         task: &AssignedTask,

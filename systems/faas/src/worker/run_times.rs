@@ -20,7 +20,8 @@ pub(super) struct RunTimes {
 }
 
 impl RunTimes {
-    /// The threshold for a quick run. Below it, queueing a task behind the run costs less than leaving the slot idle.
+    /// A run that is shorter than this is quick. Making a task wait behind such a run costs less than leaving the slot
+    /// idle between tasks.
     pub(super) const QUICK: Duration = Duration::from_millis(1);
 
     const QUICK_US: u64 = 1000;

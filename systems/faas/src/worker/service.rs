@@ -191,7 +191,8 @@ impl Worker {
         let was_registered = self.pool.service.session().is_some();
         let failures = self.pool.service.on_lost(cx.now());
         self.pool.on_service_lost(cx);
-        // Log the initial loss, and then failed reconnects at exponentially growing intervals.
+        // Log the loss of an established session. To avoid flooding the log, log failed reconnects only when the number
+        // of consecutive failures is a power of two.
         if was_registered || failures.is_power_of_two() {
             (self.pool.config.log_line)(&format!("{why} ({}); trying again", self.pool.config.service));
         }
@@ -221,7 +222,7 @@ impl Worker {
             }
             Frame::Ack(Ack::Welcome { heartbeat, session, version }) => {
                 self.pool.service.on_welcome(heartbeat, (session, version), cx.now());
-                // The service sends each function once per connection.
+                // The service resends each function on a new connection, so the old cache is not needed.
                 self.functions = FunctionCache::default();
                 let (slots, service) = (self.pool.config.slots, &self.pool.config.service);
                 let python = self.pool.zygote.python().map_or("", |python| &python.python);

@@ -180,7 +180,7 @@ impl ServiceConnection {
         if due > cx.now() {
             return true;
         }
-        // Only a heartbeat that was sent can be unanswered.
+        // Silence counts against the service only if a heartbeat has been sent since its last frame arrived.
         let is_unanswered = self.last_heartbeat > self.last_received;
         if is_unanswered && cx.now() - self.last_received > self.heartbeat_interval * MISSED_MAX {
             // If this worker was itself stalled, it may not have read the replies yet.
@@ -207,8 +207,8 @@ impl ServiceConnection {
         self.last_heartbeat = cx.now();
     }
 
-    /// Requests tasks to fill `room`. Requests are batched, because one per task would double the frames that the
-    /// service reads.
+    /// Requests enough tasks to fill `room`. Small requests are deferred and combined, because one request per task
+    /// would double the number of frames that the service reads.
     pub(super) fn request_tasks(&mut self, room: usize, cx: &mut impl Context) {
         let Stage::Registered(conn, _) = self.stage else { return };
         let more = u32::try_from(room).unwrap_or(u32::MAX).saturating_sub(self.requested);

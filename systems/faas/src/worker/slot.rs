@@ -23,8 +23,8 @@ const SIGXFSZ: i32 = 25;
 /// How long a process may take from its fork to its first record.
 const START_MAX: Duration = Duration::from_secs(30);
 
-/// How long a process may outlive its connection, or a connection its process. It is long enough that a process that is
-/// exiting normally on a busy machine is not killed.
+/// How long the worker waits for a process to exit after its connection has closed, and for a connection to close after
+/// its process has exited. This is long enough that a process that is exiting normally on a busy machine is not killed.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The initial and maximum backoff before restarting a slot that failed to start.
@@ -51,7 +51,7 @@ pub(super) struct AssignedTask {
     /// The timeout. Zero means no timeout.
     pub timeout: Duration,
     pub received: Instant,
-    /// The task was cancelled. If it is queued in a slot, the slot is killed when the task reaches the front.
+    /// The task was cancelled. If it is queued in a slot, the slot is killed once this task is the next to run.
     pub is_cancelled: bool,
 }
 
@@ -93,7 +93,7 @@ pub(super) enum KillReason {
     ServiceLost,
     /// The worker is shutting down, or the process did not start in time.
     Stopped,
-    /// A function wrote into the connection.
+    /// A function wrote invalid bytes to the slot's connection to the worker.
     InvalidRecord,
     /// A function closed the connection.
     ConnectionClosed,
@@ -149,7 +149,8 @@ impl Slot {
         self.failures = 0;
     }
 
-    /// Whether its process is ready, or likely to be soon.
+    /// Whether the slot's process is ready, or is likely to be ready soon because it has not repeatedly failed to
+    /// start.
     pub(super) fn is_reliable(&self) -> bool {
         self.stage == Stage::Ready || self.failures < 3
     }

@@ -19,8 +19,9 @@ const DATA_MAX: usize = 4096;
 /// The maximum size of a report, including its hashes, message, output, traceback and value.
 const REPORT_MAX: usize = REPORT + 32 * DATA_MAX + TEXT_MAX + 4 * PRINTED_MAX + PAYLOAD_MAX;
 
-/// Task flags: the function's code is included, the slot must clear its function cache first, data hashes are included,
-/// and the result may refer to data.
+/// The flags of a task. `HAS_CODE` means that the function's code is included, and `FORGET_OTHERS` that the slot must
+/// first clear its function cache. `HAS_DATA` means that data hashes are included, and `READS_DATA` that the result may
+/// refer to data.
 const HAS_CODE: u8 = 1;
 const FORGET_OTHERS: u8 = 2;
 const HAS_DATA: u8 = 4;

@@ -12,19 +12,19 @@ use wire::Outcome;
 /// The function is Python's `eval`, pickled by name so that every version loads it.
 const FUNCTION: &[u8] = b"cbuiltins\neval\n.";
 
-/// The pickled pair of positional and keyword arguments. The expression writes a file, prints whether `cloudpickle` is
-/// installed, and returns 42.
+/// The pickled pair of positional and keyword arguments. The only argument is an expression for `eval`, which writes a
+/// file, prints whether `cloudpickle` is installed, and returns 42.
 const ARGUMENTS: &[u8] = b"(V(__import__('pathlib').Path('trial').write_text('x'), \
                            print('cloudpickle' in __import__('sys').modules), 6 * 7)[-1]\nt}\x86.";
 
-/// The end of the pickle of 42.
+/// The bytes with which a pickle of the number 42 ends.
 const RESULT: &[u8] = b"K\x2a.";
 
 /// The findings of a successful trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Passed {
-    /// Whether `cloudpickle` is installed, which functions from the Python client need.
+    /// Whether `cloudpickle` is installed. A worker needs it to load functions from the Python client.
     pub has_cloudpickle: bool,
 }
 

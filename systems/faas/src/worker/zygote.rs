@@ -1,5 +1,6 @@
-//! The zygote: a Python process that imports the preloaded modules and forks the slots. It speaks a line-based protocol
-//! on stdin and stdout. When it exits, all slots end, and it is restarted with exponential backoff.
+//! The zygote: a Python process that imports the preloaded modules and forks the slots. It uses a line-based protocol
+//! on stdin and stdout. When the zygote exits, all slots end, and the worker restarts the zygote with exponential
+//! backoff.
 
 use super::config::Config;
 use crate::dispatch::PAYLOAD_MAX;
@@ -25,7 +26,7 @@ pub struct PythonInfo {
     pub dill: Box<str>,
     /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`].
     pub restrictions: u16,
-    /// Why the other restrictions are unavailable.
+    /// Why the inactive restrictions are unavailable.
     pub remarks: Box<str>,
 }
 
@@ -45,7 +46,7 @@ pub enum ZygoteEvent {
     Ready(PythonInfo),
     /// The zygote failed to start for this reason, and is exiting.
     Failed(Box<str>),
-    /// The process of a slot has ended by itself.
+    /// The process of a slot has ended with this status.
     Ended(u64, ExitStatus),
     /// No process of a slot is left.
     Gone(u64),

@@ -22,7 +22,8 @@ fn batch_key_is_never_recovered_without_its_tasks() {
         let function = played.register(None);
         let batch = json!({"tasks": vec![call(&function, &Value::Null); 3]});
         let client = played.send_once("a", "/execute_functions", &batch);
-        // Each core takes up to 2 ms until its records are durable.
+        // A core takes up to 2 ms to make its records durable, so each seed cuts the power at a different point in that
+        // time.
         played.simulation.run_for(Duration::from_micros(100 * (1 + seed % 25)));
         played.simulation.power_cut(NODE);
         let before = responses(played.simulation.received(client)).pop();

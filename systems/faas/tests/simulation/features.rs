@@ -324,7 +324,7 @@ fn cancel_queued_leaves_running_tasks_alone() {
 }
 
 /// Recovered counts can be lower than those before the restart. Prometheus treats a lower value as a reset to zero, so
-/// it would count the recovered tasks twice.
+/// it would count the recovered tasks twice if the counters included them.
 #[test]
 fn counters_leave_out_recovered_tasks() {
     let mut played = Played::new(15, 2, Limits { results_max: 1, ..Limits::default() });

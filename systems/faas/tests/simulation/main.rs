@@ -44,7 +44,8 @@ fn run_scenario(mut scenario: Scenario) -> Result<(u64, sim::Counts), String> {
             1 => scenario.simulation.kill(NODE),
             _ => scenario.simulation.power_cut(NODE),
         }
-        // However long the service was down, results that clients could not fetch must still be there.
+        // Results must survive an outage of any length, because clients could not fetch them while the service was
+        // down.
         let days = scenario.simulation.workload().below(8) / 7 * 3;
         scenario.simulation.run_for(Duration::from_millis(50) + Duration::from_secs(days * 24 * 3600));
         scenario.read_clients()?;
@@ -83,7 +84,7 @@ fn accepted_tasks_end_exactly_once() {
     counts.assert_all(&["power cut", "kill", "restart", "on_stored logged"]);
 }
 
-/// With a runtime that breaks its guarantees the scenario must fail, or it tests nothing.
+/// The scenario must fail on a runtime that breaks its guarantees. Otherwise its checks would prove nothing.
 #[test]
 fn broken_runtime_guarantees_are_detected() {
     for broken in [
@@ -96,7 +97,8 @@ fn broken_runtime_guarantees_are_detected() {
     }
 }
 
-/// If a power cut loses attempt numbers, only the session identifies a result as late.
+/// After a power cut, attempt numbers may be reused, so only its session identifies a result as late. This test checks
+/// that the scenario covers that case: it must fail if late results carry the current session.
 #[test]
 fn late_result_that_carries_the_current_session_is_detected() {
     let run = |seed: &u64| {

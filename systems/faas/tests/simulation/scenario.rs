@@ -69,7 +69,8 @@ pub(crate) struct Scenario {
     results: BTreeMap<String, String>,
     /// Results that workers have reported.
     reported: BTreeSet<String>,
-    /// Tasks of lost workers, which are reported too late, with the session in which they were received.
+    /// The tasks that lost workers held, each with the session in which it was received. The scenario later sends late
+    /// reports on them.
     late: Vec<(Session, Uuid, u32)>,
     /// Whether late reports carry their original session, as a correct worker's do.
     pub(crate) names_old_session: bool,
@@ -210,7 +211,8 @@ impl Scenario {
         }
     }
 
-    /// Reports on a task whose lease had ended, even where the worker has received the task again.
+    /// Sends a late report on a task whose lease has ended. It does so even if the worker has since received the same
+    /// task again.
     fn report_late(&self, now: Session, (then, task, attempt): (Session, Uuid, u32), into: &mut Vec<u8>) {
         let mark = format!("{LATE}{task}/{attempt}");
         let mut frame = ReportFrame::begin(into, if self.names_old_session { then } else { now });

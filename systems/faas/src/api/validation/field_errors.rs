@@ -1,4 +1,4 @@
-//! Errors in the fields of a request, in the format of FastAPI and pydantic, which clients know.
+//! Errors in the fields of a request. They use the format of FastAPI and pydantic, which clients already understand.
 
 use super::ValidationError;
 use crate::data::DataId;
@@ -57,7 +57,7 @@ impl FieldErrors {
         ValidationError(json!({"detail": self.0}).to_string())
     }
 
-    /// Adds an error. Positions in a list are written as numbers.
+    /// Adds an error at the location `place`. A part of `place` that is a list index is written as a JSON number.
     pub(super) fn add(&mut self, place: &[&str], message: &str, kind: &str) {
         let place: Vec<Value> = place
             .iter()

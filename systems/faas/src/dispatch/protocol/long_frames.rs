@@ -45,8 +45,8 @@ impl FrameSender {
         !self.waiting.is_empty()
     }
 
-    /// Sends complete frames after all pending output. A large buffer is taken instead of copied, which leaves it
-    /// empty.
+    /// Sends complete frames after all pending output. If `frames` is large or must be queued, its contents are moved
+    /// rather than copied, and `frames` is left empty.
     pub(crate) fn send(&mut self, conn: ConnId, frames: &mut Vec<u8>, cx: &mut impl Context) {
         if frames.is_empty() {
             return;

@@ -5,8 +5,8 @@ use super::{VERSION, VERSION_WITH_PARTS};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
-/// This bit of the restrictions field means that the worker supports [`VERSION_WITH_PARTS`]. An older service treats it
-/// as an unnamed restriction and never displays it.
+/// This bit of the restrictions field means that the worker supports [`VERSION_WITH_PARTS`]. It is safe to send to an
+/// older service, which takes it for a restriction that has no name and therefore never displays it.
 const SPEAKS_PARTS: u16 = 1 << 15;
 
 /// How a worker gets its tasks.
@@ -41,7 +41,7 @@ pub struct Registration<'a> {
     pub token: &'a str,
     /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`](crate::dispatch::RESTRICTIONS).
     pub restrictions: u16,
-    /// Explains to the operator why the other restrictions are unavailable.
+    /// A message for the operator that explains why the inactive restrictions are unavailable.
     pub remarks: &'a str,
 }
 

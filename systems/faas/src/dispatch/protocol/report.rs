@@ -99,7 +99,8 @@ pub struct Report<'a> {
     pub printed: &'a [u8],
     /// The traceback, with the same limit as the output. A version 1 worker leaves it empty.
     pub traceback: &'a str,
-    /// The data that the value refers to, which was sent earlier. For a returned task, the data that the worker lacks.
+    /// The hashes of the data that the value refers to. That data is sent before the report. For a returned task, these
+    /// are instead the hashes of the data that the worker lacks.
     pub data: &'a [[u8; 32]],
 }
 

@@ -7,7 +7,8 @@ use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 use std::time::Duration;
 
-/// Task flags: the function's code is included, data hashes follow the payload, and the result may refer to data.
+/// The flags of a task. `HAS_CODE` means that the function's code is included, `HAS_DATA` that data hashes follow the
+/// payload, and `READS_DATA` that the result may refer to data.
 const HAS_CODE: u8 = 1;
 const HAS_DATA: u8 = 2;
 const READS_DATA: u8 = 4;

@@ -8,7 +8,8 @@ use crate::worker::zygote::ZygoteEvent;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, Input, Instant};
 
-/// If no slot finishes a task for this long, waiting tasks are returned, because another worker may have room.
+/// If no slot finishes a task for this long, the waiting tasks are returned to the service, because another worker may
+/// have room for them.
 const STUCK: Duration = Duration::from_millis(50);
 
 impl SlotPool {
@@ -120,7 +121,8 @@ impl SlotPool {
         if zygote.is_some_and(|at| at <= now) {
             self.zygote.start(&self.config, cx);
         }
-        // No slot can start without a zygote. The zygote's ready event will trigger another call.
+        // No slot can start without a zygote, so ignore the start times of absent slots until then. `poll` runs again
+        // when the zygote reports that it is ready.
         let slots =
             self.slots.iter().filter(|slot| self.can_start() || !matches!(slot.stage, Stage::Absent(_)));
         let others = [stuck, zygote].into_iter().flatten().filter(|at| *at > now);
@@ -170,7 +172,8 @@ impl SlotPool {
         self.zygote.start_slot(self.launches, &secret, cx);
     }
 
-    /// Cleans up after a slot has ended. Reports its running task and requeues the others, which had not started.
+    /// Cleans up after a slot has ended. Reports the outcome of the task that was running, and requeues the slot's
+    /// other tasks, which had not started.
     fn end_slot(&mut self, at: usize, cx: &mut impl Context) {
         let (now, slot) = (cx.now(), &mut self.slots[at]);
         let end = slot.task_end(&self.config.slot_limits);
