@@ -1,8 +1,9 @@
 //! Measures how many wave messages per second one thread handles. It runs Echo over 10,000 units and 30,000 links, and
 //! archives and reads every message as the runtime does between cores.
 //!
-//! Run it with `cargo run --release -p waves --example echo_throughput -- [waves] [cores]`. Multiple cores take turns
-//! on one thread, so the result shows the cost of messages between cores, not the gain from parallelism.
+//! Run it with `cargo run --release -p waves --example echo_throughput -- [waves] [cores]`. If `cores` is more than
+//! one, the cores take turns on a single thread. The result then shows the cost of messages between cores, not the gain
+//! from parallelism.
 
 use machine::message::{Batch, Message as _};
 use machine::{CoreId, Instant, NodeId, Seed, ShardInfo};

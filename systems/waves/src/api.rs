@@ -1,8 +1,9 @@
 //! The HTTP interfaces of the balancer and the units, including the endpoints for the page.
 //!
-//! All listeners share the same [routes]. For paths that both interfaces have (`/echo`, `/ws`), the listener determines
-//! the meaning. A unit without its own port is reached through the balancer, under `/units/{port}`. A request for a
-//! unit is sent to the unit's core, and the reply carries the request's id.
+//! All listeners share the same [routes]. For paths that both interfaces have (`/echo`, `/ws`), the listener that
+//! accepted the connection determines which interface is meant. A unit without its own port is reached through the
+//! balancer, under `/units/{port}`. A request for a unit is sent to the unit's core, and the reply carries the
+//! request's id.
 
 mod echo_requests;
 pub(crate) mod live_events;
@@ -44,7 +45,8 @@ enum Interface {
 /// A connection to a listener.
 #[derive(Clone, Copy, Debug)]
 struct Accepted {
-    /// The unit port of the listener, or `None` for the balancer's listeners.
+    /// The port of the unit whose listener accepted the connection, or `None` if a listener of the balancer accepted
+    /// it.
     port: Option<u16>,
     /// Whether the peer is on this machine.
     is_local: bool,
@@ -53,7 +55,7 @@ struct Accepted {
 #[derive(Debug)]
 pub(crate) struct Api {
     pub(crate) server: HttpServer<Endpoint>,
-    /// The unit port of each listener, or `None` for the balancer's listeners.
+    /// For each listener, the port of the unit that it serves, or `None` if it serves the balancer.
     listeners: BTreeMap<ListenerId, Option<u16>>,
     connections: BTreeMap<ConnId, Accepted>,
     /// WebSockets of the balancer's interface: they receive the results of waves.
@@ -73,7 +75,8 @@ pub(crate) struct Api {
     addresses: Vec<SocketAddr>,
     /// Picks a unit for tasks that do not specify one.
     rng: Rng,
-    /// Each unit is a process, and the other processes send messages to our WebSockets.
+    /// Whether each unit runs as a separate process. If so, the other processes send their messages to this server's
+    /// WebSockets.
     is_multiprocess: bool,
     /// Messages from the other processes that have not been handled yet.
     pub(crate) member_messages: Vec<MemberMessage>,
@@ -250,7 +253,8 @@ impl Api {
         }
     }
 
-    /// Sends a core's live events to this core's event streams. If no stream is open, this core unsubscribes from all cores.
+    /// Sends the live events that some core has produced to this core's event streams. If no stream is open any more,
+    /// this core unsubscribes from the events of all cores.
     pub(crate) fn publish(&mut self, events: &[u8], cx: &mut impl Cx) {
         if self.server.has_listeners(LIVE_EVENTS) {
             self.server.publish(LIVE_EVENTS, "", &String::from_utf8_lossy(events), cx);

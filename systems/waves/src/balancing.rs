@@ -70,7 +70,7 @@ pub enum Balancer {
         /// Only units with at least this CPU utilization, in per cent, give tasks away.
         max_cpu: f64,
     },
-    /// Every pair of neighbours evens out part of its load difference.
+    /// Each pair of neighbours moves enough tasks to remove a part of the difference between their loads.
     Diffusion,
     /// Random pairs of neighbours even out their whole load difference.
     Matching,

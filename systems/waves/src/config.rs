@@ -20,7 +20,8 @@ pub struct Config {
     pub limits: WaveLimits,
     /// The addresses on which every core serves the page and the balancer's interface.
     pub http: Vec<SocketAddr>,
-    /// The listen addresses of the first units, indexed by unit. Each is served by the unit's core.
+    /// The listen addresses of units, indexed by unit. Units beyond the end of the list have no address of their own.
+    /// Each address is served by its unit's core.
     pub units: Vec<SocketAddr>,
     /// Other origins whose pages may start waves and read responses.
     pub origins: Vec<Box<str>>,
@@ -34,6 +35,6 @@ pub struct Config {
     pub host_names: Vec<Box<str>>,
     /// Each unit is a process, and messages between units are sent over sockets.
     pub is_multiprocess: bool,
-    /// A readable description of the network's origin, such as `family=grid&units=64&seed=1`.
+    /// A readable description of how the network was created, such as `family=grid&units=64&seed=1`.
     pub label: String,
 }

@@ -1,7 +1,7 @@
 //! Messages between cores, or between processes if each unit is a process.
 //!
-//! A request carries a [`ReplyTo`] that the reply returns, so the replying core keeps no state. Long texts are sent as
-//! a blob alongside the message.
+//! A request carries a [`ReplyTo`], and the reply carries it back, so the replying core keeps no state. Long texts are
+//! sent as a blob alongside the message.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -29,7 +29,7 @@ pub enum Message {
     WaveStarted { reply_to: ReplyTo, wave: Option<u64> },
     /// The result of an echo. The blob holds its spanning tree.
     SpanningTree(ReplyTo),
-    /// These units of the sender have decided, in a wave that the receiver started.
+    /// These units on the sending core have decided in a wave that was started on the receiving core.
     UnitsDecided { wave: u64, units: Vec<u32> },
     /// Requests the receiver's counts for a wave. If `is_over`, the receiver also forgets the wave.
     CountWave { wave: u64, is_over: bool },
@@ -57,9 +57,9 @@ pub enum Message {
     LiveEvents,
     /// Requests the task count of each of the receiver's units, and the recorded steps of `wave` if it is given.
     GetLoads { reply_to: ReplyTo, wave: Option<u64> },
-    /// The reply to `GetLoads`, with pairs of unit and task count, and the sender's wave reports as JSON. If the
-    /// request named a wave, it holds only that wave's report, its recorded steps, and the number of steps that were
-    /// not recorded.
+    /// The reply to `GetLoads`. `loads` holds pairs of unit and task count, and `reports` holds the sender's wave
+    /// reports as JSON. If the request named a wave, `reports` holds only that wave's report, `steps` holds its
+    /// recorded steps, and `steps_more` is the number of steps that were not recorded.
     Loads { reply_to: ReplyTo, loads: Vec<(u32, u32)>, reports: String, steps: Vec<Step>, steps_more: u64 },
     /// Whether units of the sender have tasks.
     HasTasks(bool),
@@ -67,7 +67,7 @@ pub enum Message {
     WaveReport { is_violated: bool },
 }
 
-/// The destination of a reply. A request carries it, and the reply returns it.
+/// The destination of a reply. A request carries this value, and the reply carries it back.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTo {
     /// The core of the recipient.
@@ -88,7 +88,7 @@ pub enum Recipient {
     Request((u64, u64)),
     /// An HTTP request that waits for the result of a wave, and not only for its start.
     ResultRequest((u64, u64)),
-    /// A pending echo request whose tree goes to WebSockets or a receiver address, by its number.
+    /// The number of a pending echo request whose tree goes to WebSockets or to a receiver address.
     Asker(u64),
     /// A query for the loads of all units, by its number.
     LoadQuery(u64),

@@ -32,8 +32,8 @@ use packet::Packet;
 use pending_replies::PendingReplies;
 use processes::Processes;
 
-/// The maximum number of unit processes. A line of units produces a JSON tree with two nesting levels per unit, and
-/// JSON parsers accept at most 128 levels.
+/// The maximum number of unit processes. If the units form a line, their spanning tree has two levels of JSON nesting
+/// per unit, and the JSON parser accepts at most 128 levels.
 pub const PROCESSES_MAX: usize = 60;
 
 /// The timer for reconnecting to other processes. The service uses the lower ids.
@@ -83,7 +83,7 @@ impl Service for MemberProcess {
             self.waves.apply(change, cx.now());
         }
         if self.config.is_late {
-            // The unit's start time is now, so that it takes no part in older waves.
+            // Reviving the unit sets its start time to now, so that it takes no part in older waves.
             self.waves.apply(&NetworkChange::Revive(u32::from(self.config.member) - 1), cx.now());
         }
         if self.config.member == COORDINATOR.0 {
@@ -191,7 +191,8 @@ impl Service for MemberProcess {
     }
 }
 
-/// Presents a process as a core. The core count is the maximum number of processes.
+/// Returns the shard info with which process `member` appears to the service as a core. The core count is the maximum
+/// number of processes, including the balancer's.
 fn shard(member: u16, cx: &impl Context) -> ShardInfo {
     ShardInfo { core: CoreId(member), cores: PROCESSES_MAX as u16 + 1, ..cx.shard() }
 }
@@ -237,7 +238,8 @@ impl MemberProcess {
                 cx.write(conn, self.config.write(unit, &changes, is_late).as_bytes());
                 cx.close_write(conn);
                 if self.waves.has_listeners(COORDINATOR) {
-                    // The process is not listening yet, so the message is queued until it is.
+                    // The new process is not listening yet, so this message is queued until a connection to it can be
+                    // opened.
                     let packet = Packet::new(&Message::Subscribe(true), None);
                     self.deliver(Deliveries::from([Delivery::To(unit.0 as u16 + 1, packet)]), cx);
                 }

@@ -6,7 +6,7 @@ use core::time::Duration;
 /// How long tasks take, and when they are moved.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Settings {
-    /// Tasks are moved away from a unit whose CPU utilization is at least this many per cent.
+    /// The CPU utilization, in per cent, at or above which tasks are moved away from a unit.
     pub max_cpu: f64,
     /// How long a task takes.
     pub task_time: Duration,

@@ -1,6 +1,7 @@
 //! Wave algorithms: messages spread from one unit over all links of the network until every unit has taken part.
 //!
-//! `echo` and `finn` implement the algorithms for one core's units in one wave. A unit knows only its own links.
+//! `echo` and `finn` implement the algorithms. One instance holds the state of one wave for the units of one core. A
+//! unit knows only its own links. A unit *decides* when it has learned the wave's result.
 //!
 //! The published algorithms assume that nothing fails. Here, a waiting unit sends heartbeats to the units that wait for
 //! it. It *gives up* on a neighbour that stays silent for too long, and the result lists the missing units, so every

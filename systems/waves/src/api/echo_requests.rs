@@ -1,5 +1,5 @@
-//! Echo requests other than `GET /echo`. The resulting tree goes to the requesting WebSocket and to the address that
-//! the request names.
+//! Echo requests other than `GET /echo`. The resulting spanning tree is sent to the requesting WebSocket, and to the
+//! receiver address if the request contains one.
 
 use super::receivers::Receiver;
 use super::{Accepted, Api, Interface, routes};
@@ -23,7 +23,7 @@ pub(super) enum Requester {
 /// Where the tree is sent, in addition to the requester.
 #[derive(Debug)]
 pub(super) enum Destination {
-    /// The text is not an address, or it is the address of a unit.
+    /// The tree has no further destination, because the request has no valid address or has the address of a unit.
     Nowhere,
     /// The address is the balancer's own `/ws`, so the tree goes to all WebSockets that are connected there.
     Viewers,
@@ -47,8 +47,8 @@ impl Api {
     pub(super) fn destination(&self, text: &str, conn: ConnId) -> Destination {
         let Some(receiver) = Receiver::parse(text) else { return Destination::Nowhere };
         let is_listed = receiver.is_on(&self.receiver_hosts);
-        // This machine may have unknown aliases, so an address with one of our ports is remote only if its host is
-        // listed.
+        // This machine may have host names that the service does not know. An address with one of the balancer's ports
+        // is therefore assumed to be local, unless its host is listed in `receiver_hosts`.
         let is_here = !is_listed || receiver.is_local(&self.addresses) || receiver.is_on(&self.host_names);
         if is_here && self.balancer_ports.contains(&receiver.port()) {
             return Destination::Viewers;
@@ -59,7 +59,8 @@ impl Api {
         if self.addresses.iter().any(|own| own.port() == receiver.port()) {
             return Destination::Nowhere;
         }
-        // Remote clients must not be able to reach local-only services through us.
+        // Only a local client may name a local receiver. Otherwise a remote client could use this service to reach
+        // programs that accept only local connections.
         let is_local = self.connections.get(&conn).is_some_and(|client| client.is_local);
         if is_local && receiver.is_local(&self.addresses) {
             return Destination::Program(receiver);
@@ -99,7 +100,8 @@ impl Api {
         }
         match requester {
             Requester::Socket(conn) if matches!(destination, Destination::Viewers) => {
-                // A requester that is itself a viewer receives the broadcast.
+                // A requester that is connected to the balancer's `/ws` gets the tree through the broadcast, so do not
+                // send it twice.
                 if !self.sockets.contains(&conn) {
                     self.server.send_text(conn, &text, cx);
                 }

@@ -2,7 +2,7 @@
 //! the tree and closes the connection.
 //!
 //! Any client that may start a wave can supply the address. The service therefore connects only to hosts that the
-//! operator has listed, and to this machine if the client is local.
+//! operator has listed. It also connects to its own machine, but only on behalf of a client on that machine.
 
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng};
@@ -76,7 +76,7 @@ impl Receiver {
     }
 }
 
-/// Whether an address is known to be on this machine. `own` holds the program's listen addresses.
+/// Whether an address is known to be on this machine. `own` holds the addresses on which this service listens.
 pub(super) fn is_local(address: &Address, own: &[SocketAddr]) -> bool {
     let Address::Ip(at) = address else { return false };
     let ip = at.ip().to_canonical();
@@ -154,7 +154,8 @@ impl Deliveries {
                 socket.text(&text, &mut bytes);
                 socket.close(Reason::Normal, &mut bytes);
                 cx.write(conn, &bytes);
-                // The receiver closes after reading. A full close here could discard the message in transit.
+                // Shut down only the write side, because a full close could discard the message while it is still in
+                // transit. The receiver closes the connection after it has read the message.
                 cx.close_write(conn);
             } else {
                 self.open.remove(&conn);

@@ -57,7 +57,8 @@ impl Api {
             (Endpoint::Events, _) => {
                 self.server.begin_events(id, LIVE_EVENTS, cx);
                 cx.send_to_all_cores(Message::Subscribe(true));
-                // The page requests the state after this event, so it misses no update.
+                // The page waits for this event before it requests the state. The subscription already exists by then,
+                // so the page misses no update.
                 let text = format!("{{\"at_us\":{},\"hello\":true}}", cx.now().nanos() / 1000);
                 self.server.publish(LIVE_EVENTS, "", &text, cx);
             }
@@ -134,8 +135,8 @@ impl Api {
         }
     }
 
-    /// Moves one task. An invalid move gets the same response as a move that comes too late, because external balancers
-    /// expect no other error response.
+    /// Moves one task. An invalid request gets the same `{"status":"error"}` response as a valid move that fails, for
+    /// example because no task is left. External balancers expect no other error response.
     fn move_task(
         &mut self,
         request: &Request<'_>,
@@ -172,8 +173,8 @@ fn wave_kind(request: &Request<'_>) -> Result<(Algorithm, Purpose), &'static str
     Ok((algorithm, purpose.ok_or("purpose must be count, status, rebalance or tasks")?))
 }
 
-/// Returns the unit that a request addresses, by the port in its path or else by its listener. Returns `None` if the
-/// unit is dead or does not exist.
+/// Returns the unit that a request addresses. This is the unit whose port is in the path, or else the unit whose
+/// listener accepted the connection. Returns `None` if the unit is dead or does not exist.
 fn unit_of(request: &Request<'_>, interface: Interface, network: &NetworkState) -> Option<UnitId> {
     let port = request.parameters.get("port");
     let unit = match interface {
@@ -185,8 +186,8 @@ fn unit_of(request: &Request<'_>, interface: Interface, network: &NetworkState) 
 
 /// Returns the unit whose port appears in a query parameter, alone or in an address such as `ws://localhost:8003/ws`.
 ///
-/// If the parameter is missing or is a foreign address, it returns the first live unit. Returns `None` if the named
-/// unit is dead or does not exist.
+/// If the parameter is missing, or is an address that contains no unit's port, returns the first live unit. Returns
+/// `None` if the named unit is dead or does not exist.
 fn named_unit(request: &Request<'_>, parameter: &str, network: &NetworkState) -> Option<UnitId> {
     let text = request.query().get(parameter).unwrap_or_default();
     let numbers =

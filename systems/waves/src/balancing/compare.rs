@@ -6,8 +6,8 @@ use crate::topology::generator::Family;
 use crate::topology::{Network, plain_units};
 use machine::Seed;
 
-/// The number of CPUs of every unit. The greedy balancer equalizes idle CPUs and the other balancers equalize tasks per
-/// CPU, so the results are only comparable if all units are the same size.
+/// The number of CPUs of every unit. The greedy balancer equalizes the number of idle CPUs, whereas the other balancers
+/// equalize tasks per CPU. Their results are therefore comparable only if all units are the same size.
 const CPU: u32 = 4;
 
 /// The network and workload of a comparison.

@@ -1,6 +1,7 @@
 //! Diffusion (Cybenko 1989): all pairs of neighbours even out part of their load difference at the same time.
 //!
-//! Tasks are indivisible, so a fractional flow is rounded randomly. Always rounding down would stop far from balance.
+//! Tasks are indivisible, so a fractional number of tasks to move is rounded up or down at random. If it were always
+//! rounded down, tasks would stop moving while the network was still far from balanced.
 
 use super::{Load, Move, Round};
 use crate::topology::UnitId;

@@ -20,7 +20,7 @@ pub(super) fn plan(loads: &[Load], max_cpu: f64) -> Vec<Move> {
     let mut moves: BTreeMap<(u32, u32), u32> = BTreeMap::new();
     for _ in 0..MOVES_MAX {
         let (Some(&(least, from)), Some(&(most, to))) = (full.first(), by_free.last()) else { break };
-        // With a difference below two, a move would only swap the two loads.
+        // If the numbers of idle CPUs differ by less than two, moving a task cannot reduce the difference.
         if most - least < 2 {
             break;
         }

@@ -1,8 +1,9 @@
 //! Compares random matchings with the bound of Berenbrink et al. (2025, arXiv 2510.15473).
 //!
-//! The bound says that on any connected graph, with high probability, the discrepancy falls to at most 3 indivisible
-//! tasks. This takes the same order of rounds as divisible tasks need to reach a discrepancy of 1. This module
-//! simulates both cases with the same matchings.
+//! The bound applies to any connected graph. With high probability, the discrepancy between units falls to at most 3
+//! tasks, even though tasks are indivisible. The number of rounds that this takes is of the same order as the number
+//! that arbitrarily divisible tasks would need to reach a discrepancy of 1. This module simulates both cases with the
+//! same matchings.
 
 use super::Load;
 use super::compare::{Scenario, initial_state};
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
     use crate::topology::generator::Family;
 
-    /// The constant factor that the test allows between the rounds for whole tasks and for divisible tasks.
+    /// The test allows whole tasks to take this many times as many rounds as divisible tasks.
     const TIMES_MAX: usize = 3;
 
     #[test]

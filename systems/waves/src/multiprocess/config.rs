@@ -1,8 +1,8 @@
 //! The configuration of a process. The balancer's process writes it, as JSON, to the standard input of each unit's
 //! process.
 //!
-//! It includes the whole network, because units are numbered by their position in it. A unit still uses only its own
-//! links.
+//! The configuration includes the whole network, because a unit's number is its position in the network's list of
+//! units. A unit still uses only its own links.
 
 use crate::balancing::Balancer;
 use crate::config::Config;

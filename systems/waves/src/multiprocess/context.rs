@@ -41,12 +41,12 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         self.deliveries.push_back(Delivery::To(member, Packet::new(message, blob)));
     }
 
-    /// Messages wait in the connections to other processes, not here.
+    /// Reports unlimited space, because messages are queued in the connections to other processes instead.
     fn core_queue_free(&self, _core: CoreId) -> usize {
         usize::MAX
     }
 
-    /// Only records the completion, because the process must wait for its children.
+    /// Only records that the service has finished. The process must not exit until its child processes have exited.
     fn shutdown_complete(&mut self) {
         *self.is_complete = true;
     }

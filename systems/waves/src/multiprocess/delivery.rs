@@ -99,8 +99,8 @@ impl MemberProcess {
         self.connections.send(member, to, Frame::Binary(bytes), cx);
     }
 
-    /// Starts or kills the process of unit `own` if the change concerns that unit. Returns true in that case, because
-    /// the process then does not need the message.
+    /// Starts or kills the process of unit `own` if the change adds, revives or kills that unit. Returns true in that
+    /// case, and the change then need not be sent to that process.
     fn apply_to_process(
         &mut self,
         own: UnitId,

@@ -56,8 +56,9 @@ impl Reply {
         }
     }
 
-    /// Returns the reply on behalf of a dead process. A task that was sent to the process may have been accepted, so it
-    /// is lost with the process. A task whose offer was never sent returns to its unit.
+    /// Builds the reply on behalf of a dead process. `was_sent` matters only for a task offer. If the offer was sent,
+    /// the process may have accepted the task, so the task is treated as lost with the process. If the offer was never
+    /// sent, the task returns to its unit.
     pub(super) fn for_dead_process(self, was_sent: bool) -> Message {
         match self {
             Self::Loads(reply_to) => {

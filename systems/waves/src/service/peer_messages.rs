@@ -1,4 +1,5 @@
-//! Routes messages from cores, including this one, to their handlers and replies to requests.
+//! Passes each message from a core, including this one, to its handler, and sends the reply if the message is a
+//! request.
 
 use super::Waves;
 use super::waves::proceed;
@@ -29,7 +30,8 @@ impl Waves {
                 let reply_to: ReplyTo = to_native(reply_to);
                 let core = units.core_state(now, network, events);
                 let wave = waves.start(kind, unit, reply_to, network, core);
-                // A request for the result gets no separate reply when the wave starts.
+                // A request that waits for the wave's result is not notified that the wave has started. It gets this
+                // reply only if the wave could not be started.
                 if wave.is_none() || matches!(reply_to.recipient, Recipient::Request(_) | Recipient::Asker(_))
                 {
                     let wave = wave.map(WaveId::to_bits);

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use machine::{Context, Instant, TimerId};
 
-/// Running waves send heartbeats and look for silent neighbours.
+/// Makes the running waves send heartbeats and check for silent neighbours.
 pub(super) const HEARTBEAT: TimerId = TimerId(1);
 /// Finishes the tasks that are due.
 pub(super) const TASKS: TimerId = TimerId(2);
@@ -13,7 +13,7 @@ pub(super) const REBALANCE: TimerId = TimerId(3);
 pub(super) const LIVE_EVENTS: TimerId = TimerId(4);
 /// Checks the waves that were started on this core.
 pub(super) const STARTED_WAVES: TimerId = TimerId(5);
-/// Aborts deliveries to external programs that have timed out.
+/// Aborts timed-out deliveries to external programs.
 pub(super) const DELIVERIES: TimerId = TimerId(6);
 
 /// When each timer is due.

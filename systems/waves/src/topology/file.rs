@@ -3,10 +3,10 @@
 //! A tree is nested: `{"name","port","cpu","children":[…]}`. A graph is flat:
 //! `{"nodes":[{"name","port","cpu"},…],"links":[[a,b],…]}`.
 //!
-//! Each end of a link is a node's index, name or port. Numbers are normally read as indices. They are all read as ports if
-//! at least one number is not a valid index and at least one number is a node's port. A node defaults to the name
-//! `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors
-//! include a line number.
+//! Each end of a link is a node's index, name or port. Numbers are normally read as indices. They are all read as ports
+//! if at least one number is not a valid index and at least one number is a node's port.
+//!
+//! By default, a node has the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors include a line number.
 
 mod position;
 
@@ -50,7 +50,8 @@ impl From<NetworkError> for FileError {
     }
 }
 
-/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark. Redirection with `>` in Windows PowerShell writes such files.
+/// Decodes a file as UTF-8, or as UTF-16 if it has a UTF-16 byte order mark. Windows PowerShell writes UTF-16 files
+/// when output is redirected with `>`.
 ///
 /// # Errors
 /// Fails for any other encoding, because guessing could silently change names.
@@ -187,7 +188,8 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, LocatedError> 
     let ports: BTreeSet<u64> = units.iter().map(|unit| unit.port.into()).collect();
     let are_indexes = numbers.iter().all(|number| *number < units.len() as u64)
         || numbers.iter().all(|number| !ports.contains(number));
-    // Maps each name and number, in JSON notation, to its node, or to `None` if it is ambiguous.
+    // Maps each name and number that a link may use, as JSON text, to its node. The value is `None` if several nodes
+    // match.
     let mut ends: BTreeMap<String, Option<u32>> = BTreeMap::new();
     for (unit, index) in units.iter().zip(0..) {
         let number = if are_indexes { index } else { u32::from(unit.port) };

@@ -128,7 +128,8 @@ fn erdos_renyi(count: u32, links: f64, rng: &mut Rng) -> Vec<(u32, u32)> {
 fn barabasi_albert(count: u32, links: u32, rng: &mut Rng) -> Vec<(u32, u32)> {
     let first = (links + 1).min(count);
     let mut made = complete(first);
-    // Each unit appears once per link, so a random element picks a unit with a probability proportional to its degree.
+    // `ends` lists each unit once for each of its links. Picking a random element therefore picks a unit with a
+    // probability proportional to its degree.
     let mut ends: Vec<u32> = made.iter().flat_map(|(a, b)| [*a, *b]).collect();
     for unit in first..count {
         let mut chosen = BTreeSet::new();
@@ -160,7 +161,8 @@ fn watts_strogatz(count: u32, near: u32, rewired: f64, rng: &mut Rng) -> Vec<(u3
 /// Makes the graph connected by linking each additional component to a random earlier unit.
 fn connected(count: u32, mut links: Vec<(u32, u32)>, rng: &mut Rng) -> Vec<(u32, u32)> {
     let mut leaders = leaders(count, links.iter().copied());
-    // A component's leader is its first unit, so all units before a leader are already connected.
+    // A component's leader is its lowest-numbered unit. When the loop reaches a leader, all earlier units are already
+    // connected to each other, so one link to any of them is enough.
     for unit in 1..count {
         if leader(&mut leaders, unit) == unit {
             links.push((rng.below(u64::from(unit)) as u32, unit));

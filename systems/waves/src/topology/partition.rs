@@ -82,7 +82,7 @@ pub struct Partition {
     units: Vec<UnitId>,
     /// The index of each local unit's first edge, followed by the total number of edges.
     offsets: Vec<u32>,
-    /// Indexed by edge, as is `roles`.
+    /// The neighbour at the other end of each edge. Both this vector and `roles` are indexed by edge.
     neighbours: Vec<u32>,
     roles: Vec<LinkRole>,
     /// Each unit's index into `component_sizes`.
@@ -183,7 +183,8 @@ impl Partition {
     }
 }
 
-/// Offsets, neighbours and roles of a partition, sorted by unit and neighbour.
+/// Builds the `offsets`, `neighbours` and `roles` arrays of a partition. The edges are sorted by unit, and then by
+/// neighbour.
 fn edges(
     network: &Network,
     locations: &[Location],

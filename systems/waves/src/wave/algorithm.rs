@@ -37,7 +37,8 @@ pub enum WaveEvent {
 pub(super) struct EdgeState {
     /// The number of algorithm messages sent over this edge. It saturates at `u16::MAX`.
     pub(super) sent: u16,
-    /// The number of algorithm messages received over this edge. It is only counted if the algorithm depends on their order.
+    /// The number of algorithm messages received over this edge. Only Finn's algorithm counts them, because it depends
+    /// on the order of messages.
     pub(super) received: u16,
     /// The awaited message has arrived, or the unit has given up on it.
     pub(super) is_done: bool,

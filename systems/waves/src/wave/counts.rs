@@ -20,8 +20,9 @@ pub struct WaveCounts {
     /// The highest number of messages sent on any one channel.
     pub channel_max: u32,
     pub decided: u32,
-    /// The smallest number of units that any decision covers. Dependence is checked with this count instead of
-    /// timestamps, because a core's clock does not advance within a turn.
+    /// The smallest number of units that any decision covers. The monitor uses it to check that every unit took part
+    /// before each decision. Timestamps cannot show that, because a core's clock does not advance within one turn of
+    /// its event loop.
     pub basis_min: Option<u32>,
     /// Units that take part and have not finished.
     pub unfinished: u32,

@@ -93,7 +93,7 @@ impl Echo {
         }
     }
 
-    /// Answers the unit's parent, or decides if the unit is the initiator.
+    /// Sends the unit's result to its parent. The initiator has no parent, so it records the wave's decision instead.
     fn complete(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         let unit = &mut self.units[local.index()];
         unit.is_done = true;
@@ -178,7 +178,8 @@ impl WaveAlgorithm for Echo {
         self.finish_edge(local, edge, cx);
     }
 
-    /// Only the parent can be waiting for a unit, because all other neighbours have already been sent its message.
+    /// Sends a heartbeat to the unit's parent. No other neighbour can be waiting for this unit, because the unit sent
+    /// each of them its message when it joined.
     fn send_heartbeats(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         if let Parent::Edge(edge) = self.units[local.index()].parent {
             cx.send_heartbeat(local, edge as usize);

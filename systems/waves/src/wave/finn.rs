@@ -9,8 +9,9 @@
 //! The published algorithm sends whole sets, but here a message holds only the new members. Messages must therefore
 //! arrive in order. They are numbered per channel, and a unit gives up on a sender if a number is skipped.
 //!
-//! A third set holds the units that were given up on. It propagates like the others, and no unit waits for its members.
-//! A decision then covers NInc and lists the missing units. With failures, a channel carries at most 3·N messages.
+//! A third set holds the units that some unit has given up on. It propagates like the other two sets, and no unit waits
+//! for its members. A decision then covers the units in NInc, and lists the remaining units of the third set as
+//! missing. With failures, a channel carries at most 3·N messages.
 
 use super::algorithm::{AlgorithmContext, WaveAlgorithm};
 use super::info::Algorithm;
@@ -121,7 +122,8 @@ impl Finn {
         }
     }
 
-    /// Sends the new set members to all out-neighbours, then decides if the sets are equal.
+    /// Sends the new set members to all out-neighbours. The unit then makes its decision, provided that every unit in
+    /// Inc is either complete or given up on.
     fn send_news(&mut self, local: LocalId, news: &News, cx: &mut AlgorithmContext<'_>) {
         let [inc, ninc, given_up] = news;
         if !(inc.is_empty() && ninc.is_empty() && given_up.is_empty()) {
@@ -241,7 +243,7 @@ impl WaveAlgorithm for Finn {
         self.send_news(local, &news, cx);
     }
 
-    /// All out-neighbours may wait for a unit that has not decided.
+    /// Sends a heartbeat to every out-neighbour, because any of them may be waiting for a unit that has not decided.
     fn send_heartbeats(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         for edge in cx.partition.edges_of(local) {
             if is_out(cx, edge) {

@@ -44,8 +44,9 @@ pub enum Algorithm {
     Echo,
     /// Finn 1979; Tel, algorithm 6.9. Uses both directions of each link.
     Finn,
-    /// Finn's algorithm from parents to children only. That graph is not strongly connected, so units decide too early
-    /// and the result is not a true wave. It exists for compatibility with programs that run Finn this way.
+    /// Finn's algorithm with messages sent only from parents to children. That directed graph is not strongly
+    /// connected, so units decide too early and the result is not a true wave. This variant exists for compatibility
+    /// with programs that run Finn's algorithm this way.
     Directed,
 }
 

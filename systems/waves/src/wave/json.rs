@@ -1,12 +1,13 @@
 //! The JSON encoding of wave messages, used when units are separate processes.
 //!
 //! The basic messages are `{"route":"echo","sender","purpose"}`, `{"route":"echo_back","payload","purpose"}` and
-//! `{"route":"finn","inc","ninc","sender"}`. Ports identify units. `sender` is the address for replies, and a bare port
-//! is also accepted. Our units add their port, the wave id, sums and sequence numbers.
+//! `{"route":"finn","inc","ninc","sender"}`. Units are identified by their ports. `sender` is the address for replies,
+//! and a bare port is also accepted. This implementation adds further fields: the unit's port, the wave id, sums and
+//! sequence numbers.
 //!
-//! Other implementations omit these fields, so their units can take part in only one wave at a time. A reply from such
-//! a unit belongs to the last wave that was sent to it, and any other message starts a new wave. Such a unit's sums are
-//! computed from its tree, and its Finn messages are numbered in order of arrival.
+//! Other implementations omit the additional fields, so their units can take part in only one wave at a time. A reply
+//! from such a unit belongs to the last wave that was sent to it, and any other message starts a new wave. Such a
+//! unit's sums are computed from its tree, and its Finn messages are numbered in order of arrival.
 
 use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
 use super::message::{MessageKind, WaveMessage, Word};
@@ -219,7 +220,8 @@ impl JsonCodec {
         let continued =
             last.filter(|last| last.is_awaited || (kind == MessageKind::Sets && last.messages > 0));
         if let Some(last) = continued {
-            // A neighbour answers an echo once, and sends sets whenever they grow.
+            // A neighbour answers an echo only once, so the wait ends here. In a Finn wave it sends a message whenever
+            // its sets grow, so the wait continues.
             last.is_awaited &= !is_echo;
             return Some((last.wave, last.info));
         }

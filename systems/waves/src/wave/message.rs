@@ -15,13 +15,14 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
-    /// Echo: the wave spreads.
+    /// In an echo, spreads the wave to a neighbour.
     Explore,
-    /// Echo: the result of a subtree, with its sums of units, tasks and CPUs, its readings, and its missing units.
+    /// In an echo, returns the result of a subtree to its parent. The result consists of the subtree's numbers of
+    /// units, tasks and CPUs, its readings, and its missing units.
     Echo,
     /// The reply of a unit that started after the wave and takes no part in it.
     Late,
-    /// Finn: the new members of Inc, NInc and the given-up set.
+    /// In Finn's algorithm, carries the new members of Inc, NInc and the given-up set.
     Sets,
     /// The sender is still waiting for others. Heartbeats do not count as messages of the algorithm.
     Heartbeat,

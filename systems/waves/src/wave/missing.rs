@@ -1,7 +1,8 @@
 //! Determines which units are missing from the result of a wave.
 //!
-//! The list of neighbours that units gave up on is not enough. Such a neighbour may have been reached by another path,
-//! and the units behind it are not listed at all. The result is therefore compared with the whole network.
+//! It is not enough to list the neighbours that units gave up on. Such a neighbour may have been reached by another
+//! path, and the unreached units behind it would not be listed at all. The result is therefore compared with the whole
+//! network.
 
 use super::result::{Missing, MissingReason};
 use crate::topology::{Network, UnitId};

@@ -1,8 +1,9 @@
 //! Monitors check the properties of every wave algorithm: termination, decision, dependence, and the number of
 //! messages.
 //!
-//! Tel, chapter 6, defines the first three: a wave ends, there is at least one decision, and every unit takes part
-//! before each decision. The fourth is the algorithm's message bound.
+//! Tel, chapter 6, defines the first three. *Termination* means that the wave ends. *Decision* means that at least one
+//! unit decides. *Dependence* means that every unit takes part before each decision. The fourth property is that the
+//! wave stays within the algorithm's message bound.
 //!
 //! Each core [counts](WaveCounts) the actions of its units, and the sum is checked when the wave ends. This costs a few
 //! additions per message, so monitors are always on. If something failed during the wave, the properties are not
@@ -67,8 +68,9 @@ impl Verdicts {
     }
 }
 
-/// Returns the message bound of a wave. Echo sends exactly 2·|E| messages. Finn sends at most 2·N per channel, so
-/// 4·N·|E| in total, or half of that if links are used in one direction.
+/// Returns the message bound of a wave over N units and |E| links. Echo sends exactly 2·|E| messages. Finn sends at
+/// most 2·N messages in each direction of each link, which is 4·N·|E| in total. The directed variant uses only one
+/// direction, so its bound is half of that.
 #[must_use]
 pub fn messages_max(algorithm: Algorithm, reach: ComponentSize) -> u64 {
     let (units, links) = (u64::from(reach.units), u64::from(reach.links));

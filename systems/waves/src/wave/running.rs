@@ -1,8 +1,10 @@
 //! The waves that are running on one core's units.
 //!
 //! Waves can run concurrently, because each message names its wave and affects only that one. A late message must not
-//! restart a finished wave. A wave therefore stays here until its initiator's core [finishes](RunningWaves::finish) it
-//! on all cores. Its id is then remembered for as long as its messages may arrive, and messages that arrive even later are dropped.
+//! restart a finished wave. A wave's state is therefore kept until its initiator's core
+//! [finishes](RunningWaves::finish) the wave on all cores. After that, the wave's id is remembered for
+//! `WaveLimits::message_age_max`, so that its messages are dropped. A message that arrives even later is dropped
+//! because of its age.
 
 use super::algorithm::{AlgorithmContext, EdgeState, UnitState, WaveAlgorithm, WaveEvent};
 use super::counts::WaveCounts;
@@ -19,8 +21,8 @@ use machine::{CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A unit gives up on a neighbour after this many silent heartbeat intervals. The timeout is three intervals, and the
-/// first interval may be partial.
+/// A unit gives up on a neighbour after this many silent heartbeat intervals. The timeout is three intervals long. One
+/// more is counted, because the silence may have begun just before the end of the first interval.
 const SILENT_INTERVALS_MAX: u8 = 4;
 
 /// The maximum number of finished waves that are remembered, enough for a minute at a thousand waves per second.
@@ -182,7 +184,8 @@ impl RunningWaves {
         true
     }
 
-    /// Declines a message for a unit or link that is newer than the wave. A sender that would wait gets a `Late` reply.
+    /// Declines a message that arrives at a unit, or over a link, that is newer than the wave. If the sender would
+    /// otherwise wait for an answer, it gets a `Late` reply.
     fn decline(&mut self, message: &WaveMessage, partition: &Partition) {
         let waits = matches!(message.kind, MessageKind::Explore | MessageKind::Sets);
         match partition.location(UnitId(message.from)).filter(|_| waits) {
@@ -205,7 +208,8 @@ impl RunningWaves {
             }
         }
         let age_max = self.limits.message_age_max();
-        // If a wave is older than this, the core that should have finished it is gone.
+        // The initiator's core normally finishes a wave. If the wave is still here at this age, that core is gone, so
+        // drop the wave.
         self.waves.retain(|_, running| running.info.started_at + age_max > core.now);
         self.finished.retain(|_, until| *until > core.now);
     }

@@ -1,6 +1,6 @@
 //! The spanning tree of an echo as JSON: `{"name","load","cpu","port","children":[…]}`.
 //!
-//! Written without recursion, because the tree of a line of units is as deep as the line is long.
+//! The JSON is generated without recursion, because a long line of units produces an equally deep tree.
 
 use super::result::{Missing, Reading};
 use crate::topology::{Network, UnitId};
@@ -42,7 +42,8 @@ pub(crate) fn json(network: &Network, root: UnitId, readings: &[Reading]) -> Str
     text
 }
 
-/// If units are missing, adds `units`, `of` and the `missing` ports to the root of the tree.
+/// If units are missing, adds three fields to the root of the tree. `units` is the number of units reached, `of` is the
+/// number of units in the network, and `missing` lists the ports of the missing units.
 pub(crate) fn with_missing(mut tree: String, missing: &[Missing], network: &Network) -> String {
     if missing.is_empty() || !tree.ends_with('}') {
         return tree;

@@ -4,9 +4,10 @@
 //! collected, and the monitors check the sum. Messages may still be in transit, so the collection is repeated until two
 //! consecutive sums are equal and every sent message was received (Mattern 1987, the four-counter method).
 //!
-//! After a failure, some units may never be reached and some messages may never arrive. A Finn wave that outlasts the
-//! edge timeout is therefore polled. It ends when a failure has occurred, no participant is still waiting, and the
-//! counts have not changed since the previous poll.
+//! After a failure, some units may never be reached and some messages may never arrive. If a Finn wave lasts longer
+//! than the edge timeout, the counts are therefore collected periodically. The wave is declared over when three
+//! conditions hold: a failure has occurred, no participant is still waiting, and the counts have not changed since the
+//! previous collection.
 
 use super::counts::WaveCounts;
 use super::info::{Algorithm, WaveId, WaveInfo};
@@ -121,7 +122,8 @@ impl StartedWaves {
         self.waves.get(&wave).map(|started| started.reply_to)
     }
 
-    /// Fails the requests for the undecided waves that a dead unit initiated.
+    /// Handles the death of `unit` by failing the requests for the waves that it initiated and that have not decided
+    /// yet.
     pub(crate) fn kill(&mut self, unit: UnitId) {
         for (_, started) in self.waves.iter_mut().filter(|(wave, _)| wave.initiator == unit) {
             if started.decided_at.is_none() {
@@ -147,7 +149,8 @@ impl StartedWaves {
             return Some((network, Vec::new()));
         }
         let reached = if decision.readings.is_empty() {
-            // A counting wave does not list its units. It traversed every link on which no unit gave up.
+            // A wave with `Purpose::Count` does not list the units that it reached, so derive them: the wave crossed
+            // every link on which no unit gave up.
             let given_up =
                 decision.missing.iter().flat_map(|each| [(each.by, each.unit), (each.unit, each.by)]);
             let given_up: BTreeSet<(UnitId, UnitId)> = given_up.collect();
@@ -200,7 +203,7 @@ impl StartedWaves {
             Some(_) => started.decided.len() >= started.reach.units as usize,
             None => network.reachable(wave.initiator).is_subset(&started.decided),
         };
-        // If a count is in progress, it checks `has_all` when it completes.
+        // If counts are being collected already, `add_counts` checks `has_all` when the last core replies.
         if !started.has_all || started.waiting > 0 {
             return NextStep::Wait;
         }
@@ -253,7 +256,8 @@ impl StartedWaves {
         NextStep::Wait
     }
 
-    /// Returns the time by which all units have ended a wave that exceeds its time limit.
+    /// Returns the time by which every unit has stopped taking part in the wave, even if the wave runs into its time
+    /// limit.
     fn expires_at(&self, info: WaveInfo) -> Instant {
         info.started_at + self.limits.wave_max + self.limits.heartbeat_interval() * 2
     }

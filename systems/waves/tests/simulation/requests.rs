@@ -75,7 +75,7 @@ fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
         let found: Vec<Value> = found.iter().map(|each| each[1].clone()).collect();
         assert_eq!(json!(found), json!(missing), "{wave}: {report}");
         assert_eq!((&report["units"], &report["of"]), (&json!(6 - missing.len()), &json!(6)), "{wave}");
-        // After a failure that loses no unit, either verdict is possible.
+        // If a failure occurred but the wave still reached every unit, the verdict may be either `held` or `excused`.
         if !missing.is_empty() {
             assert_eq!(report["dependence"], "excused", "{wave}: {report}");
         } else if changes.is_empty() {
@@ -87,7 +87,7 @@ fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
 #[test]
 fn report_lists_exactly_the_unreached_units() {
     check_missing(LINE, &[], &[]);
-    // A cut link loses all units behind it, unless another path reaches them.
+    // The units behind a cut link are missing, unless the wave reaches them by another path.
     check_missing(LINE, &["/cut?a=8002&b=8003"], &[3, 4, 5]);
     check_missing(RING, &["/cut?a=8002&b=8003"], &[]);
     // A dead unit is missing, together with any units behind it.
@@ -98,7 +98,8 @@ fn report_lists_exactly_the_unreached_units() {
     check_missing(TWO_PARTS, &[], &[3, 4, 5]);
 }
 
-/// The link is healed before the wave ends, and a counting wave does not list the units that it reached.
+/// The link is healed before the wave ends, so the final state of the network does not show which units were missed.
+/// Neither does the result, because a counting wave does not list the units that it reached.
 #[test]
 fn unreached_units_stay_missing_after_the_link_is_healed() {
     let (mut sim, client) = network(LINE);
@@ -262,7 +263,7 @@ fn program(delivered: Rc<RefCell<Vec<u8>>>) -> impl FnMut(Client, &mut Vec<u8>, 
     }
 }
 
-/// The receiver may use a port that identifies a unit, if the unit does not listen on it.
+/// The receiver's address may have the same port number as a unit, provided that the unit does not listen on that port.
 #[test]
 fn tree_is_delivered_to_the_receiver_address() {
     let (mut sim, client) = network(LINE);

@@ -113,7 +113,7 @@ fn many_waves(seed: u64, broken: BrokenGuarantees) -> Result<u64, String> {
 }
 
 #[test]
-fn the_results_of_concurrent_waves_have_every_unit() {
+fn the_results_of_concurrent_waves_cover_every_unit() {
     for_seeds(SEEDS, |seed| {
         let hash = many_waves(seed, BrokenGuarantees::none()).unwrap_or_else(|why| panic!("{why}"));
         if seed % 10 == 0 {
@@ -126,7 +126,7 @@ fn the_results_of_concurrent_waves_have_every_unit() {
     });
 }
 
-/// Lost messages and wrong bytes make the test above fail.
+/// Checks that `many_waves` fails if the runtime loses messages or corrupts bytes.
 #[test]
 fn broken_guarantees_are_detected() {
     for broken in [
@@ -210,7 +210,7 @@ fn idle_network_fires_no_timers_and_sends_no_messages() {
     });
 }
 
-/// The tree must omit the dead unit.
+/// The spanning tree of an echo must not contain a unit that was killed before the echo started.
 #[test]
 fn echo_omits_a_dead_unit() {
     for_seeds(SEEDS / 10, |seed| {
