@@ -1,7 +1,8 @@
-//! Sets the text of `--version`: the package version, and the commit when building in a clone of the repository.
+//! Sets the text of `--version`: the package version, followed by the commit if the build runs in a clone of the repository.
 //! `loadgen` uses this build script too.
 //!
-//! A new commit rebuilds only the packages that use this script, and those come last in the build.
+//! A new commit rebuilds only the packages that use this script, which is cheap because those packages are the last ones in the
+//! build order.
 
 use std::process::Command;
 
@@ -19,12 +20,12 @@ fn main() {
     println!("cargo::rustc-env=RINGWISE_VERSION={full_version}");
 }
 
-/// Returns the checked-out commit, or `None` if the sources are untracked, as when they were unpacked inside another
-/// repository.
+/// Returns the checked-out commit, or `None` if Git does not track these sources. That includes a source archive that was
+/// unpacked inside an unrelated repository.
 fn head_commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Git writes the reflog at each commit and checkout. Watching a missing file would rerun this script at every
-    // build.
+    // Git writes the reflog at each commit and checkout, so Cargo is told to rerun this script when the reflog changes. The
+    // file must exist, because Cargo would otherwise rerun the script at every build.
     let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if std::path::Path::new(&reflog).exists() {
         println!("cargo::rerun-if-changed={reflog}");

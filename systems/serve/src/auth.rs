@@ -4,7 +4,7 @@ use reactor::{ExitError, auth};
 use std::fmt;
 use std::path::Path;
 
-/// The first entry of a token file, with which a client authenticates.
+/// The credentials with which a client authenticates. They come from the first entry of a token file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     /// The whole line, which is sent to HTTP services and workers.
@@ -21,8 +21,8 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Returns all tokens that the file accepts: at least one, or none if `path` is `None`. A line `NAME:SECRET` yields
-/// both the whole line and the secret alone, so that one file works for all programs.
+/// Returns all tokens in the file. The result is empty only if `path` is `None`, because a file without tokens is an error. A
+/// line `NAME:SECRET` yields both the whole line and the secret alone, so that one file works for all programs.
 pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
     let Some(path) = path else { return Ok(Vec::new()) };
     read(path, |all| {
@@ -54,8 +54,8 @@ pub(crate) fn read_file<T>(
     parsed.map_err(|why| ExitError::misuse(format!("--auth-file {}: {why}", path.display())))
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. No other encoding is guessed,
-/// because a wrong guess would change the passwords.
+/// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes the second form. No other
+/// encoding is guessed, because a wrong guess would change the passwords.
 fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
@@ -73,7 +73,7 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     if text.contains('\0') {
         return Err("it has NUL bytes, as UTF-16 without a byte order mark and UTF-32 do; save it as UTF-8");
     }
-    // Files that were concatenated have a byte order mark at the start of each part.
+    // A file that was made by concatenating other files can have a byte order mark at the start of each part.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n"))
 }
 
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_file_is_decoded_or_error_names_the_encoding_problem() {
+    fn decodes_supported_encodings_and_explains_unsupported_ones() {
         let utf16 =
             |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
         for bytes in [

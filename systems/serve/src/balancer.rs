@@ -22,18 +22,21 @@ use reload::Reloader;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The maximum time that the READY line waits for the first replicas to become healthy. Waiting lets a client send requests
-/// as soon as the line appears. If replicas are still missing after this time, error responses report them.
+/// The maximum time that the READY line waits for the first replicas to become healthy. Waiting lets a client send requests as
+/// soon as the line appears. If some replicas are still not healthy after this time, the line is printed anyway, and clients
+/// learn of the problem from error responses.
 const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 10_000;
 
-/// Logged when the default health check is used, because it misses replicas that accept connections but never respond.
+/// The notice that is logged when the health check only opens a connection. Such a check does not detect a replica that accepts
+/// connections but never responds.
 const CONNECT_CHECK: &str = "a replica that accepts connections counts as healthy; to check an HTTP path instead, set \
     --health-path";
 
-/// Logged because these paths hide any pages of the application that have the same path.
+/// The notice about the balancer's control paths. It is logged because clients cannot reach an application's page that has one
+/// of these paths.
 const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
                          --control-on-traffic-port off";
 
@@ -100,8 +103,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         }
     };
     plan.on_ready = Box::new(move || {
-        // During an upgrade, the old process exits as soon as this callback returns. An error can be ignored here, because
-        // the READY notification then fails too, and that failure is logged.
+        // During an upgrade, the old process exits as soon as this callback returns, so systemd must learn of the new main
+        // process now. An error can be ignored here, because the READY notification then fails too, and that failure is logged.
         let _ = service_manager::notify_main_process();
         access_log::start();
         let wait = move || {
@@ -116,10 +119,12 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             }
             ready();
         };
-        // If no thread can be started, the cores cannot start either, and that error is reported.
+        // The error can be ignored. If this thread cannot be started, the threads of the cores cannot either, and the runtime
+        // reports that failure.
         let _ = std::thread::Builder::new().name("ready".into()).spawn(wait);
     });
-    // Cores queue their last access log lines when they are dropped, so the log is finished after `run` returns.
+    // Each core queues its last access log lines when its service is dropped, so the log can be flushed only after `run`
+    // returns.
     let result = reactor::run::<Balancer<Settings>>(plan).map(drop);
     access_log::finish();
     result

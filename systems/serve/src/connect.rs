@@ -8,12 +8,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Returns the first connection that is established to one of the addresses. Each attempt runs on its own thread, which ends
-/// within `timeout`, so that an address that never answers does not hold up the others.
+/// Returns the first connection that is established to one of the addresses. Each attempt runs on its own thread, so that an
+/// address that never answers does not delay the other attempts. Each thread ends within `timeout`.
 ///
 /// # Errors
-/// `TimedOut` after `timeout`. If all attempts fail earlier, the error is `ConnectionRefused` if any attempt was refused,
-/// and otherwise the first error.
+/// Returns `TimedOut` if no connection is established within `timeout`. If all attempts fail earlier, the error is
+/// `ConnectionRefused` if any attempt was refused, and otherwise the first error.
 pub(crate) fn to_any(
     addresses: impl IntoIterator<Item = SocketAddr>,
     timeout: Duration,

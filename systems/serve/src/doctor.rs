@@ -1,4 +1,4 @@
-//! Checks the machine's requirements, both for the `doctor` subcommand and before a program starts.
+//! Checks that the machine meets a program's requirements, both for the `doctor` subcommand and before a program starts.
 
 use crate::logs::{self, Level};
 use reactor::ExitError;
@@ -33,7 +33,8 @@ impl Start {
     }
 }
 
-/// Calls [`Start::on_all_cores`] with a number of connections. Programs written for the first release rely on this.
+/// Converts a number of connections by calling [`Start::on_all_cores`]. Programs written for the first release rely on this
+/// conversion.
 impl From<usize> for Start {
     fn from(connections: usize) -> Self {
         Self::on_all_cores(connections)
@@ -43,7 +44,7 @@ impl From<usize> for Start {
 /// Runs all checks and prints the findings to standard output.
 ///
 /// # Errors
-/// Status 3 if any check fails.
+/// Fails with exit status 3 if any check fails.
 pub fn show(start: impl Into<Start>) -> Result<(), ExitError> {
     show_with(start.into(), Vec::new())
 }
@@ -68,11 +69,11 @@ pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     }
 }
 
-/// Raises resource limits and checks the requirements for starting. Too few file descriptors for all `connections` only
-/// cause a warning.
+/// Raises resource limits and checks the requirements for starting. If the limit on open files is too low for `connections`
+/// connections, this function logs a warning but does not fail.
 ///
 /// # Errors
-/// Status 3, with a message that explains the fix.
+/// Fails with exit status 3 if a requirement is not met. The message explains the fix.
 pub fn before_start(cores: usize, connections: usize) -> Result<(), ExitError> {
     // If the limit is still too low, `require` reports the amount that is needed.
     let _ = raise_locked_memory();

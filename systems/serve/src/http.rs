@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.0 client. Each connection carries one request, and the response ends when it is closed.
+//! A minimal HTTP/1.0 client. Each connection carries one request, and the response ends when the server closes the connection.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 

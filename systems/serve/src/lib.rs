@@ -1,8 +1,9 @@
 //! The command-line programs. Each one parses its options into a configuration and runs a service on the reactor.
 //!
-//! This is the only crate that depends on both the systems and the reactor, and the only one that reads the command
-//! line, the environment and configuration files. It contains no request handling. Option layering, the READY line,
-//! logging and startup errors are shared by all programs; each program adds its own options and runtime configuration.
+//! This is the only crate that depends on both the systems and the reactor, and the only one that reads the command line, the
+//! environment and configuration files. It contains no request handling. All programs share the code that merges options from
+//! these sources, prints the READY line, writes the log and reports startup errors. Each program adds its own options and
+//! runtime configuration.
 
 pub mod auth;
 #[cfg(feature = "balancer")]

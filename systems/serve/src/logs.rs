@@ -81,8 +81,8 @@ pub fn announce(message: &str) {
     }
 }
 
-/// Like [`announce`], but also logs the line. A text log skips it if standard output and standard error are the same
-/// file, such as a terminal, so that it appears only once. A JSON log always includes it.
+/// Like [`announce`], but also writes the message to the log. The exception is a log in text format when standard output and
+/// standard error are the same file, such as a terminal. The message is then not logged, because it would appear twice.
 pub fn ready(message: &str) {
     announce(message);
     if settings().1 == Format::Json || !is_same_file(io::stdout().as_fd(), io::stderr().as_fd()) {
@@ -108,7 +108,7 @@ fn line(level: Level, format: Format, unix_millis: u64, message: &str) -> String
         Format::Text => format!("{timestamp} {level:5} {message}\n"),
         Format::Json => {
             let message = serde_json::Value::from(message);
-            // Some collectors read `time`, the seconds since 1970.
+            // Some log collectors expect a `time` field with the seconds since 1970.
             let (seconds, millis) = (unix_millis / 1000, unix_millis % 1000);
             format!(
                 "{{\"timestamp\":\"{timestamp}\",\"time\":{seconds}.{millis:03},\"level\":\"{level}\",\

@@ -1,5 +1,5 @@
-//! The options that all programs share, and their sources. In order of precedence, these are the command line, the
-//! environment, the configuration file and the defaults.
+//! The options that all programs share, and their sources. From highest to lowest precedence, the sources are the command line,
+//! the environment, the configuration file and the defaults.
 //!
 //! A configuration file can set every option, with the same syntax and validation as the command line. To guarantee
 //! this, the file's values are installed as the defaults of the clap arguments before the command line is parsed. An
@@ -35,22 +35,23 @@ pub struct Common {
           value_parser = values::host)]
     pub listen: IpAddr,
     /// Allow listening on an address that other machines can reach, even without --auth-file. Every client then has full
-    /// access, except that the balancer still refuses control requests from other machines (/add, /rm, /kill, /reload)
+    /// access. The one exception is the balancer, which still refuses control requests from other machines (/add, /rm, /kill,
+    /// /reload)
     #[arg(long, env = "RINGWISE_INSECURE_OPEN")]
     pub insecure_open: bool,
-    /// Additional host name to accept in HTTP requests for the program's own pages and API. localhost, IP addresses and
-    /// the machine's host name are always accepted; other names are refused. Repeatable
+    /// Additional host name to accept in HTTP requests for the program's own pages and API. By default, only localhost, IP
+    /// addresses and the machine's host name are accepted. Repeatable
     #[arg(long = "host-name", env = "RINGWISE_HOST_NAME", value_delimiter = ',', value_name = "NAME", value_parser = values::host_name)]
     pub host_names: Vec<Box<str>>,
     /// CPUs to run on, as the kernel numbers them, such as 0,2-5 [default: all allowed CPUs, or as many as a
     /// container's CPU quota covers]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
-    /// Directory for persistent data. Without it, dht stores nothing on disk, and faas and `scheduler up` use a
-    /// directory under ~/.local/state/ringwise. balancer and waves store nothing
+    /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a
+    /// directory under ~/.local/state/ringwise. The balancer and waves programs never store data
     #[arg(long, env = "RINGWISE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Configuration file. It can set any option, by its name without the leading dashes: port = 6379
+    /// Configuration file. It can set any option; the key is the option's name without the leading dashes, as in port = 6379
     #[arg(long, env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
     pub config: Option<PathBuf>,
     /// Verbosity of the log on standard error
@@ -63,8 +64,8 @@ pub struct Common {
     /// not read their responses. The balancer may need up to --stop-timeout longer, to stop its replicas
     #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
     pub drain_timeout: Duration,
-    /// Start sending TCP keep-alive probes when a client's connection has been idle for this long. If the client answers no
-    /// probe, it is disconnected after twice this time in total. 0 disables probes
+    /// Start sending TCP keep-alive probes when a client's connection has been idle for this long. A client that answers none
+    /// of the probes is disconnected when it has been idle for twice this time. 0 disables probes
     #[arg(long, env = "RINGWISE_TCP_KEEPALIVE", default_value = "300s", value_parser = values::span)]
     pub tcp_keepalive: Duration,
     /// Time that an idle core polls for work before it sleeps, in microseconds
@@ -109,7 +110,8 @@ pub fn usual_data(name: &str) -> Option<PathBuf> {
     Some(state.join("ringwise").join(name))
 }
 
-/// Placeholders for values in the help text. Each is used for the options whose names end with it.
+/// Placeholders for values in the help text. An option whose name ends with one of these words uses that word as its
+/// placeholder.
 const VALUE_NAMES: &[&str] = &["FORMAT", "KIB", "LEVEL", "MIB", "NETWORK", "PORT", "STATUS"];
 
 /// Shortens an option's value placeholder. By default, clap repeats the option's whole name.
@@ -127,7 +129,7 @@ fn with_short_value_name(arg: Arg) -> Arg {
 /// Returns the path of this executable, for starting it with another subcommand.
 ///
 /// # Errors
-/// Status 3 if the path cannot be determined.
+/// Fails with exit status 3 if the path cannot be determined.
 pub fn own_program() -> Result<Box<str>, ExitError> {
     let path = std::env::current_exe().map_err(|error| {
         ExitError::machine(format!("cannot find this program to start it again: {error}"))
@@ -173,12 +175,13 @@ pub fn again<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
 /// Parses the given arguments, of which the first is the program's name.
 ///
 /// # Errors
-/// Status 2, with a one-line message, if the arguments or the configuration file are invalid.
+/// Fails with exit status 2, with a one-line message, if the arguments or the configuration file are invalid.
 pub fn parse_words<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, ExitError> {
     read::<T>(args)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
 }
 
-/// Prefixes an error with the configuration file's name and, if the file sets the offending option, its line.
+/// Prefixes an error with the configuration file's name. If the file sets the offending option, the prefix includes the line
+/// number.
 #[must_use]
 pub fn placed(file: &Path, refused: ExitError) -> ExitError {
     let name = file.display().to_string();
@@ -189,7 +192,8 @@ pub fn placed(file: &Path, refused: ExitError) -> ExitError {
     ExitError { sentence: config_file::located(file, line, &refused.sentence), ..refused }
 }
 
-/// Adds the file and line to a program's error about an option whose value came from the configuration file.
+/// If `error` concerns an option whose value came from the configuration file, adds the file name and line number to its
+/// message.
 fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
     if error.status != fatal::STATUS_MISUSE {
         return error;
@@ -247,15 +251,16 @@ fn configure_logs(matches: &ArgMatches) {
     }
 }
 
-/// Returns the subcommand and its configuration file, if any. Other errors are ignored here and reported by the full
-/// parse.
+/// Returns the subcommand and its configuration file, if any. Errors in the arguments are ignored here, because the full parse
+/// reports them later.
 fn subcommand<T: CommandFactory>(args: &[OsString]) -> Option<(String, Option<PathBuf>)> {
     let matches = command::<T>().ignore_errors(true).try_get_matches_from(args).ok()?;
     let (name, matches) = matches.subcommand()?;
     Some((name.to_owned(), matches.try_get_one::<PathBuf>("config").ok().flatten().cloned()))
 }
 
-/// Installs defaults from environment variables that are named after the options' former names (their aliases).
+/// Supports the environment variables of renamed options. An option keeps its former name as an alias, and if the variable for
+/// that alias is set, its value becomes the option's default.
 fn with_alias_variables(command: Command, name: &str) -> Command {
     let Some(sub) = command.find_subcommand(name) else { return command };
     let mut found = Vec::new();

@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 /// The authentication that a port requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// A token from `--auth-file`. The value is `false` if no file was given.
+    /// The client must send a token from `--auth-file`. The value is `false` if no file was given.
     Token(bool),
-    /// Proof of knowing the cluster key from `--key-file`. The value is `false` if no file was given.
+    /// The peer must prove that it knows the cluster key from `--key-file`. The value is `false` if no file was given.
     Key(bool),
 }
 
@@ -22,7 +22,8 @@ impl Guard {
         }
     }
 
-    /// Returns the option that enables the guard, and a phrase for what anyone could do without it.
+    /// Returns the option that enables the guard, and a phrase for error messages that describes what anyone could do without
+    /// the guard.
     const fn description(self) -> (&'static str, &'static str) {
         match self {
             Self::Token(_) => ("--auth-file", "connect without authentication"),
@@ -52,7 +53,8 @@ impl Ports {
         Self { addresses, is_open: common.insecure_open }
     }
 
-    /// Creates an empty set for a child process. It accepts any address, because the parent has already checked it.
+    /// Creates an empty set for a child process. The set accepts any address, because the parent process has already checked
+    /// the address.
     #[must_use]
     pub fn of_child() -> Self {
         Self { addresses: ListenAddresses::default(), is_open: true }
@@ -62,7 +64,7 @@ impl Ports {
     /// `option` is the option that set the address, for the error message.
     ///
     /// # Errors
-    /// Status 2, with a message that names the options to add.
+    /// Fails with exit status 2, with a message that names the options to add.
     pub fn check(&self, option: &str, ip: IpAddr, guard: Guard) -> Result<(), ExitError> {
         if is_loopback(ip) || self.is_open || guard.is_enabled() {
             return Ok(());
@@ -77,7 +79,7 @@ impl Ports {
     /// Binds an address and returns it. Port 0 is replaced by a free port.
     ///
     /// # Errors
-    /// As [`check`](Self::check), or status 4 if the port cannot be bound.
+    /// Fails if [`check`](Self::check) fails, or with exit status 4 if the port cannot be bound.
     #[expect(clippy::disallowed_methods, reason = "the guard is checked here")]
     pub fn bind(
         &self,
@@ -96,7 +98,7 @@ impl Ports {
     /// Binds `count` consecutive ports starting at `base`, or free ports if `base` is 0.
     ///
     /// # Errors
-    /// As [`bind`](Self::bind), or status 2 if the range would exceed port 65535.
+    /// Fails if [`bind`](Self::bind) fails, or with exit status 2 if the range would exceed port 65535.
     pub fn bind_each(
         &self,
         name: &str,

@@ -6,7 +6,7 @@ use reactor::ExitError;
 
 impl Common {
     #[doc(hidden)]
-    /// [`Ports::check`] for `--listen`.
+    /// Calls [`Ports::check`] for the `--listen` address.
     pub fn refuse_strangers(&self, is_guarded: bool) -> Result<(), ExitError> {
         Ports::new(self).check("--listen", self.listen, Guard::Token(is_guarded))
     }

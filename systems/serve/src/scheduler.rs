@@ -45,11 +45,11 @@ enum Action {
     Up(Box<up::Up>),
     /// Run one node, which can be the leader or a worker
     Node(Box<node::NodeOptions>),
-    /// Run the event log: it votes and collects the logs of all nodes, but runs no jobs
+    /// Run the event log, a node that votes in leader elections and collects the logs of all nodes, but runs no jobs
     Log(Box<node::NodeOptions>),
     /// Run the client page
     Client(Box<up::ClientOptions>),
-    /// Submit a job: a program in a file, or on standard input with -
+    /// Submit a program as a job. The program is read from a file, or from standard input if the file name is -
     Submit(commands::Submit),
     /// List jobs, newest first
     List(commands::List),
@@ -65,7 +65,7 @@ enum Action {
     Nodes(commands::Nodes),
     /// Print the logs of all nodes, or the output of one job
     Logs(commands::Logs),
-    /// Check this machine's requirements, and print the command that fixes each problem
+    /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor,
     /// Print the load of this machine every two seconds
     #[command(hide = true)]
@@ -112,7 +112,8 @@ fn point(text: &str) -> Result<CrashPoint, String> {
 }
 
 impl Work {
-    /// Returns the guard for client ports. Without it, anyone who can connect could run programs on this machine.
+    /// Returns the authentication that client ports require. Without authentication, anyone who can connect could run programs
+    /// on this machine.
     fn guard(&self) -> Guard {
         Guard::Token(self.auth_file.is_some())
     }
@@ -133,7 +134,8 @@ pub fn main() -> ! {
         Action::Retry(args) => commands::change(&args, "retry"),
         Action::Nodes(args) => commands::nodes(&args),
         Action::Logs(args) => commands::logs(&args),
-        // One process for the client page, and one each for the initial leader, the workers and the event log.
+        // `up` runs one process for the client page, and one child process each for the initial leader, the workers and the
+        // event log.
         Action::Doctor => {
             let jobs = node::isolation::finding();
             let start = Start { cores: 1, children: 2 + usize::from(WORKERS), connections: CLIENTS };

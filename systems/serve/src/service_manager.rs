@@ -7,8 +7,8 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The variable with systemd's socket. Child processes must not inherit it, or they could send notifications on the
-/// program's behalf.
+/// The environment variable that holds the address of systemd's notification socket. Child processes must not inherit it, or
+/// they could send notifications on the program's behalf.
 pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Reports that the program is ready. Does nothing without a service manager.
@@ -16,7 +16,8 @@ pub(crate) fn notify_ready() -> io::Result<()> {
     notify("READY=1")
 }
 
-/// Reports that this process is now the main one. systemd stops a unit when its main process exits.
+/// Reports that this process is now the unit's main process. Without this notification, systemd would stop the unit when the
+/// old process exits after a hot upgrade.
 #[cfg(feature = "balancer")]
 pub(crate) fn notify_main_process() -> io::Result<()> {
     notify(&format!("MAINPID={}", std::process::id()))

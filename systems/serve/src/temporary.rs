@@ -1,9 +1,9 @@
 //! Private directories in the shared temporary directory. Their names are random, so that no other user can create them
 //! in advance.
 //!
-//! Directories left behind by killed programs are removed, but those of running programs must stay. Process IDs cannot
-//! distinguish the two, because containers may share the directory but not the PID namespace. Each directory therefore
-//! has a lock file, which the kernel unlocks when the last process that holds it exits.
+//! Directories left behind by killed programs are removed, but those of running programs must stay. A process ID cannot show
+//! whether a directory's owner is still running, because containers may share the temporary directory without sharing a PID
+//! namespace. Each directory therefore has a lock file, which the kernel unlocks when the last process that holds it exits.
 
 use reactor::ExitError;
 use std::fs::{File, Permissions};
@@ -32,7 +32,7 @@ impl TemporaryFolder {
     /// `mode` is 0o711 if other users must traverse the directory, and 0o700 otherwise.
     ///
     /// # Errors
-    /// Status 3 if the directory cannot be created.
+    /// Fails with exit status 3 if the directory cannot be created.
     pub fn new(prefix: &str, mode: u32) -> Result<Self, ExitError> {
         let parent = std::env::temp_dir();
         Self::within(&parent, prefix, mode).map_err(|error| {
@@ -78,8 +78,8 @@ fn remove_abandoned(parent: &Path, prefix: &str) {
             continue;
         };
         if lock.try_lock().is_ok() {
-            // Hold the lock while removing. A process that is just creating this directory waits, finds it gone, and
-            // retries.
+            // Hold the lock during the removal. If another process has only just created this directory, that process waits for
+            // the lock, finds that the directory is gone, and creates a new one.
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }

@@ -1,11 +1,13 @@
 //! Finds the system setting that denies user namespaces. `faas` and `scheduler` need user namespaces for their sandbox,
 //! unless they run as root.
 //!
-//! The error number does not identify the cause. Under Ubuntu's AppArmor policy the namespace is even created, and a later call fails.
+//! This module reads the settings, because the error number of the failed system call does not identify the cause. Under
+//! Ubuntu's AppArmor policy, creating the namespace even succeeds, and only a later call fails.
 
 use std::path::Path;
 
-/// Returns the setting that denies user namespaces to this process and the command that changes it, or `None` if no setting does.
+/// If a system setting denies user namespaces to this process, returns a message that names the setting and the command that
+/// changes it.
 fn denial() -> Option<String> {
     let read = |path: &str| Some(std::fs::read_to_string(path).ok()?.trim().to_owned());
     diagnose(read, &std::env::current_exe().ok()?)
@@ -34,7 +36,7 @@ fn diagnose(read: impl Fn(&str) -> Option<String>, program: &Path) -> Option<Str
             ));
         }
     }
-    // A process that has a profile reports the profile's name here.
+    // This file contains the name of the process's AppArmor profile, or `unconfined` if the process has none.
     let has_profile = read("/proc/self/attr/apparmor/current").is_some_and(|label| label != "unconfined");
     (is("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1") && !has_profile).then(|| {
         format!(
@@ -45,10 +47,11 @@ fn diagnose(read: impl Fn(&str) -> Option<String>, program: &Path) -> Option<Str
     })
 }
 
-/// Returns a shell command that loads the profile of `scripts/packages/apparmor` for the program at this path.
+/// Returns a shell command that installs an AppArmor profile for `program`. The profile is the same as in
+/// `scripts/packages/apparmor`.
 fn load_profile_command(program: &Path) -> String {
     let path = program.to_string_lossy();
-    // Other characters have a meaning to the shell or in AppArmor's patterns.
+    // Allow only safe characters in the command, because others may be special to the shell or in AppArmor's patterns.
     if !path.chars().all(|character| character.is_alphanumeric() || "/._-+ ".contains(character)) {
         return "copy the program to /usr/local/bin, and run its doctor command there".to_owned();
     }
@@ -87,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_with_special_characters_stays_out_of_the_command() {
+    fn no_shell_command_is_suggested_for_a_path_with_special_characters() {
         let found = cause(&[USER, RESTRICTED], "/home/o'neil/faas").unwrap();
         assert!(found.ends_with("run its doctor command there"), "{found}");
     }

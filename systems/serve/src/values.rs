@@ -24,10 +24,11 @@ pub fn one_of<T: Clone + Send + Sync + 'static>(
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cores(pub Vec<usize>);
 
-/// The highest core number. It exceeds any kernel's limit, and keeps `0-4000000000` from allocating a huge list.
+/// The highest core number that is accepted. It is above any kernel's limit. Its purpose is to keep `0-4000000000` from
+/// allocating a huge list.
 const CORE_MAX: usize = 65_535;
 
-/// Reads `0,2-5`.
+/// Reads a list of core numbers and ranges, such as `0,2-5`.
 pub fn cores(text: &str) -> Result<Cores, String> {
     let mut cores = Vec::new();
     for part in text.split(',') {
@@ -46,7 +47,7 @@ pub fn cores(text: &str) -> Result<Cores, String> {
     }
 }
 
-/// Reads `1000`, `100mb`, `2gb`.
+/// Reads a size such as `1000`, `100mb` or `2gb`, and returns it in bytes.
 pub fn bytes(text: &str) -> Result<u64, String> {
     wire::parse_bytes(text).ok_or_else(|| format!("{text:?} is not an amount of memory such as 100mb or 2gb"))
 }
@@ -56,7 +57,7 @@ pub fn size(text: &str) -> Result<usize, String> {
     bytes(text)?.try_into().map_err(|_| "it is more than this machine can address".to_owned())
 }
 
-/// Reads `10` (seconds), `10s`, `500ms`, `2m`, `24h`.
+/// Reads a duration such as `10s`, `500ms`, `2m` or `24h`. A number without a unit means seconds.
 pub fn span(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|each: char| each.is_ascii_alphabetic());
     let number: u64 = digits.parse().map_err(|_| format!("{text:?} is not a time such as 10s or 500ms"))?;
@@ -134,7 +135,7 @@ pub fn host_name(text: &str) -> Result<Box<str>, String> {
 mod tests {
     use super::*;
 
-    /// A DNS label has at most 63 bytes (RFC 1035), so this name fails without a query.
+    /// A DNS label has at most 63 bytes (RFC 1035), so resolving this name fails without a DNS query being sent.
     const NO_NAME: &str = "a-name-that-is-too-long-to-be-one-a-name-that-is-too-long-to-be-one";
 
     #[test]
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_units() {
+    fn parses_durations_and_rejects_invalid_ones() {
         #[track_caller]
         fn check(text: &str, expected_ms: Option<u64>) {
             assert_eq!(span(text).ok(), expected_ms.map(Duration::from_millis), "{text:?}");

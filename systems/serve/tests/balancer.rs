@@ -147,7 +147,7 @@ fn examples_are_valid_and_match_the_manual() {
 }
 
 #[test]
-fn check_reads_a_file_as_serve_does() {
+fn check_subcommand_validates_a_config_file_like_serve() {
     let folder = folder_with(&["there"]);
     let check = |text: &[u8], status: i32, words: &str| {
         let file = folder.path().join("balancer.toml");
@@ -191,7 +191,8 @@ fn check_reads_a_file_as_serve_does() {
     check(b"access-log = \"/nowhere/log\"\n", 2, "there is no folder /nowhere");
     check(b"port = 5001\n", 2, "--port and --admin-port are both 127.0.0.1:5001");
     check(b"listen = \"0.0.0.0\"\n", 2, "--auth-file");
-    // The label is too long for DNS (RFC 1035), so no query is sent. A name that does not resolve is only a warning.
+    // This host name is too long for a DNS label (RFC 1035), so no query is sent. A name that does not resolve is only a
+    // warning.
     let nowhere = format!("replica-address = \"{}:80\"\n", "no-such-host-".repeat(6));
     check(nowhere.as_bytes(), 0, "does not resolve");
     check(nowhere.as_bytes(), 0, "1 replica at no-such-host-");

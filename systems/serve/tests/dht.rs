@@ -84,7 +84,7 @@ fn metrics_are_reported_for_every_core() {
 }
 
 #[test]
-fn a_taken_port_is_exit_status_4() {
+fn exits_with_status_4_if_the_port_is_in_use() {
     let server = start(&[]);
     let port = server.at("resp").port().to_string();
     let second = run(

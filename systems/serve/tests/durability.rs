@@ -1,5 +1,5 @@
-//! Kills and restarts the real `dht` under load, on the same or a different number of cores. Acknowledged writes must
-//! survive, and commands that span cores must be atomic.
+//! Kills a real `dht` process under load, and restarts it with the same or a different number of cores. Acknowledged writes
+//! must survive, and commands that span cores must be atomic.
 
 mod kept;
 
@@ -59,9 +59,10 @@ fn with_default_durability_data_survives_a_clean_stop() {
     assert_eq!(Connection::to(&start(scratch.path(), &[])).text("GET invoice"), "42");
 }
 
-/// Kills the server at random moments of its first start on different cores. `RINGWISE_KILLS` sets the number of kills.
+/// Restarts the server with a different number of cores than wrote the data, and kills it at a random moment during that
+/// startup. `RINGWISE_KILLS` sets the number of kills.
 #[test]
-fn a_kill_during_the_first_start_on_other_cores_loses_nothing() {
+fn a_kill_during_startup_with_a_new_core_count_loses_no_data() {
     let scratch = scratch();
     let before = scratch.path().join("before");
     let cores = reactor::allowed_cores().iter().map(usize::to_string).collect::<Vec<_>>();
@@ -277,7 +278,7 @@ fn overlapping_requests_to_shut_down_lose_nothing() {
         let mut server = start(scratch.path(), &options);
         let mut connections = requests.map(|_| Connection::to(&server));
         connections.iter_mut().for_each(|connection| assert_eq!(connection.ask("SET a 1"), "+OK"));
-        // Suspend the server, so that it receives everything in one turn.
+        // Suspend the server, so that it receives the requests and any signal in the same iteration of its event loop.
         signal("-STOP", &server);
         for (connection, request) in connections.iter_mut().zip(requests) {
             write!(connection.stream, "{request}\r\n").expect("the socket has room");

@@ -1,8 +1,8 @@
 //! Checks that every program is secure by default: a public address requires authentication, and the authentication
 //! works.
 //!
-//! The test must also cover ports that are added later. Each program logs the ports that it binds, and the test
-//! compares them with the kernel's list of listening sockets. A port for which [`probe`] has no request fails the test.
+//! The test must also cover ports that are added later. Each program logs the ports that it binds, and the test compares them
+//! with the kernel's list of listening sockets. The test fails if a program has a port for which [`probe`] defines no request.
 #![cfg(all(
     feature = "dht",
     feature = "balancer",
@@ -49,7 +49,7 @@ const MODES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Returns an unauthenticated request for the port with this name, and text that the response must contain.
+/// Returns two values for the port with this name: an unauthenticated request, and the text that the response must contain.
 fn probe(name: &str) -> (&'static [u8], &'static str) {
     const NO_TOKEN: &str = "HTTP/1.1 401 ";
     match name {
@@ -69,7 +69,7 @@ fn probe(name: &str) -> (&'static [u8], &'static str) {
         "waves http" | "unit" => (b"GET /state HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
         "client" => (b"GET /api/v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
         "scheduler http" => (b"GET /stop HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
-        // This greeting has no key, so a node that has a key responds with a challenge.
+        // This is the greeting of a peer without a cluster key. A node that has a key responds to it with a challenge.
         "link" => (b"RWLK\0\x01\0\x01\0\0\x09scheduler\0", "scheduler\u{1}"),
         other => panic!("there is no unauthenticated request for the port {other:?}: add it here"),
     }
@@ -270,7 +270,8 @@ fn unauthenticated_clients_cannot_fill_memory() {
     /// The number of connections per port, and the bytes that each sends.
     const CLIENTS: usize = 24;
     const SENT: usize = 8 << 20;
-    /// The allowed growth for io_uring buffers and connections, well below the 192 MiB that are sent to each port.
+    /// The allowed growth of resident memory, in MiB. It leaves room for io_uring buffers and connections, but is well below
+    /// the 192 MiB that are sent to each port.
     const GROWN_MIB_MAX: u64 = 64;
     let fixture = Fixture::new();
     let http =

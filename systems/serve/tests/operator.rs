@@ -34,7 +34,7 @@ fn listen_accepts_a_host_name() {
     let server = start(&["--listen", "localhost"]);
     assert!(server.ready.starts_with("READY dht resp=127.0.0.1:"), "{}", server.ready);
     assert_eq!(server.end(), Some(0));
-    // The label is too long for DNS (RFC 1035), so no query is sent.
+    // This host name is too long for a DNS label (RFC 1035), so no query is sent.
     let nowhere = "no-such-host-".repeat(6);
     let ended = run(DHT, &["serve", "--listen", &nowhere]);
     let stderr = String::from_utf8_lossy(&ended.stderr);
@@ -43,7 +43,7 @@ fn listen_accepts_a_host_name() {
 }
 
 #[test]
-fn the_version_names_the_commit_in_a_clone() {
+fn version_includes_the_commit_when_built_in_a_git_clone() {
     let git = |words: &[&str]| {
         let output = Command::new("git").args(words).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -64,7 +64,7 @@ fn idle_clients_are_probed_unless_keepalive_is_off() {
         client.write_all(b"PING\r\n").expect("the write succeeds");
         client.read_exact(&mut [0; 7]).expect("the server replies");
         let until = Instant::now() + TIMEOUT;
-        // The retransmission timer runs until the reply is acknowledged.
+        // Poll, because the kernel shows the retransmission timer instead until the client has acknowledged the reply.
         while timer_of(&client).map(|(kind, _)| kind) != Some(expected) {
             assert!(Instant::now() < until, "--tcp-keepalive {silence}: timer {:?}", timer_of(&client));
             std::thread::sleep(Duration::from_millis(5));
@@ -72,7 +72,8 @@ fn idle_clients_are_probed_unless_keepalive_is_off() {
     }
 }
 
-/// A busy machine can delay any single shutdown, but a bug delays all of them. One fast attempt is therefore enough.
+/// A busy machine can delay any single shutdown, but a bug delays all of them. The test therefore retries, and passes as soon
+/// as one shutdown is fast.
 #[test]
 fn a_client_that_does_not_read_cannot_delay_shutdown() {
     const DRAIN: Duration = Duration::from_millis(200);

@@ -1,5 +1,5 @@
-//! Runs the multi-process programs as an unprivileged user with the usual limit of 8 MiB of locked memory. The kernel
-//! counts locked memory per user, so under root each test uses its own user ID.
+//! Runs the multi-process programs as an unprivileged user with the usual limit of 8 MiB of locked memory. The kernel counts
+//! locked memory per user, so when the tests run as root, each test switches to a user ID of its own.
 #![cfg(all(feature = "faas", feature = "scheduler", feature = "waves"))]
 
 mod program;
@@ -76,7 +76,7 @@ fn task(faas: &Program) -> String {
 }
 
 #[test]
-fn a_function_is_run() {
+fn faas_runs_a_function() {
     let user = User::new(1, env!("CARGO_BIN_EXE_faas"));
     let faas = user.start(&["serve", "--port", "0", "--store", "memory"]);
     let result = faas.request("http", "GET", &format!("/result/{}?wait=50", task(&faas)), "");
@@ -84,7 +84,7 @@ fn a_function_is_run() {
 }
 
 #[test]
-fn status_and_workers_report_why_no_worker_starts() {
+fn status_and_workers_routes_report_why_no_worker_starts() {
     let user = User::new(2, env!("CARGO_BIN_EXE_faas"));
     let faas = user.start(&["serve", "--port", "0", "--store", "memory", "--python", "/nowhere/python3"]);
     let task = task(&faas);
@@ -118,15 +118,15 @@ fn job_output(user: &User, cluster: &Program, program: &str, options: &[&str]) -
 }
 
 #[test]
-fn a_job_is_run_by_a_whole_cluster() {
+fn scheduler_cluster_runs_a_job() {
     let user = User::new(3, env!("CARGO_BIN_EXE_scheduler"));
     let cluster = user.start(&["up", "--port", "0"]);
     assert_eq!(job_output(&user, &cluster, "echo $((6 * 7))", &[]), "42\n");
 }
 
-/// This must hold for a cluster started by an ordinary user, and by root if the tests run as root.
+/// Checks a cluster that an ordinary user started. If the tests run as root, it also checks a cluster that root started.
 #[test]
-fn a_job_reads_neither_tokens_nor_the_data_directory() {
+fn a_job_cannot_read_the_token_file_or_the_data_directory() {
     let ordinary = User::new(5, env!("CARGO_BIN_EXE_scheduler"));
     let mut ours = User::new(6, env!("CARGO_BIN_EXE_scheduler"));
     ours.id = None;
@@ -155,8 +155,8 @@ fn request_as(user: Option<u32>, at: &str, request: &str) -> String {
     String::from_utf8(command.output().expect("bash is installed").stdout).expect("the text is UTF-8")
 }
 
-/// These ports run code as the user who started the program, so other users are refused. A second user is available
-/// only when the tests run as root.
+/// Requests to these ports can run code as the user who started the server, so requests from other users are refused. A second
+/// user is available only when the tests run as root.
 #[test]
 fn other_local_users_are_refused() {
     let scheduler = User::new(7, env!("CARGO_BIN_EXE_scheduler"));

@@ -1,6 +1,7 @@
-//! Simulates power cuts for a real process. The test records the server's disk calls under load and during snapshots.
-//! It then reconstructs the directory as a cut at some moment could have left it, starts the real program on it, and
-//! checks every write that was acknowledged before that moment. `RINGWISE_CUTS` sets the number of cuts.
+//! Simulates power cuts for a real process. The test records the server's disk calls under load and during snapshots. It then
+//! picks a moment, and reconstructs a state in which a power cut at that moment could have left the data directory. Finally, it
+//! starts the real program on that directory, and checks every write that was acknowledged before the cut. `RINGWISE_CUTS` sets
+//! the number of cuts.
 
 mod kept;
 
@@ -38,8 +39,9 @@ fn record(scratch: &Path, durability: &str) -> Recording {
     Recording { journal, era: era.file_name().into_string().expect("a name"), histories }
 }
 
-/// Simulates `cuts` power cuts at random moments, and verifies the data after each. `required` returns how many of a
-/// writer's requests must survive a cut at a given moment. Returns the total number checked, or the first failure.
+/// Simulates `cuts` power cuts at random moments, and verifies the data after each. `required` returns how many of a writer's
+/// requests must survive a cut at a given moment. This function returns the total number of requests that were checked, or the
+/// first failure.
 fn cut_all(
     recording: &Recording,
     journal: &[u8],
@@ -123,9 +125,9 @@ fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let scratch = scratch();
     let recording = record(scratch.path(), "batch");
     let groups = groups(&recording.journal);
-    // When a write is acknowledged, one group may be on its way to the disk and a second may wait for it. The sequencer may
-    // close a third group before the write's effects arrive from their core. The write is therefore in the fourth group at
-    // the latest.
+    // The log is flushed in groups of writes. When a write is acknowledged, one group may be in the middle of its flush, and a
+    // second may be waiting for that flush. The sequencer may close a third group before it receives the write's changes from
+    // the core that executed the write. The write is therefore durable at the latest when the fourth group is.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
         groups.get(next + 3).is_some_and(|end| *end <= moment)

@@ -1,4 +1,4 @@
-//! The resident memory of a real `dht` process follows the size of its data.
+//! Checks that the resident memory of a real `dht` process grows and shrinks with the size of its data.
 
 mod program;
 
@@ -13,7 +13,7 @@ const LIMIT: usize = 96 * MIB;
 /// The allowance for buffers and for partly used huge pages.
 const SLACK: usize = 32 * MIB;
 
-/// Reads a size from the status of the process, in bytes.
+/// Reads the field `name` from `/proc/PID/status`, and returns its value in bytes.
 fn status(server: &Program, name: &str) -> usize {
     let text =
         std::fs::read_to_string(format!("/proc/{}/status", server.child.id())).expect("the process runs");
@@ -21,7 +21,7 @@ fn status(server: &Program, name: &str) -> usize {
     kib.map(|kib: usize| kib << 10).expect(name)
 }
 
-/// Sends requests that all have the reply `OK`.
+/// Sends `count` requests, and checks that the server replies `OK` to each.
 fn send(stream: &mut TcpStream, requests: &[u8], count: usize) {
     stream.write_all(requests).expect("the server reads");
     let mut replies = vec![0; 5 * count];
@@ -29,7 +29,7 @@ fn send(stream: &mut TcpStream, requests: &[u8], count: usize) {
     assert_eq!(String::from_utf8_lossy(&replies), "+OK\r\n".repeat(count));
 }
 
-/// Writes as many bytes as the limit, in new keys with values of one size.
+/// Writes new keys with values of `size` bytes each, until the values total about [`LIMIT`] bytes.
 fn fill(stream: &mut TcpStream, size: usize) {
     let value = vec![b'v'; size];
     let batch = MIB / 4 / size;
@@ -57,7 +57,7 @@ fn wait_for_resident(server: &Program, bytes: usize) {
 }
 
 #[test]
-fn resident_memory_follows_changing_value_sizes_a_lower_limit_and_a_flush() {
+fn memory_is_released_after_value_size_changes_a_lower_limit_and_flushall() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dht"));
     command.args(["serve", "--port", "0", "--log-level", "error", "--cores", "0"]);
     command.args(["--max-memory", &LIMIT.to_string(), "--max-memory-policy", "allkeys-random"]);

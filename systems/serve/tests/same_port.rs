@@ -1,5 +1,5 @@
-//! Programs that compete for a port: exactly one of several simultaneous starts gets it, and a restart after a kill
-//! gets it immediately.
+//! Tests programs that compete for a port. If several programs start at the same time, exactly one gets the port. A program
+//! that is restarted after being killed gets its port back immediately.
 #![cfg(all(feature = "dht", feature = "balancer", feature = "faas", feature = "waves"))]
 
 mod program;
@@ -9,7 +9,8 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
-/// A program and its arguments, ending with the option for the contested port. All its other ports are free ones.
+/// A program and its arguments, ending with the option for the contested port. The arguments make the program choose free ports
+/// for its other listeners, or disable them.
 type Server = (&'static str, &'static str);
 
 const DHT: Server = (env!("CARGO_BIN_EXE_dht"), "serve --frame-port 0 --core-port 0 --metrics-port 0 --port");

@@ -2,9 +2,9 @@
 //! slow disk or a stalled reader (`| less`) does not delay requests.
 //!
 //! Cores append lines to a bounded queue. Lines that do not fit are dropped, counted, and reported in a warning. If log
-//! rotation has moved the file, it is reopened before the next write.
+//! rotation has moved the file, the log's path is opened again before the next write.
 //!
-//! The output of containers goes to standard error in the same way.
+//! The same mechanism, with a separate queue and thread, writes the output of containers to standard error.
 
 use crate::logs::{self, Level};
 use balancer::access_log::LogSink;
@@ -20,7 +20,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::Builder;
 use std::time::Duration;
 
-/// The capacity of the queue: about half a second of lines at 100,000 requests per second. Further lines are dropped.
+/// The capacity of the queue, in bytes. It holds the lines of about half a second at 100,000 requests per second. Further lines
+/// are dropped.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The interval between warnings about dropped lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,8 +34,8 @@ type Sink = dyn Fn(&[u8]) + Send + Sync;
 static WRITERS: Mutex<Writers> = Mutex::new(Writers { is_running: false, all: Vec::new() });
 
 struct Writers {
-    /// Whether the runtime has blocked signals, so that threads may start. A thread that started earlier could receive
-    /// a signal, which would kill the process.
+    /// Whether writer threads may be started. They must wait until the runtime has blocked signals, because a thread that
+    /// started earlier would not inherit the signal mask, and a signal delivered to that thread would kill the process.
     is_running: bool,
     all: Vec<Writer>,
 }
@@ -42,17 +43,17 @@ struct Writers {
 struct Writer {
     sink: Weak<Sink>,
     queue: Arc<Queue>,
-    /// Held here until the thread starts and takes it.
+    /// The destination of the lines. It is `None` once the writer thread has started and taken ownership of it.
     output: Option<Output>,
     /// This channel is disconnected when the writer thread has ended.
     ended: Option<Receiver<()>>,
 }
 
-/// Returns the sink for the value of `--access-log`: a file, which is opened for appending, or `-` for standard output.
-/// Calls with the same name return the same sink for as long as it is in use.
+/// Returns the sink for `name`, which is the value of `--access-log`. The name `-` means standard output, and any other name is
+/// a file that is opened for appending. Calls with the same name return the same sink for as long as that sink is in use.
 ///
 /// # Errors
-/// Status 2 if the file cannot be opened.
+/// Fails with exit status 2 if the file cannot be opened.
 pub(super) fn sink(name: &str) -> Result<LogSink, ExitError> {
     register(&format!("the access log {name}"), || Output::open(name))
         .map_err(|error| ExitError::misuse(format!("--access-log {name} cannot be opened: {error}")))
@@ -61,7 +62,7 @@ pub(super) fn sink(name: &str) -> Result<LogSink, ExitError> {
 /// Returns a sink that writes the output of containers to standard error.
 ///
 /// # Errors
-/// Status 3 when no file descriptor is free.
+/// Fails with exit status 3 when no file descriptor is free.
 pub(super) fn container_sink() -> Result<LogSink, ExitError> {
     let open = || {
         let file = io::stderr().as_fd().try_clone_to_owned()?.into();
@@ -103,7 +104,8 @@ pub(super) fn finish() {
     for writer in &lock(&WRITERS).all {
         writer.queue.end();
         let ended = writer.ended.as_ref().map(|ended| ended.recv_timeout(FINISH_TIME_MAX));
-        // Skip the warning if the writer is stuck, because standard error may be blocked by the same reader.
+        // Skip the warning if the writer is stuck. The stalled process that reads the log may also be the reader of standard
+        // error, and logging the warning would then block too.
         if let (Some(Err(RecvTimeoutError::Disconnected)), Some(warning)) = (ended, writer.queue.warning()) {
             logs::say(Level::Warn, &warning);
         }
@@ -124,7 +126,7 @@ impl Writer {
             }
         };
         let queue = Arc::downgrade(&self.queue);
-        // Warnings need their own thread, because the writer may be blocked just when lines are dropped.
+        // Warnings need their own thread, because lines are dropped exactly when the writer thread is blocked or too slow.
         let warn = move || {
             while let Some(queue) = queue.upgrade() {
                 if let Some(warning) = queue.warning() {
@@ -142,7 +144,7 @@ impl Writer {
     }
 }
 
-/// Lines of all cores that are not written yet.
+/// The lines, from all cores, that have not been written yet.
 struct Queue {
     name: Box<str>,
     state: Mutex<State>,
@@ -230,7 +232,7 @@ struct Output {
     /// `None` for a standard stream.
     path: Option<PathBuf>,
     file: File,
-    /// A failed write left a partial line, which must be terminated before the next line is written.
+    /// Whether a failed write left a partial line. That line must be terminated before the next line is written.
     is_line_cut: bool,
 }
 
@@ -270,7 +272,7 @@ impl Output {
         Ok(())
     }
 
-    /// Reopens the file if its path now refers to another file, or to none.
+    /// Opens the log's path again if the open file has been renamed, replaced or deleted.
     fn follow_rotation(&mut self) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let identity = |file: Metadata| (file.dev(), file.ino());

@@ -13,11 +13,12 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Prints a summary of the configuration. Problems that may be gone at startup, such as a host name that does not
-/// resolve, are only warnings.
+/// Prints a summary of the configuration. Problems that may be temporary, such as a host name that does not resolve, cause only
+/// a warning.
 ///
 /// # Errors
-/// Status 2, with the error that `serve` would report and, if known, the line of the file that causes it.
+/// Fails with exit status 2 and the error that `serve` would report. The message includes the offending line number, if it is
+/// known.
 pub(super) fn run(file: &Path) -> Result<(), ExitError> {
     let summary = read(file).and_then(|args| {
         logs::want(args.common.log_level, args.common.log_format);
@@ -64,7 +65,7 @@ fn check(args: &Serve) -> Result<Config, ExitError> {
     Ok(config)
 }
 
-/// Checks that the program exists and is executable. A name without a slash is looked up in `PATH`.
+/// Checks that the program of `--replica-command` exists and is executable. A name without a slash is looked up in `PATH`.
 fn find_program(program: &str) -> Result<(), ExitError> {
     let is_executable = |path: PathBuf| {
         path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)

@@ -1,8 +1,8 @@
 //! Removes the Docker containers and the network that a killed balancer leaves behind.
 //!
-//! A killed process cannot stop its containers, so the supervisor process, which outlives it, runs this cleanup before
-//! it exits. Operators can also run it as `balancer sweep`. Only objects whose [`LABEL`] has the network's name as its
-//! value are removed.
+//! A killed balancer cannot stop its containers. The supervisor process outlives the balancer, so the supervisor runs this
+//! cleanup as its last step. Operators can also run the cleanup with `balancer sweep`. Only objects whose [`LABEL`] has the
+//! network's name as its value are removed.
 
 use crate::http::{self, escaped};
 use reactor::ExitError;
@@ -19,13 +19,15 @@ pub const LABEL: &str = "ringwise.balancer";
 /// The timeout for reads and writes on the engine's socket. Removing a running container can take a while.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause between rounds. A container that was being created when the balancer was killed appears a moment later.
+/// The pause between two rounds of listing and deleting. Several rounds are needed, because a container that was being created
+/// when the balancer was killed appears in the list only a moment later.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The number of times that containers and networks are listed before the sweep gives up on those that remain.
+/// The maximum number of rounds. After the last round, the sweep gives up on the containers or networks that remain.
 const ROUNDS_MAX: usize = 25;
 
-/// Containers that appear after this many rounds belong to a balancer that is running.
+/// The number of rounds during which newly listed containers are removed. A container that first appears later is kept, because
+/// it belongs to a new balancer that is running.
 const LATECOMER_ROUNDS: usize = 10;
 
 /// The maximum size of a response body.
@@ -45,22 +47,24 @@ impl Sweep {
     /// removal fails, the other objects are still removed.
     ///
     /// # Errors
-    /// Status 3 when there is no engine, or when a container or network remains.
+    /// Fails with exit status 3 when there is no engine, or when a container or network remains.
     pub fn run(&self) -> Result<(usize, usize), ExitError> {
         let filter = escaped(&json!({ "label": [format!("{LABEL}={}", self.network)] }).to_string());
         let list = format!("/containers/json?all=true&filters={filter}");
         let containers =
             self.remove_all(&list, LATECOMER_ROUNDS, |id| format!("/containers/{id}?force=true&v=true"));
-        // A network that appears after the first round belongs to the next balancer.
+        // A network that first appears after the first round is kept, because a newly started balancer has created it.
         let networks =
             self.remove_all(&format!("/networks?filters={filter}"), 1, |id| format!("/networks/{id}"));
         Ok((containers?, networks?))
     }
 
-    /// Deletes the objects that appear in `list` during the first `open_rounds` rounds, and returns how many there were.
+    /// Requests the API path `list` once per round, and deletes the objects that it returns during the first `open_rounds`
+    /// rounds. Returns the number of those objects.
     ///
     /// The engine answers 409 while a container is already being removed, and refuses to remove a network that such a container
-    /// is still attached to. A refusal therefore counts only if the object is still there in the last round.
+    /// is still attached to. A refused deletion is therefore retried, and is an error only if it is still refused in the last
+    /// round.
     fn remove_all(
         &self,
         list: &str,
@@ -108,7 +112,7 @@ impl Sweep {
     /// Checks that the engine's socket accepts connections.
     ///
     /// # Errors
-    /// Status 3 if it does not.
+    /// Fails with exit status 3 if it does not.
     pub fn find_engine(&self) -> Result<(), ExitError> {
         UnixStream::connect(&self.socket).map(drop).map_err(|error| self.unreachable_error(&error))
     }
@@ -139,9 +143,9 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::os::unix::net::UnixListener;
 
-    /// Sweeps a mock engine with the containers `a1`, `a2` and the network `b1`. `refusals` gives, for each object, the
-    /// number of DELETE requests that fail with 409. When `b1` is gone, another balancer creates the network `b2`. Returns
-    /// the outcome and the objects that remain.
+    /// Runs a sweep against a mock engine that has the containers `a1` and `a2` and the network `b1`. `refusals` gives, for
+    /// each object, the number of DELETE requests that fail with 409. When `b1` is gone, another balancer creates the network
+    /// `b2`. Returns the outcome and the objects that remain.
     fn sweep(refusals: [usize; 3]) -> (Result<(usize, usize), ExitError>, Vec<&'static str>) {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("engine");
@@ -160,7 +164,7 @@ mod tests {
         });
         let sweep = Sweep { socket, network: "net".into() };
         let outcome = sweep.run();
-        // A connection without a request ends the engine.
+        // The mock engine stops when it receives a connection without a request.
         sweep.find_engine().unwrap();
         (outcome, engine.join().unwrap())
     }
@@ -189,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_stays_is_reported_after_the_others_are_removed() {
+    fn an_unremovable_container_is_reported_and_the_others_are_removed() {
         let (outcome, left) = sweep([usize::MAX, 0, 0]);
         assert!(outcome.is_err_and(|error| error.sentence.contains("409: in progress")));
         assert_eq!(left, ["a1", "b2"]);

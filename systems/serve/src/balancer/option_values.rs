@@ -6,10 +6,10 @@ use machine::Signal;
 use std::time::Duration;
 use wire::http::{FIELDS_CEILING, HEAD_CEILING};
 
-/// A timeout that never expires in practice, and that can be added to any clock: 100 years.
+/// A timeout of 100 years. It never expires in practice, but adding it to the current time does not overflow.
 pub(super) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Shorter intervals would keep replicas and name servers busy with checks and lookups.
+/// The shortest interval that is accepted. Shorter intervals would keep replicas and name servers busy with checks and lookups.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The lowest value of `--head-max`. Hardly any request head is smaller.
@@ -33,7 +33,8 @@ pub(super) fn interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads the size limit of a request head. `64kb` is accepted although the parser's ceiling is one byte lower.
+/// Reads the size limit of a request head. For convenience, `64kb` is accepted, although the HTTP parser's maximum is one byte
+/// less than that.
 pub(super) fn head_size(text: &str) -> Result<usize, String> {
     match values::size(text)? {
         size if (HEAD_MIN..=HEAD_CEILING + 1).contains(&size) => Ok(size),
@@ -115,7 +116,7 @@ pub(super) fn health_host(text: &str) -> Result<Box<str>, String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Statuses(pub(super) Vec<(u16, u16)>);
 
-/// Reads `200`, `200-399`, or a list of both.
+/// Reads a status (`200`), a range (`200-399`), or a comma-separated list of statuses and ranges.
 pub(super) fn statuses(text: &str) -> Result<Statuses, String> {
     let status = |text: &str| text.trim().parse::<u16>().ok().filter(|status| (100..=599).contains(status));
     let range = |part: &str| {
@@ -152,7 +153,7 @@ pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
     }
 }
 
-/// Reads a network, `10.0.0.0/8`, or one host as [`values::host`] does.
+/// Reads either a network such as `10.0.0.0/8`, or a single host in a form that [`values::host`] accepts.
 pub(super) fn network(text: &str) -> Result<Network, String> {
     let Some((ip, prefix)) = text.split_once('/') else { return values::host(text).map(Network::from) };
     let network = ip.parse().ok().zip(prefix.parse().ok()).and_then(|(ip, prefix)| Network::new(ip, prefix));

@@ -42,7 +42,7 @@ pub(super) enum Action {
         #[arg(value_name = "FILE.toml")]
         file: PathBuf,
     },
-    /// Check this machine's requirements, and print the command that fixes each problem
+    /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor,
 }
 
@@ -99,13 +99,13 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub(super) admin_listen: IpAddr,
-    /// File of bearer tokens, one per line. Clients on other machines must send one of them to change the balancer, for
-    /// example to add or remove replicas. Proxied requests never need a token
+    /// File of bearer tokens, one per line. Clients on other machines must send one of the tokens with control requests, such
+    /// as those that add or remove replicas. Proxied requests never need a token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub(super) auth_file: Option<PathBuf>,
-    /// Trusted proxies in front of the balancer, by address, name or network (10.0.0.0/8). Forwarding headers
-    /// (X-Forwarded-..., Forwarded, Via) from these proxies are passed to replicas. Forwarding headers from any other sender
-    /// are replaced
+    /// Trusted proxies in front of the balancer, each given as an address, a host name or a network (10.0.0.0/8). Forwarding
+    /// headers (X-Forwarded-..., Forwarded, Via) from these proxies are passed to replicas. Forwarding headers from any other
+    /// sender are replaced
     #[arg(long, env = "RINGWISE_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',',
           value_parser = network)]
     pub(super) trusted_proxy: Vec<Network>,
@@ -122,8 +122,8 @@ pub(super) struct Serve {
     /// Which hash functions --ring slots512 uses: 0, 1 or 2
     #[arg(long, env = "RINGWISE_SLOTS512_PAIR", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..3))]
     pub(super) slots512_pair: u8,
-    /// Maximum load of a replica, as a multiple of the mean load. Further requests go to other replicas, regardless of their
-    /// key. 0 for no limit [default: 0 with --key client-ip or header:NAME, otherwise 1.25]
+    /// Maximum load of a replica, as a multiple of the mean load. When a replica is at this limit, its requests go to other
+    /// replicas, regardless of their key. 0 means no limit [default: 0 with --key client-ip or header:NAME, otherwise 1.25]
     #[arg(long, env = "RINGWISE_LOAD_FACTOR", value_parser = factor)]
     pub(super) load_factor: Option<u32>,
     /// Initial number of replicas, up to 1024
@@ -202,12 +202,12 @@ pub(super) struct HealthOptions {
     /// Interval between health checks; at least 10ms
     #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = interval)]
     pub(super) health_interval: Duration,
-    /// Timeout of a health check; at least 10ms. For the built-in demo replicas, the default is always --health-interval
-    /// [default: 3s, or --health-interval if that is longer]
+    /// Timeout of a health check; at least 10ms. The default shown here does not apply to the built-in demo replicas, whose
+    /// default is --health-interval [default: 3s, or --health-interval if that is longer]
     #[arg(long, env = "RINGWISE_HEALTH_TIMEOUT", value_parser = interval)]
     pub(super) health_timeout: Option<Duration>,
-    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never. For the built-in demo
-    /// replicas, the default is 1s [default: 60s, or --response-timeout if that is longer]
+    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never. The default shown here does not
+    /// apply to the built-in demo replicas, whose default is 1s [default: 60s, or --response-timeout if that is longer]
     #[arg(long, env = "RINGWISE_RESTART_AFTER", value_parser = timeout)]
     pub(super) restart_after: Option<Duration>,
     /// Number of consecutive failed health checks after which a replica is unhealthy and gets no new requests
@@ -230,23 +230,24 @@ pub(super) struct TimeoutOptions {
     /// Timeout for receiving a request head, from its first byte to its last; 0 for no limit
     #[arg(long, env = "RINGWISE_HEAD_TIMEOUT", default_value = "10s", value_parser = timeout)]
     pub(super) head_timeout: Duration,
-    /// Timeout between two reads of a request body; 0 for no limit
+    /// Maximum wait for the next part of a request body; 0 for no limit
     #[arg(long, env = "RINGWISE_BODY_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) body_timeout: Duration,
     /// Timeout for connecting to a replica; 0 for no limit
     #[arg(long, env = "RINGWISE_CONNECT_TIMEOUT", default_value = "2s", value_parser = timeout)]
     pub(super) connect_timeout: Duration,
-    /// Timeout from the end of a request to its response, and between two reads of the response; 0 for no limit
+    /// Maximum wait for a replica to begin its response after the request was sent, and for each further part of the response;
+    /// 0 for no limit
     #[arg(long, env = "RINGWISE_RESPONSE_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) response_timeout: Duration,
-    /// Timeout between two requests on a connection; 0 for no limit
+    /// Maximum wait for the next request on an idle connection; 0 for no limit
     #[arg(long, env = "RINGWISE_IDLE_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) idle_timeout: Duration,
     /// Maximum time that a request is queued while its replica is at --replica-max, or while all replicas are busy or
     /// starting. With 0, such a request gets status 503 immediately
     #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", default_value = "30s", value_parser = delay)]
     pub(super) queue_timeout: Duration,
-    /// Time that a new replica gets to become healthy; at least 10ms [default: 60s with your own command or image,
+    /// Time within which a new replica must become healthy; at least 10ms [default: 60s with your own command or image,
     /// otherwise 10s]
     #[arg(long, env = "RINGWISE_START_TIMEOUT", value_parser = interval)]
     pub(super) start_timeout: Option<Duration>,
@@ -266,7 +267,7 @@ pub(super) struct TimeoutOptions {
 /// Options for forwarding headers and for the limits of a request head.
 #[derive(Args, Clone)]
 pub(super) struct HeaderOptions {
-    /// Add X-Forwarded-For, -Proto and -Host
+    /// Add the X-Forwarded-For, X-Forwarded-Proto and X-Forwarded-Host headers
     #[arg(long, env = "RINGWISE_X_FORWARDED", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) x_forwarded: bool,
     /// Add the Forwarded header

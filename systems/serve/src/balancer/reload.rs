@@ -1,8 +1,8 @@
-//! Reloads the configuration on SIGHUP or `POST /reload`, by parsing the original command line and environment with the
-//! current configuration file.
+//! Reloads the configuration on SIGHUP or `POST /reload`, by parsing the original command line and environment again, together
+//! with the current contents of the configuration file.
 //!
-//! Most settings change immediately. Settings that belong to sockets, threads or the way replicas are started keep their
-//! values. If the file changes such a setting, a warning reports that the change is held back.
+//! Most settings change immediately. The exceptions are the settings for sockets, for threads and for starting replicas, which
+//! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use crate::logs;
@@ -13,7 +13,7 @@ use reactor::ExitError;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
-/// The values with which the program started.
+/// Reloads the configuration. It holds the values with which the program started, to compare them with the new ones.
 pub(super) struct Reloader {
     first: Serve,
     driver: Driver,
@@ -41,7 +41,7 @@ impl Reloader {
         let first = &mut self.first;
         let drivers = [first.driver_name()?, args.driver_name()?];
         let mut held_back = args.held_back(first, drivers);
-        // Keep all driver options, so that a restarted replica matches the others.
+        // Keep the original options for starting replicas, so that a replica that is restarted later matches the running ones.
         let addresses = if drivers[0] == drivers[1] { &args.replica } else { &first.replica };
         let signal = if drivers[0] == DriverName::Docker { &first.replica } else { &args.replica };
         args.replica = ReplicaOptions {
@@ -54,7 +54,8 @@ impl Reloader {
         let mut settings = args.settings(self.traffic, self.admin, self.cores)?;
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static {
-            // With the same options, a container's description can differ only in the text of the seccomp profile.
+            // The Docker options were restored above, so a difference here means that the contents of the seccomp file have
+            // changed.
             if drivers[0] == DriverName::Docker && config.driver != self.driver {
                 held_back.push(
                     "the changed docker-seccomp profile takes effect only after a restart or SIGUSR2".into(),
@@ -63,9 +64,10 @@ impl Reloader {
             config.driver = self.driver.clone();
         }
         config.needs_restart = held_back;
-        // This comes last, because it opens a file.
+        // This step comes last, so that a reload that fails for another reason does not open or create a log file.
         config.access_log = args.access_log()?;
-        // Remember these addresses, so that they stay in use if the next reload selects another driver.
+        // Remember the current replica addresses. If a later reload asks for another driver, that change is not applied, and
+        // these addresses must stay in use.
         first.replica.replica_address = args.replica.replica_address;
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);
@@ -76,7 +78,7 @@ impl Reloader {
 }
 
 impl Serve {
-    /// Returns a warning for each option that differs from `first` but cannot change until the next start.
+    /// Returns a warning for each option that differs from `first` but cannot change without a restart.
     fn held_back(&self, first: &Self, drivers: [DriverName; 2]) -> Vec<Box<str>> {
         let (new, old) = (&self.common, &first.common);
         let cores = [old, new].map(Common::cores);
@@ -86,7 +88,7 @@ impl Serve {
             [first, self].map(|each| each.replica.replica_command.as_deref().unwrap_or("balancer replica"));
         let ports =
             [first, self].map(|each| each.replica.replica_ports).map(|(from, to)| format!("{from}-{to}"));
-        // A container gets its stop signal when it is created.
+        // A container's stop signal is configured when the container is created, so only the Docker driver cannot change it.
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
         let values: [(&str, &dyn Debug, &dyn Debug); 19] = [

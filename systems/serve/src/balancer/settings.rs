@@ -26,17 +26,18 @@ const OWN_IMAGE: &str = "ringwise-replica";
 /// The default range of statuses that pass a health check. It includes redirects, such as one to a login page.
 const HEALTHY: (u16, u16) = (200, 399);
 
-/// The shortest default timeout of an application's health check. A health page may query a database.
+/// The lower bound for the default of `--health-timeout` when the replicas run a user's application. It allows time for a
+/// health page that queries a database.
 const HEALTH_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// The default of `--restart-after` for demo replicas. They have no slow requests, so a demo replica that fails its health
 /// checks is hung rather than busy.
 const DEMO_RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// The part of a shutdown that is left after the stop timeout, for SIGKILL and for removing containers.
+/// The extra time that a shutdown may take after the stop timeout, to send SIGKILL and to remove containers.
 const KILL_TIME: Duration = Duration::from_secs(2);
 
-/// The default start timeouts of a demo replica and of an application, which may have much to load.
+/// The defaults of `--start-timeout`: first for a demo replica, then for a user's application, which may take longer to load.
 const START_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
 /// The prefix of the environment variables that set Ringwise options. Replicas do not inherit them, because a replica may be
@@ -55,7 +56,7 @@ impl DriverName {
 }
 
 impl Serve {
-    /// Returns the options that were given and apply to only one driver.
+    /// Returns each driver-specific option that was given, together with the driver that it applies to.
     fn options_of_drivers(&self) -> impl Iterator<Item = (&'static str, DriverName)> {
         let replica = &self.replica;
         let given = [
@@ -130,7 +131,8 @@ impl Serve {
         }
     }
 
-    /// Refuses to listen on a public address without authentication. Returns the guard for binding the ports.
+    /// Fails if a port would listen on a public address without authentication. Otherwise returns the [`Guard`] to pass to
+    /// [`Ports::bind`].
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
         ports.check("--admin-listen", self.admin_listen, guard)?;
@@ -142,7 +144,7 @@ impl Serve {
         self.replica.docker_image.as_deref().unwrap_or(OWN_IMAGE)
     }
 
-    /// Whether the replicas are demo replicas, the only ones known to answer heartbeats.
+    /// Whether the replicas are the built-in demo replicas. Only those are known to answer heartbeat requests.
     fn has_own_replicas(&self, driver: &Driver) -> bool {
         match driver {
             Driver::Process { .. } => self.replica.replica_command.is_none(),
@@ -241,7 +243,8 @@ impl Serve {
         Ok(())
     }
 
-    /// Returns all settings except those that open a file: [`Serve::access_log`] and [`Serve::container_output`].
+    /// Returns all settings except the two that require opening a file. [`Serve::access_log`] and [`Serve::container_output`]
+    /// provide those.
     pub(super) fn settings(
         &self,
         traffic: SocketAddr,
@@ -285,8 +288,8 @@ impl Serve {
         config.host_names = self.common.host_names();
         config.key = self.key.clone();
         config.algorithm = self.algorithm();
-        // If the key identifies a client, a load limit could send some of its concurrent requests to a replica that does not
-        // hold its session.
+        // If the key identifies a client, a load limit could send some of that client's concurrent requests to a replica that
+        // does not hold the client's session. The default is therefore no limit.
         let default_factor = if self.key.identifies_client() { 0 } else { config.load_factor };
         config.load_factor = self.load_factor.unwrap_or(default_factor);
         config.replicas = self.replicas;
@@ -318,7 +321,7 @@ impl Serve {
         Ok(config)
     }
 
-    /// The sink for the output of an application's containers.
+    /// Returns the sink for the output of containers, or `None` unless the replicas are containers with a user's image.
     pub(super) fn container_output(&self) -> Result<Option<LogSink>, ExitError> {
         let has_containers = self.driver_name()? == DriverName::Docker && self.image() != OWN_IMAGE;
         has_containers.then(access_log::container_sink).transpose()
@@ -336,7 +339,8 @@ fn misuse(option: &str, why: &str) -> ExitError {
     ExitError::misuse(format!("{option}: {why}"))
 }
 
-/// Returns the environment that replicas inherit. Ringwise's own variables and those that are not UTF-8 are omitted.
+/// Returns the environment that replicas inherit. It omits Ringwise's own variables, systemd's notification socket, and
+/// variables that are not valid UTF-8.
 fn replica_env() -> Vec<(Box<str>, Box<str>)> {
     let text = |text: OsString| text.into_string().ok().map(String::into_boxed_str);
     let all = std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?)));

@@ -3,7 +3,8 @@
 mod allocator;
 
 fn main() -> ! {
-    // Bodies are forwarded in chunks of all sizes, and by default the allocator would retain a second's worth of them.
+    // Bodies are forwarded in chunks of many different sizes. With the default delay, the allocator would keep the memory of
+    // all chunks that were freed during the last second.
     allocator::set_purge_delay_ms(10);
     serve::balancer::main()
 }

@@ -3,8 +3,9 @@
 mod allocator;
 
 fn main() -> ! {
-    // Freed pages stay resident for this delay, so resident memory exceeds the size of the data while value sizes change. A
-    // shorter delay would cause more page faults under steady load, because the pages of buffers would be returned too.
+    // This delay is a trade-off. Freed pages stay resident for this long, so with a long delay, resident memory exceeds the
+    // size of the data when values are replaced by values of other sizes. A shorter delay would cause more page faults under
+    // steady load, because pages of buffers that are about to be reused would also be returned to the operating system.
     allocator::set_purge_delay_ms(25);
     serve::dht::main()
 }

@@ -20,9 +20,9 @@ struct Cli {
 enum Action {
     /// Serve in the foreground until SIGTERM
     Serve(Box<Serve>),
-    /// Run functions for a service until SIGTERM
+    /// Connect to a `faas serve` process and run its tasks until SIGTERM
     Worker(Box<Worker>),
-    /// Check this machine's requirements, run a trial task, and print the command that fixes each problem
+    /// Check that this machine meets the requirements, run a trial task, and print the command that fixes each problem
     Doctor(Python),
 }
 
@@ -32,7 +32,7 @@ fn main() -> ! {
         Action::Worker(args) => faas::worker::work(&args),
         Action::Doctor(python) => {
             let start = Start::on_all_cores(faas::CLIENTS);
-            // Each core has a worker of its own.
+            // The service starts one local worker process per core.
             doctor::show_with(
                 Start { children: start.cores, ..start },
                 vec![faas::restrictions::finding_for(python)],

@@ -58,7 +58,7 @@ enum Action {
     Generate(GraphOptions),
     /// Compare the balancing algorithms on the same graph and seed
     Compare(Compare),
-    /// Check this machine's requirements, and print the command that fixes each problem
+    /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor,
 }
 
@@ -128,18 +128,18 @@ struct Up {
     /// Algorithm that moves tasks every rebalance_interval seconds
     #[arg(long, env = "RINGWISE_BALANCER", value_enum, default_value = "greedy")]
     balancer: Balancing,
-    /// Other origins whose pages may start waves and read responses (CORS)
+    /// Origins of other web pages that are allowed to start waves and read responses (CORS)
     #[arg(long, env = "RINGWISE_ORIGINS", value_delimiter = ',', default_value = "http://localhost:3000")]
     origins: Vec<String>,
-    /// Hosts, by name or address, to which results of waves may be sent. Local clients may always have results sent to this
-    /// machine
+    /// Hosts, by name or address, to which results of waves may be sent. A client on this machine may always choose this
+    /// machine as the receiver
     #[arg(long, env = "RINGWISE_RECEIVER_HOSTS", value_delimiter = ',', value_name = "HOST,…")]
     receiver_hosts: Vec<String>,
     /// File of tokens, one per line. Clients must send one of them, either as Authorization: Bearer TOKEN or as the password
     /// in a browser's login prompt
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// Time after which a wave continues without a neighbour that does not respond
+    /// Time that a unit waits for a neighbour's response before the wave continues without that neighbour
     #[arg(long, env = "RINGWISE_EDGE_TIMEOUT", default_value = "1s", value_parser = values::span)]
     edge_timeout: Duration,
     /// Maximum duration of a wave
@@ -157,7 +157,7 @@ struct Compare {
     /// Average number of tasks per CPU; initially all tasks are on a tenth of the units
     #[arg(long, default_value_t = 8)]
     tasks: u32,
-    /// Write a chart of the discrepancy in each round to this file
+    /// File for a chart of the discrepancy (highest load minus lowest load) in each round
     #[arg(long, value_name = "FILE.svg")]
     svg: Option<PathBuf>,
 }
@@ -238,8 +238,8 @@ fn settings(args: &Up) -> Result<Settings, ExitError> {
     settings::read(&text).map_err(|invalid| ExitError::misuse(format!("{}: {invalid}", path.display())))
 }
 
-/// Binds the ports of the first `--unit-ports` units. With `--port 0`, free ports are chosen and written into the
-/// returned network, because a unit is identified by its port.
+/// Binds the ports of the first `--unit-ports` units. With `--port 0`, free ports are chosen instead. The units of the returned
+/// network then have the chosen ports, because a unit is identified by its port.
 fn bind_unit_ports(
     args: &Up,
     network: Network,
@@ -365,7 +365,7 @@ fn up_multiprocess(
     plan.use_one_core(&common.cores(), 0);
     plan.on_ready = Box::new(move || {
         std::thread::spawn(move || {
-            // READY promises that every unit accepts connections, so try each of them.
+            // The READY line means that every unit accepts connections, so connect to each unit before printing it.
             let deadline = std::time::Instant::now() + UNITS_START_TIMEOUT;
             let is_up = |at: &SocketAddr| std::net::TcpStream::connect(at).is_ok();
             while !units.iter().all(is_up) {
@@ -384,7 +384,7 @@ fn up_multiprocess(
     reactor::run::<MemberProcess>(plan).map(drop)
 }
 
-/// Runs one unit, with the configuration that the balancer process writes to its standard input.
+/// Runs one unit, with the configuration that the balancer process writes to this process's standard input.
 fn unit() -> Result<(), ExitError> {
     let mut input = String::new();
     let _ = std::io::stdin().take(file::FILE_MAX as u64).read_to_string(&mut input);

@@ -1,4 +1,5 @@
-//! The `doctor` check for functions. It reports whether a task runs, and which sandbox restrictions are available.
+//! The part of `faas doctor` that tests Python functions. It reports whether a trial task can be run, and which sandbox
+//! restrictions are available.
 
 use super::trial;
 use super::worker::{Python, Worker, check_python};
@@ -12,14 +13,15 @@ use faas::worker::zygote::PythonInfo;
 use reactor::ExitError;
 use reactor::doctor::Finding;
 
-/// The options of a worker that is configured by the environment alone.
+/// A parser that yields a worker's default options, as modified by environment variables.
 #[derive(Parser)]
 struct Defaults {
     #[command(flatten)]
     worker: Worker,
 }
 
-/// Runs a trial task with the default Python. Missing restrictions are listed, but only a failed task is a problem.
+/// Runs a trial task with the default Python. The finding lists the sandbox restrictions that are unavailable, but the check
+/// fails only if the task cannot be run.
 #[must_use]
 pub fn finding() -> Finding {
     describe(run_trial(None))

@@ -1,4 +1,4 @@
-//! `faas serve`: the service.
+//! The options and startup of `faas serve`, which accepts tasks from clients and dispatches them to workers.
 
 use crate::auth;
 use crate::doctor;
@@ -25,11 +25,12 @@ pub struct Serve {
     /// Port for clients; 0 picks a free port, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = 8000)]
     port: u16,
-    /// Where tasks run. local starts workers on this machine. pull and push start no local workers: tasks wait until a
-    /// `faas worker` connects, and either requests tasks (pull) or is sent them (push)
+    /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and
+    /// tasks wait until a `faas worker` connects. That worker requests tasks in pull mode, and is sent tasks in push mode
     #[arg(long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
-    /// Total number of slots of local workers, which is how many tasks run at once [default: the number of cores]
+    /// Number of tasks that run at once in local mode, which is the total number of slots of all local workers [default: the
+    /// number of cores]
     #[arg(long, env = "RINGWISE_WORKERS")]
     workers: Option<u16>,
     /// Port for workers in pull and push mode [default: 5555, or a free port with --port 0]
@@ -57,8 +58,8 @@ pub struct Serve {
     /// with commas
     #[arg(long, env = "RINGWISE_PRELOAD", value_delimiter = ',', value_name = "MODULE")]
     preload: Vec<String>,
-    /// Give functions on local workers read access to this directory, for when the sandbox would otherwise block it. For
-    /// several directories, repeat the option or separate them with colons
+    /// Let functions on local workers read this directory, even if the sandbox would otherwise block access to it. For several
+    /// directories, repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
     /// Let functions of local workers use the network
@@ -68,7 +69,7 @@ pub struct Serve {
     /// other file. By default, workers refuse to run functions in that case
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
-    /// Additional command-line arguments for local workers: "--slot-memory-mib 8192 --slot-cpu 1h". Repeatable
+    /// Additional command-line arguments for local workers, such as "--slot-memory-mib 8192 --slot-cpu 1h". Repeatable
     #[arg(long, env = "RINGWISE_WORKER_ARGS", allow_hyphen_values = true)]
     worker_args: Vec<String>,
 }
@@ -92,7 +93,7 @@ struct CompatibilityOptions {
     /// Result of a failed task: the exception object, or its message
     #[arg(long, env = "RINGWISE_FAILURE_AS", default_value = "exception", value_parser = one_of(FAILURES))]
     failure_as: FailureFormat,
-    /// Name of the state of a successful task
+    /// Status name that the API reports for a successful task
     #[arg(long, env = "RINGWISE_COMPLETED_WORD", default_value = "COMPLETED", ignore_case = true, value_parser = one_of(COMPLETED))]
     completed_word: &'static str,
 }
@@ -106,12 +107,12 @@ struct LimitOptions {
     /// Maximum number of queued and running tasks; further tasks get status 429
     #[arg(long, env = "RINGWISE_TASKS_MAX", default_value_t = 2_000_000, value_name = "COUNT")]
     tasks_max: usize,
-    /// Maximum total size of queued and running tasks; further tasks get status 429. Results have a separate limit of the
-    /// same size. When it is reached, results that were already fetched are evicted first
+    /// Maximum total size of queued and running tasks; further tasks get status 429. The same limit applies separately to
+    /// stored results. When results reach it, those that were already fetched are evicted first
     #[arg(long, env = "RINGWISE_BYTES_MAX", default_value = "4gb", value_name = "BYTES", value_parser = values::size)]
     bytes_max: usize,
-    /// Maximum size of one large argument or result, which is transferred separately from its task. Exceeding it gives
-    /// status 413. The limit is at most half of --data-bytes-max
+    /// Maximum size of one large argument or result. Large values are transferred separately from their task. A value above the
+    /// limit gets status 413. The effective limit is never more than half of --data-bytes-max
     #[arg(long, env = "RINGWISE_DATA_MAX", default_value = "256mb", value_name = "BYTES", value_parser = values::size)]
     data_max: usize,
     /// Maximum total size of large arguments and results. At the limit, data that no task needs is evicted. If nothing can
@@ -128,7 +129,7 @@ struct LimitOptions {
     /// Maximum number of tasks in one batch
     #[arg(long, env = "RINGWISE_BATCH_MAX", default_value_t = 10_000, value_name = "COUNT")]
     batch_max: usize,
-    /// How long a result is kept, counted from the end of its task or the last start of the service
+    /// How long a result is kept after its task has ended. A restart of the service starts this period again
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
     /// Maximum number of stored results. At the limit, the oldest are evicted, starting with results that were already fetched
@@ -140,7 +141,7 @@ struct LimitOptions {
     /// Maximum number of attempts for a task whose worker or slot is lost. After the last attempt, the task fails
     #[arg(long, env = "RINGWISE_MAX_ATTEMPTS", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: u32,
-    /// How long a worker with tasks may be silent before it is considered lost
+    /// Time after which a worker that has tasks but sends no messages is considered lost
     #[arg(long, env = "RINGWISE_HEARTBEAT_TIMEOUT", default_value = "30s", value_parser = values::span)]
     heartbeat_timeout: Duration,
 }
@@ -208,7 +209,7 @@ impl Serve {
         }
     }
 
-    /// Creates and returns the log's directory, or returns `None` with `--store memory`.
+    /// Creates the directory of the write-ahead log and returns its path, or returns `None` with `--store memory`.
     fn data(&self) -> Result<Option<PathBuf>, ExitError> {
         let Store::Log(dir) = &self.store else { return Ok(None) };
         let dir = dir.clone().or_else(|| self.common.data.clone()).or_else(|| options::usual_data("faas"));
@@ -312,7 +313,8 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
     plan.supervisor = supervisor;
     plan.data = data;
     plan.recovery = RecoveryScope::All;
-    // A large argument or result is queued for sending as a whole, so it must fit the output limit.
+    // A large argument or result is added to a connection's output buffer in one piece, so the limit on that buffer must exceed
+    // `--data-max`.
     plan.limits.output_max = cli.limits.data_max.saturating_add(64 * 1024 * 1024).max(256 * 1024 * 1024);
     plan.on_ready = Box::new(move || {
         let ready = format!("READY faas http={http} dispatch={at} pid={}", std::process::id());

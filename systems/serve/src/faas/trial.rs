@@ -1,4 +1,5 @@
-//! Runs one task in a real slot for `doctor`. This module starts the zygote and takes the worker's role in the protocol.
+//! Runs one trial task for `faas doctor` in a real slot, which is a Python process that executes tasks. This module acts as the
+//! worker: it starts the zygote (the Python process that forks slots) and sends the task to the slot.
 
 use faas::python;
 use faas::worker::Config;
@@ -14,7 +15,8 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-/// The timeout of each step: starting Python, which includes importing the `--preload` modules, and running the task.
+/// The timeout for each of the two steps. The first step starts Python and imports the `--preload` modules, and the second runs
+/// the task.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of bytes that are read from the slot.
@@ -24,13 +26,13 @@ enum Event {
     Zygote(ZygoteEvent),
     /// The zygote closed its output.
     ZygoteEnded,
-    /// A slot has connected, so `SlotEnded` follows.
+    /// A slot has connected, so a `SlotEnded` event will follow.
     SlotConnected,
     /// The slot closed its connection after it had sent these bytes.
     SlotEnded(Vec<u8>),
 }
 
-/// Runs the trial task. An error ends with the last line that Python wrote to standard error.
+/// Runs the trial task. On failure, the error message ends with the last line that Python wrote to standard error.
 pub(super) fn run(config: &Config) -> Result<(PythonInfo, Passed), String> {
     let errors = Path::new(&*config.directory).join("errors");
     let (mut child, events) = start(config, &errors).map_err(|error| error.to_string())?;
@@ -67,7 +69,8 @@ fn start(config: &Config, errors: &Path) -> io::Result<(Child, Receiver<Event>)>
     thread::spawn(move || {
         let (mut slot, _) = listener.accept().ok()?;
         from_slot.send(Event::SlotConnected).ok()?;
-        // A slot exits when its input is closed. After an I/O error, `trial::check` reports what is missing.
+        // A slot exits when its input is closed. I/O errors can be ignored, because `trial::check` then reports that the
+        // received output is incomplete.
         let _ = slot.write_all(&trial::request()).and_then(|()| slot.shutdown(Shutdown::Write));
         let mut received = Vec::new();
         let _ = slot.take(RECEIVED_MAX).read_to_end(&mut received);

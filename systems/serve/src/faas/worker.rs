@@ -43,13 +43,13 @@ pub struct Worker {
     pub(super) python: Python,
     #[command(flatten)]
     sandbox: SandboxLimits,
-    /// CPU for the worker process, as the kernel numbers it; slots run on any CPU
+    /// Number of the CPU that the worker process runs on. The slots, which execute tasks, may run on any CPU
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     cores: Option<Cores>,
     /// File of tokens; the worker authenticates to the service with the first token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// Configuration file. It can set any option, by its name without the leading dashes
+    /// Configuration file. It can set any option; the key is the option's name without the leading dashes
     #[arg(long, env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
     config: Option<PathBuf>,
     /// Verbosity of the log on standard error
@@ -91,7 +91,7 @@ struct SandboxLimits {
     /// File size limit, in MiB
     #[arg(long, env = "RINGWISE_SLOT_FILE_MIB", default_value_t = 1024)]
     slot_file_mib: u64,
-    /// CPU time limit of a process for one task
+    /// Limit on the CPU time that a process may use for one task
     #[arg(long, env = "RINGWISE_SLOT_CPU", default_value = "5m", value_parser = values::span)]
     slot_cpu: Duration,
     /// Limit on the processes and threads of a slot
@@ -104,7 +104,7 @@ struct SandboxLimits {
     /// (TMPDIR)
     #[arg(long, env = "RINGWISE_DATA_CACHE_MIB", default_value_t = 4096)]
     data_cache_mib: u64,
-    /// Give functions read access to this directory, for when the sandbox would otherwise block it. For several directories,
+    /// Let functions read this directory, even if the sandbox would otherwise block access to it. For several directories,
     /// repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
@@ -122,7 +122,8 @@ struct SandboxLimits {
     /// default, the worker refuses to run functions in that case
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
-    /// First of the 65,536 user IDs for slots, when root starts the worker [default: a range above 1000000000]
+    /// If root starts the worker, slots run under a range of 65,536 user IDs. This option sets the first ID of that range
+    /// [default: a range above 1000000000]
     #[arg(long, env = "RINGWISE_SLOT_USERS", value_name = "UID")]
     #[arg(default_value_t = 0, hide_default_value = true)]
     slot_users: u32,
@@ -197,8 +198,8 @@ impl Worker {
 /// Runs the worker until it receives SIGTERM.
 pub fn work(cli: &Worker) -> Result<(), ExitError> {
     logs::want(cli.log_level, cli.log_format);
-    // This directory holds sockets and the files that functions write. If root starts the worker, slots run as other
-    // users, who must be able to traverse it to reach their own subdirectories.
+    // This directory holds sockets and the files that functions write. If root starts the worker, slots run as other users, who
+    // must be able to traverse this directory to reach their own subdirectories.
     let directory = TemporaryFolder::new("ringwise-worker-", 0o711)?;
     let config = cli.config(directory.path())?;
     make_data_folder(directory.path())?;
@@ -206,14 +207,14 @@ pub fn work(cli: &Worker) -> Result<(), ExitError> {
     let supervisor = ProcessSupervisor::fork(1)?;
     doctor::before_start(1, 0)?;
     check_python(&config)?;
-    // Otherwise the worker would wake up for each report and preempt the slot that sent it, even if the slot has more tasks.
-    // That costs a quarter of the throughput for short tasks.
+    // Without this call, each message from a slot would wake the worker, which would preempt that slot even if the slot has
+    // more tasks to run. For short tasks, this preemption costs a quarter of the throughput.
     reactor::wake_without_preempting();
     run(cli, config, supervisor)
 }
 
-/// Creates the directory for large arguments. It cannot be listed, so a slot can read only the files whose names it
-/// knows.
+/// Creates the directory for large arguments. Other users cannot list the directory, so a slot can read only the files whose
+/// names it knows.
 fn make_data_folder(directory: &Path) -> Result<(), ExitError> {
     let folder = directory.join("data");
     let created = std::fs::create_dir(&folder)
@@ -245,7 +246,8 @@ fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<()
     Ok(())
 }
 
-/// Checks Python's version and imports the modules in the first argument. Further arguments are added to `sys.path`.
+/// A Python script that checks the interpreter's version and imports the comma-separated modules in its first argument. Further
+/// arguments are added to `sys.path`.
 const CHECK_SCRIPT: &str = "import sys
 if sys.version_info < (3, 8):
     sys.exit('Python %s is too old: 3.8 is the oldest that can run slots' % sys.version.split()[0])

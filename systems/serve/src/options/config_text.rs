@@ -4,11 +4,11 @@ use super::redis_conf::plain_name;
 use std::collections::BTreeMap;
 use toml::de::DeTable;
 
-/// Decodes a file as editors save it: UTF-8 with or without a byte order mark, UTF-16 with one, or Latin-1. Lines may end
-/// in LF, CRLF or CR.
+/// Decodes a file in one of the encodings that common editors use: UTF-8 with or without a byte order mark, UTF-16 with a byte
+/// order mark, or Latin-1. Lines may end in LF, CRLF or CR.
 ///
 /// # Errors
-/// The cause, if the bytes are in none of these encodings.
+/// Returns a description of the problem if the bytes are in none of these encodings.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
@@ -38,11 +38,12 @@ pub(super) fn line_at(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// The line on which each setting of a file starts, keyed by its plain name. If a name is repeated, the last line wins.
+/// Maps the name of each setting, as normalized by [`plain_name`], to the line on which the setting starts. If a name is
+/// repeated, the last line wins.
 pub(super) struct Lines(BTreeMap<String, usize>);
 
 impl Lines {
-    /// Reads TOML, or else lines of the form `name value`.
+    /// Finds the settings in TOML text. If the text is not valid TOML, each line is read as `name value`, as in redis.conf.
     pub(super) fn new(text: &str) -> Self {
         let mut found: Vec<(usize, String)> = match DeTable::parse(text) {
             Ok(table) => {

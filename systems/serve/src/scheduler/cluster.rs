@@ -1,5 +1,6 @@
-//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. A node's link port is its HTTP
-//! port plus 10,000, unless it is given as in `1=10.0.0.1:3002/13002`.
+//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. Nodes connect to each other on their
+//! link ports. A node's link port is its HTTP port plus 10,000, unless the entry names the link port after a slash, as in
+//! `1=10.0.0.1:3002/13002`.
 
 use crate::values;
 use reactor::ExitError;
@@ -16,8 +17,8 @@ pub(super) struct ClusterNode {
     pub(super) kind: NodeKind,
     pub(super) http: SocketAddr,
     pub(super) link: SocketAddr,
-    /// The link port on the other addresses that the host name resolves to. The node may listen on any of them, because
-    /// its own resolver decides.
+    /// Alternatives to `link`, one for each further IP address that the host name resolves to. The node may be listening on any
+    /// of them, because it resolves its own name and may get the addresses in a different order.
     pub(super) other_links: Vec<SocketAddr>,
 }
 

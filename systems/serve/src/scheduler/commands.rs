@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval at which a job is polled while waiting for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The number of consecutive polls that must find a job unassigned before the reason is printed.
+/// The number of consecutive polls that must find a job waiting for a worker before the client prints why the job is waiting.
 const SILENT_POLLS: u32 = 20;
 
 /// Options for connecting to a cluster.
@@ -63,7 +63,7 @@ pub(super) struct Output {
 pub(super) struct Logs {
     #[command(flatten)]
     server: Server,
-    /// ID of a job. Its output so far is printed instead of the cluster's log
+    /// ID of a job. If it is given, the command prints the job's output so far instead of the cluster's log
     id: Option<String>,
     /// Print the output of this attempt of the job [default: the last]
     #[arg(long, value_name = "NUMBER", requires = "id", conflicts_with = "follow")]
@@ -170,8 +170,8 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
     }
 }
 
-/// Returns the reason why a job is waiting, but only at the poll that brings `polls_waiting` to [`SILENT_POLLS`]. The reason
-/// is thus reported once per wait.
+/// Counts in `polls_waiting` how many consecutive polls have found the job waiting. Returns the reason for the wait only when
+/// the count reaches [`SILENT_POLLS`], so that the reason is reported once per wait.
 fn reason_to_report<'a>(job: &'a Value, polls_waiting: &mut u32) -> Option<&'a str> {
     let why = job["waits"].as_str();
     *polls_waiting = if why.is_some() { *polls_waiting + 1 } else { 0 };
@@ -225,7 +225,7 @@ fn report_truncation(answer: &Value) {
     }
 }
 
-/// Reports on standard error that an attempt has ended and none of its output is stored.
+/// Prints a note to standard error if the response shows that the attempt has ended and none of its output is stored.
 fn report_missing(answer: &Value) {
     if answer["missing"] == true {
         follow::note("the output of this attempt was not kept, so it may be truncated or missing here");
@@ -328,7 +328,8 @@ pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
         return read_json(log, status, answer).map(drop);
     }
     let wrong = |error: std::io::Error| ExitError::machine(format!("{log}: {error}"));
-    // The existing log arrives immediately, so a short pause marks its end.
+    // The server sends the existing log immediately and then keeps the connection open. Without `--follow`, a short pause is
+    // therefore treated as the end of the log.
     let timeout = (!args.follow).then_some(Duration::from_millis(500));
     answer.get_ref().set_read_timeout(timeout).map_err(wrong)?;
     match std::io::copy(&mut answer, &mut std::io::stdout()) {

@@ -1,6 +1,6 @@
-//! Reports the machine's load to the parent node, one line per sample. A line has three numbers in thousandths: CPU
-//! use, memory use, and the share of time in which some task was stalled (`/proc/pressure`). The word `cgroup` follows
-//! if control groups can limit the memory of each job.
+//! The hidden subcommand `scheduler sense`, which a node runs as a child process. It prints the machine's load, one line per
+//! sample. A line has three numbers in thousandths: CPU use, memory use, and the share of time in which some task was stalled
+//! (`/proc/pressure`). The word `cgroup` follows if control groups can limit the memory of each job.
 
 use reactor::ExitError;
 use reactor::cgroup::ContainerLimits;
@@ -8,7 +8,8 @@ use reactor::supervisor::MemoryGroups;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// The sampling interval. It can be long because the leader tracks its own assignments. A long interval keeps idle nodes quiet.
+/// The sampling interval. It can be long, because the leader accounts for each job when it assigns the job, without waiting for
+/// a sample. A long interval means that idle nodes rarely wake up.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints samples until standard output is closed.

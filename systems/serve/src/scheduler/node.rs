@@ -36,7 +36,8 @@ pub(super) struct NodeOptions {
     pub(super) key_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) work: Work,
-    /// File that the first node to reach --crash creates, so that no other node crashes
+    /// Marker file for --crash. The first node that reaches the crash point creates the file, and the other nodes then do not
+    /// crash
     #[arg(long, hide = true, value_name = "FILE")]
     pub(super) crash_token: Option<PathBuf>,
     /// Directory to hide from jobs, in addition to the tokens, the key and the data
@@ -60,7 +61,7 @@ impl NodeOptions {
 
 static CRASH_TOKEN: OnceLock<PathBuf> = OnceLock::new();
 
-/// Aborts the process, unless another node of this cluster has already crashed at `--crash`.
+/// Aborts the process, unless another node of this cluster has already crashed at the point that `--crash` names.
 fn crash_once(point: CrashPoint) {
     let is_first = CRASH_TOKEN.get().is_none_or(|token| std::fs::File::create_new(token).is_ok());
     if is_first {

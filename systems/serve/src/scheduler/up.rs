@@ -1,8 +1,8 @@
 //! `scheduler up` runs a whole cluster on one machine, and `scheduler client` runs only the client page.
 //!
-//! Every node must know the ports of all others before it starts. This process therefore chooses the ports, and
-//! releases them for the nodes to bind. Free ports are chosen below the kernel's ephemeral range, so that no outgoing
-//! connection takes the port of a node that is restarting.
+//! Every node must know the ports of all others before it starts. The `up` process therefore chooses the ports, binds each one
+//! briefly to check that it is free, and releases it for a node to bind. Free ports are chosen below the kernel's ephemeral
+//! range, so that no outgoing connection takes the port of a node that is restarting.
 
 use super::cluster::ClusterNode;
 use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
@@ -24,14 +24,14 @@ use std::time::Duration;
 const FREE_FIRST: u16 = 10_240;
 const FREE_COUNT: u16 = 20_000;
 
-/// Added to this process's shutdown timeout, because its nodes must exit first.
+/// The time that is added to the shutdown timeout of `up`, because the nodes that it started must exit first.
 const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct Up {
     #[command(flatten)]
     common: Common,
-    /// Number of workers. One additional node starts as the leader; any of these nodes can be elected later
+    /// Number of workers. One additional node starts as the leader. Later, any worker can be elected leader
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
     /// Port for the client page; 0 picks free ports for everything, shown in the READY line
@@ -114,8 +114,8 @@ impl Ports {
     /// Checks that `port` is unused, or picks a free port for `None`.
     fn fixed_or_free(&mut self, port: Option<u16>) -> Result<SocketAddr, ExitError> {
         let Some(port) = port else { return self.free() };
-        // Binding is retried for a second, because a process that was just killed may still hold the port. The node
-        // checks the guard when it binds the port itself.
+        // Binding is retried for a second, because a process that was just killed may still hold the port. The check for a
+        // public address without authentication is skipped here, because the node performs it when it binds the port.
         Bound::of_child().bind("--listen", "node", SocketAddr::new(self.listen, port), Guard::Token(false))
     }
 }
@@ -148,7 +148,7 @@ impl DataDirectory {
         Ok(Self { dir, _temporary: temporary })
     }
 
-    /// Returns the path of the cluster's key file, and creates it on first use. Only its owner can read it.
+    /// Returns the path of the cluster's key file, and creates the file on first use. Only the file's owner can read it.
     fn key(&self) -> Result<PathBuf, ExitError> {
         use std::os::unix::fs::OpenOptionsExt as _;
         let path = self.dir.join("cluster.key");
@@ -164,8 +164,8 @@ impl DataDirectory {
         Ok(path)
     }
 
-    /// Records the cluster's members at the first start-up. Later start-ups fail if the members differ, because the old and
-    /// the new quorums would not match.
+    /// Records the cluster's members at the first start-up. Later start-ups fail if the members differ, because a majority of
+    /// the new members need not overlap with a majority of the old ones.
     fn check_members(&self, nodes: &[ClusterNode]) -> Result<(), ExitError> {
         let path = self.dir.join("members");
         let ids: Vec<String> = nodes.iter().map(ClusterNode::name).collect();
@@ -184,7 +184,8 @@ impl DataDirectory {
     }
 }
 
-/// Reads a node's address. A name must resolve now, and each connection tries all its addresses.
+/// Reads a node's address. A host name must resolve at startup, but is kept as a name, so that each connection attempt can try
+/// all of the host's addresses.
 fn node_address(text: &str) -> Result<machine::Address, String> {
     values::socket(text).and(values::address(text))
 }
@@ -264,7 +265,8 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let (bound, guard) = (Bound::new(common), args.work.guard());
-    // Check first, because the search for free ports binds them.
+    // Check that the `--listen` address is permitted before searching for free ports, because the search binds ports on that
+    // address.
     bound.check("--listen", common.listen, guard)?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
     if tokens.is_empty() {
@@ -338,7 +340,8 @@ fn serve(
     let chosen = common.cores();
     let count = if chosen.is_empty() { allowed_cores().len() } else { chosen.len() };
     let mut plan = common.runtime("scheduler", config, addresses);
-    // The page needs only one core. It takes the last one, because the first node runs on the first.
+    // The client page needs only one core. It takes the last core, because the nodes are assigned to cores starting with the
+    // first.
     plan.use_one_core(&chosen, count.saturating_sub(1));
     plan.supervisor = supervisor;
     plan.limits.buffers = 1024;

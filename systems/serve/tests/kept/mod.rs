@@ -1,7 +1,7 @@
 //! Runs writers against a real `dht`, records which requests were acknowledged, and later verifies the data.
 //!
-//! An acknowledged request must have taken effect. A request that was sent but not acknowledged may or may not have,
-//! but a command that spans cores must never be applied in part.
+//! An acknowledged request must have taken effect. A request that was sent but not acknowledged may or may not have taken
+//! effect. In either case, a command that spans cores must never be partly applied.
 
 #![allow(dead_code, reason = "each test that has this module uses a part of it")]
 
@@ -23,7 +23,8 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_dht");
 pub(crate) const WRITERS: usize = 4;
 /// The number of requests that a writer sends before it reads their replies.
 const PIPELINE_DEPTH: usize = 12;
-/// The number of replies that each writer must receive before the load ends. On a busy machine this extends the run.
+/// The number of replies that each writer must receive before the load ends. On a busy machine, the load runs longer than
+/// planned to reach this number.
 pub(crate) const REPLIES_MIN: usize = 2 * PIPELINE_DEPTH;
 const REPLIES_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of keys that are fetched in one pipeline.
@@ -109,7 +110,8 @@ impl Connection {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriterHistory {
     pub(crate) sent: usize,
-    /// For each acknowledged request, the length of the journal of disk calls when its reply arrived.
+    /// Has one entry for each acknowledged request: the length, in bytes, that the journal of disk calls had when the reply
+    /// arrived.
     pub(crate) acknowledged: Vec<u64>,
 }
 
@@ -138,7 +140,7 @@ fn keys(writer: usize, sent: usize) -> Vec<String> {
     std::iter::once(format!("count{writer}")).chain((0..sent).flat_map(of)).collect()
 }
 
-/// Writes until `stop` is set or the server is gone. Publishes its number of replies in `acknowledged`.
+/// Writes until `stop` is set or the server is gone. Keeps `acknowledged` updated with the number of replies received.
 fn write(
     server: &Program,
     writer: usize,
@@ -166,7 +168,8 @@ fn write(
     history
 }
 
-/// Checks that the data reflects the first `acknowledged` requests, and possibly others of the `sent` requests.
+/// Checks that the writer's first `acknowledged` requests have taken effect. The rest of its `sent` requests may or may not
+/// have taken effect.
 pub(crate) fn verify(
     connection: &mut Connection,
     writer: usize,
@@ -209,8 +212,8 @@ pub(crate) fn verify(
     Ok(())
 }
 
-/// Runs all writers for `span`, and until each has [`REPLIES_MIN`] replies, while requesting snapshots. Then kills the
-/// server if `kills` is set, or else stops the writers.
+/// Runs all writers for the duration `span`, and requests snapshots meanwhile. The run is extended until each writer has
+/// received [`REPLIES_MIN`] replies. Then kills the server if `kills` is set, or else stops the writers.
 pub(crate) fn load(
     server: &Program,
     journal: Option<&Path>,

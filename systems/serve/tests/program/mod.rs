@@ -47,7 +47,8 @@ impl Program {
         stream
     }
 
-    /// Checks the program against a transcript. `keys` names its listeners in the READY line.
+    /// Checks the program against a transcript. `keys` lists the keys of the READY line that hold the addresses which the
+    /// transcript uses.
     pub(crate) fn check(&self, name: &str, text: &str, keys: &[&str]) {
         let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
         let listeners: Vec<SocketAddr> = keys.iter().map(|key| self.at(key)).collect();

@@ -1,4 +1,5 @@
-//! File operations in a worker's directory, which holds large arguments for slots and large results from them.
+//! File operations in a worker's directory, which holds the large arguments that slots read and the large results that they
+//! write.
 //!
 //! A function can put anything at its result's path, such as a link to a file that only the worker may read, or a pipe
 //! that blocks. The worker therefore checks the real path of each file that it has opened, and accepts only regular
@@ -42,7 +43,7 @@ impl Files for WorkerFiles {
     }
 }
 
-/// Reads and removes a file in a subdirectory of a slot's directory.
+/// Reads a file and then removes it. `path` has the form `SLOT_DIRECTORY/SUBDIRECTORY/NAME`.
 fn take(path: &Path) -> io::Result<Vec<u8>> {
     let no_file = || io::Error::other("it is not a regular file in the slot's directory");
     let (folder, name) = path.parent().zip(path.file_name()).ok_or_else(no_file)?;
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_regular_files_of_the_slot_are_taken() {
+    fn take_accepts_only_regular_files_in_the_slot_directory() {
         let folder = tempfile::tempdir().expect("the directory is writable");
         let (slot, secret) = (folder.path().join("7"), folder.path().join("secret"));
         std::fs::create_dir_all(slot.join("data-out/folder")).expect("the path is unused");

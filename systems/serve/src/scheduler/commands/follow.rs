@@ -23,7 +23,7 @@ impl Position {
     }
 }
 
-/// Prints a note that is not part of the job's output to standard error. Write errors are ignored.
+/// Prints a note to standard error, in brackets to distinguish it from the job's output. Write errors are ignored.
 pub(super) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "[{text}]");
 }
@@ -56,7 +56,8 @@ fn print_new(server: &Server, job_path: &str, position: &mut Position) -> Result
     }
 }
 
-/// Prints a job's output until it ends, and returns its exit status. While the job is waiting, prints the reason.
+/// Prints a job's output until the job ends, and returns the job's exit status. If the job has to wait, this function prints
+/// why.
 pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
     let job_path = job_path(id)?;
     // Fail immediately if the job does not exist.
@@ -77,8 +78,8 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }
-            // A draining node stops responding while its jobs finish. The other nodes still report such a job as
-            // running.
+            // A node that is shutting down stops responding while its jobs finish, so the request for output fails. That does
+            // not count as a failure as long as the other nodes report the job as assigned or running.
             Err(why) => match server.get(&job_path) {
                 Ok(job) if matches!(job["state"].as_str(), Some("assigned" | "running")) => failures = 0,
                 Ok(_) | Err(_) if failures >= FAILURES_MAX => return Err(unreachable_error(id, why)),
@@ -89,7 +90,8 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
     }
 }
 
-/// Returns the reason why a job is waiting, unless it differs from the last reported reason only in its numbers.
+/// Returns the reason why a job is waiting, if that reason is new. Digits are ignored in the comparison with the last reported
+/// reason, so that a countdown is reported only once.
 fn new_reason<'a>(job: &'a Value, reported: &mut Option<String>) -> Option<&'a str> {
     let why = job["waits"].as_str()?;
     let words = why.replace(|each: char| each.is_ascii_digit(), "");

@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The width of a table, in columns.
 const WIDTH: usize = 80;
 
-/// The width that the other columns leave for a job's name.
+/// The width of the column for a job's name, which is the space that remains after the other columns.
 const NAME_WIDTH: usize = 15;
 
 #[derive(Args)]
@@ -126,7 +126,7 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     job["waits"].as_str().map_or_else(|| row.clone(), |why| row.clone() + &wrapped(why))
 }
 
-/// Whether a node or the client page generated this key for a job that was submitted without one.
+/// Whether this idempotency key was generated. A node or the client page generates a key when a job is submitted without one.
 fn is_generated(key: &str) -> bool {
     let is_random = |end: &str| end.len() == 32 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
     ["client-", "node-", "log-"].iter().any(|prefix| key.starts_with(prefix))
@@ -174,7 +174,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_list_fits_a_terminal() {
+    fn job_rows_fit_in_80_columns() {
         let mut job = json!({
             "id": "fc5c9ee6940d4988", "state": "cancelled", "attempt": 100, "worker": "node-12",
             "accepted_at": 1_797_573_055_097_u64, "took_ms": 86_399_999, "name": "orders-by-customer-and-country.py",

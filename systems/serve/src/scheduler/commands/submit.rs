@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// The longest job name that nodes accept, in bytes.
 const NAME_MAX: usize = 100;
 
-/// The interpreters for file extensions other than Python's. The client page has the same table.
+/// Maps file extensions to interpreters. Python is not listed, because it is the default. The client page has the same table.
 const INTERPRETERS: [(&str, &str); 8] = [
     ("awk", "awk -f"),
     ("bash", "bash"),
@@ -31,7 +31,8 @@ pub(in crate::scheduler) struct Submit {
     server: Server,
     /// File with the program's source; - for standard input
     file: PathBuf,
-    /// The program's arguments: everything from the first word that is not an option of this command, or after --
+    /// Arguments for the submitted program. They begin after --, or at the first word after the file that is not an option of
+    /// this command
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
     /// Name of the job in lists [default: the file name]
@@ -114,8 +115,8 @@ fn interpreter(file: &Path, program: &str) -> Option<&'static str> {
     INTERPRETERS.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known)).map(|(_, command)| *command)
 }
 
-/// Returns `--name`, or else the file name. With `--key` the file name is not used, so that renaming the file does not
-/// change the job.
+/// Returns `--name`, or else the file name. With `--key`, the file name is not used, so that a renamed file that is submitted
+/// again under the same key is still the same job.
 fn name(options: &Submit) -> Option<String> {
     let file = if options.file.as_os_str() == "-" { Path::new("stdin") } else { &options.file };
     let of_file = || file.file_name().filter(|_| options.key.is_none())?.to_str().map(str::to_owned);
@@ -123,8 +124,8 @@ fn name(options: &Submit) -> Option<String> {
     options.name.clone().or_else(|| of_file().filter(is_name))
 }
 
-/// Finds an option of `submit` among the program's arguments. Everything after the first argument goes to the program,
-/// which can surprise users.
+/// Returns the first of the program's arguments that looks like an option of `submit`. Once the program's arguments have begun,
+/// all further words go to the program, including options that the user may have meant for `submit`.
 fn late_option(args: &[String]) -> Option<&str> {
     let known = Submit::augment_args(clap::Command::new("submit"));
     let is_ours = |word: &&str| {

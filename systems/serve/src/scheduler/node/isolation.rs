@@ -14,7 +14,7 @@ use std::path::Path;
 pub(in crate::scheduler) fn of_node(args: &NodeOptions, data: &Path) -> Result<Isolation, ExitError> {
     let work = &args.work;
     let Some(tokens) = work.auth_file.as_ref().filter(|_| !work.allow_unrestricted) else {
-        // `up` passes `--hide`, and has already warned once for all its nodes.
+        // If `--hide` is set, `scheduler up` started this node and has already logged the warning once for all its nodes.
         if args.hide.is_empty() {
             warn_of_root();
         }
@@ -43,7 +43,7 @@ fn is_root() -> bool {
     Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users())
 }
 
-/// Returns the finding of `doctor` about isolation. It never fails, because isolation is only needed with
+/// Returns the finding of `doctor` about isolation. This check always passes, because isolation is only needed with
 /// `--auth-file`.
 pub(in crate::scheduler) fn finding() -> Finding {
     // If each job runs as its own user, file permissions suffice and nothing has to be hidden.
