@@ -41,7 +41,7 @@ enum Action {
     Serve(Box<Serve>),
     /// Interactive client for one server or a list of nodes; also reads commands from a pipe
     Client(client::Options),
-    /// Check this machine's requirements, and print the command that fixes each problem
+    /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor,
     /// Check that a data directory is readable, and summarize its contents
     Check(check::Options),

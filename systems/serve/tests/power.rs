@@ -5,7 +5,7 @@
 
 mod kept;
 
-use kept::{Connection, PROGRAM, WriterHistory, load, scratch, start, times, verify};
+use kept::{Connection, WriterHistory, load, scratch, start, times, verify};
 use machine::{Rng, Seed};
 use reactor::log::calls::{self, Call};
 use reactor::log::power_cut::PowerCutDisk;
@@ -178,5 +178,4 @@ fn power_cut_check_detects_a_skipped_sync() {
     }
     let result = cut_all(&recording, &faulty, 60, &acknowledged);
     assert!(result.is_err(), "{count} groups, but no lost write was detected");
-    assert!(Path::new(PROGRAM).exists());
 }

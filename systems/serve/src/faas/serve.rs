@@ -246,7 +246,8 @@ impl Serve {
         args.extend(is_networked.then(|| "--allow-network".into()));
         args.extend(self.allow_unrestricted.then(|| "--allow-unrestricted".into()));
         args.extend(worker_args.split_whitespace().map(Box::from));
-        let env = std::env::vars()
+        let env = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
             .filter(|(name, _)| {
                 name.starts_with("PYTHON") || ["VIRTUAL_ENV", "PATH", "TMPDIR"].contains(&name.as_str())
             })
