@@ -27,6 +27,5 @@ macro_rules! transcripts {
         }
     )*};
 }
-transcripts!(sets sorted_sets bitmaps hyperloglog geo sort);
+transcripts!(sets sorted_sets streams bitmaps hyperloglog geo sort);
 transcripts!(strings hashes field_expiry lists keys parts expiry connection cluster server databases transactions frames watch);
-transcripts!(streams);
