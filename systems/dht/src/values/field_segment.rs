@@ -12,6 +12,7 @@ use crate::values::block_size::size_class;
 use crate::values::field::Field;
 use core::ops::Range;
 use prefetch_index::prefetch_index;
+use smallvec::{SmallVec, smallvec};
 use state::table::Relocator;
 use std::sync::Arc;
 
@@ -158,6 +159,26 @@ impl Segment {
         })
     }
 
+    /// Iterates over the names that are also in `other`, whose tags must come from the same hash.
+    #[inline]
+    pub(super) fn common_names<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a [u8]> {
+        let mut has_tag = [false; 256];
+        other.block[..other.len()].iter().for_each(|tag| has_tag[usize::from(*tag)] = true);
+        let tags = self.block[..self.len()].iter().enumerate();
+        // Collecting the candidates first avoids an unpredictable branch for each slot.
+        let mut candidates: SmallVec<[u16; FIELDS_MAX]> = smallvec![0; self.len()];
+        let mut count = 0;
+        for (index, tag) in tags {
+            candidates[count] = index as u16;
+            count += usize::from(has_tag[usize::from(*tag)]);
+        }
+        candidates.truncate(count);
+        candidates.into_iter().filter_map(move |index| {
+            let name = Field::from_record(self.record(self.slot(index.into()))).name;
+            other.find(self.block[usize::from(index)], name).map(|_| name)
+        })
+    }
+
     /// `tag` must not be 0.
     #[inline]
     pub(super) fn find(&self, tag: u8, name: &[u8]) -> Option<(Slot, Field<'_>)> {
@@ -268,6 +289,17 @@ impl Segment {
             start += byte_sum(lengths);
         }
         None
+    }
+
+    #[inline]
+    fn slot(&self, index: usize) -> Slot {
+        let groups = self.block[self.slots.into()..].as_chunks::<GROUP>().0;
+        let before: usize =
+            groups[..index / GROUP].iter().map(|group| byte_sum(u64::from_le_bytes(*group))).sum();
+        let own = u64::from_le_bytes(groups[index / GROUP]);
+        let shift = 8 * (index % GROUP);
+        let start = self.index_bytes() + before + byte_sum(own & !(u64::MAX << shift));
+        Slot { index, start, length: usize::from((own >> shift) as u8) }
     }
 
     #[inline]

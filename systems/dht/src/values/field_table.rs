@@ -31,6 +31,7 @@ type Root = HashRanges<Arc<Page>>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct FieldTable {
+    seed: u64,
     hasher: RandomState,
     root: Root,
     /// The earliest due time in the root.
@@ -93,6 +94,7 @@ impl FieldTable {
         let mut totals = Totals::default();
         totals.add(&segment);
         Self {
+            seed,
             hasher: RandomState::with_seeds(seed, seed.rotate_left(17), !seed, seed.rotate_left(43)),
             root: Root::new(Arc::new(Page::new(segment))),
             due: NEVER,
@@ -210,6 +212,36 @@ impl FieldTable {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
         self.root.items.iter().flat_map(|page| &page.items).flat_map(Segment::records).map(Record::field)
+    }
+
+    /// Returns the names that both tables have, or `None` if looking up each name is the better way to find them.
+    ///
+    /// Tables with the same seed have the same order. Only segments whose ranges overlap are compared, and no name is hashed.
+    pub(super) fn common_names<'a>(&'a self, other: &'a Self) -> Option<impl Iterator<Item = &'a [u8]>> {
+        /// Every segment of the other table is read, so it may be at most this many times larger.
+        const RATIO_MAX: usize = 4;
+        if self.seed != other.seed || other.len() > RATIO_MAX * self.len() {
+            return None;
+        }
+        let mut sides = [self, other].map(|table| table.segments().peekable());
+        let mut current = sides.each_mut().map(|side| side.next().expect("a table has a segment").1);
+        let mut is_first = true;
+        let pairs = core::iter::from_fn(move || {
+            if !core::mem::take(&mut is_first) {
+                let start = sides.iter_mut().filter_map(|side| Some(side.peek()?.0)).min()?;
+                for (side, current) in sides.iter_mut().zip(&mut current) {
+                    *current =
+                        side.next_if(|(next, _)| *next == start).map_or(current, |(_, segment)| segment);
+                }
+            }
+            Some(current)
+        });
+        Some(pairs.flat_map(|[own, other]| own.common_names(other)))
+    }
+
+    /// Iterates over the segments, each with the least hash that it covers.
+    fn segments(&self) -> impl Iterator<Item = (u32, &Segment)> {
+        self.root.items.iter().flat_map(|page| page.starts.iter().copied().zip(&page.items))
     }
 
     /// Visits about `count` fields from `cursor` on. Returns the next cursor, or 0 at the end.

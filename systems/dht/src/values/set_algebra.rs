@@ -6,13 +6,23 @@ use crate::values::element::Element;
 use crate::values::set::{BATCH_MAX, Batch, Set, SetRef};
 use core::ops::ControlFlow;
 
-/// Visits the members that all sets have, a few at a time, in the order of the smallest set.
-pub(crate) fn intersect<'a>(
-    sets: &mut [SetRef<'a>],
+/// Visits the members that all sets have, a few at a time, in the order of the smallest set if that is packed.
+pub(crate) fn intersect<'a>(sets: &mut [SetRef<'a>], visit: impl FnMut(&[Element<'a>]) -> ControlFlow<()>) {
+    sets.sort_by_key(|set| set.len());
+    if let [SetRef::Table(first), SetRef::Table(second), ref others @ ..] = *sets
+        && let Some(names) = first.common_names(second)
+    {
+        return visit_shared(names.map(Element::Text), others, visit);
+    }
+    visit_shared(sets[0].iter(), &sets[1..], visit);
+}
+
+/// Visits those of `members` that all other sets have.
+fn visit_shared<'a>(
+    mut members: impl Iterator<Item = Element<'a>>,
+    others: &[SetRef<'a>],
     mut visit: impl FnMut(&[Element<'a>]) -> ControlFlow<()>,
 ) {
-    sets.sort_by_key(|set| set.len());
-    let mut members = sets[0].iter();
     let mut batch = Batch::new();
     loop {
         batch.clear();
@@ -20,7 +30,7 @@ pub(crate) fn intersect<'a>(
         if batch.is_empty() {
             return;
         }
-        for other in &sets[1..] {
+        for other in others {
             other.retain_members(&mut batch);
             if batch.is_empty() {
                 break;
@@ -66,4 +76,47 @@ pub(crate) fn difference(sets: &mut [SetRef<'_>], seed: u64) -> Set {
 fn extended<'a>(mut set: Set, members: impl Iterator<Item = Element<'a>>, seed: u64) -> Set {
     members.for_each(|member| _ = set.insert(member, seed));
     set
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::Seed;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn an_intersection_of_large_sets_matches_a_model() {
+        for seed in 0..24 {
+            let mut random = Seed::new(seed).stream("members");
+            // The largest sets have several pages. With different hash seeds, the tables cannot be compared segment by segment.
+            let bound = [400, 3000, 3000, 60_000][seed as usize % 4];
+            let models = [0, 1, 2].map(|_| {
+                let member = |number: u64| {
+                    format!("m{number:0width$}", width = if number % 50 == 0 { 300 } else { 1 }).into_bytes()
+                };
+                (0..random.between(bound / 2, 2 * bound))
+                    .map(|_| member(random.below(bound)))
+                    .collect::<BTreeSet<_>>()
+            });
+            let sets = models.each_ref().map(|model| {
+                extended(
+                    Set::default(),
+                    model.iter().map(|member| Element::Text(member)),
+                    random.below(8) / 7,
+                )
+            });
+            for count in [2, 3] {
+                let mut found = Vec::new();
+                intersect(&mut sets.each_ref().map(Set::as_ref)[..count], |members| {
+                    found.extend(members.iter().map(|member| member.to_vec()));
+                    ControlFlow::Continue(())
+                });
+                found.sort();
+                let expected = models[0]
+                    .iter()
+                    .filter(|member| models[1..count].iter().all(|model| model.contains(*member)));
+                assert!(found.iter().eq(expected), "seed {seed}");
+            }
+        }
+    }
 }

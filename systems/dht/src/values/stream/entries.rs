@@ -64,6 +64,24 @@ impl Entries {
         entries.take_while(move |entry| entry.id <= end)
     }
 
+    /// Returns the length of a [`range`](Self::range), but at most `count_max`. Only the chunks at its ends are decoded.
+    pub(crate) fn count(&self, start: Id, end: Id, count_max: usize) -> usize {
+        let first = self.chunk_for(start).map_or(Id::MIN, |chunk| chunk.base);
+        let mut count = 0;
+        for chunk in self.older.iter_from(move |base| *base < first).chain(&self.tail) {
+            if count >= count_max || chunk.base > end {
+                break;
+            }
+            count += if start <= chunk.base && chunk.newest <= end {
+                chunk.len()
+            } else {
+                let ids = chunk.iter().map(|entry| entry.id).skip_while(|id| *id < start);
+                ids.take_while(|id| *id <= end).take(count_max - count).count()
+            };
+        }
+        count.min(count_max)
+    }
+
     /// Iterates over the same entries as [`range`](Self::range), from the last to the first.
     pub(crate) fn range_back(&self, start: Id, end: Id) -> impl Iterator<Item = Entry<'_>> + Clone {
         let chunks = self
