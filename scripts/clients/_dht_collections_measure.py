@@ -114,6 +114,9 @@ def resident_bytes(pid: int) -> int:
 
 def bytes_per_element(program: str, is_dht: bool, kind: str, size: int) -> float:
     with server(program, is_dht, True, False) as (pid, port):
+        # With these keys, the costs that do not grow with the data are paid before the measurement.
+        load(port, (f"SET padding:{number} 1" for number in range(100_000)))
+        time.sleep(0.2)
         before = resident_bytes(pid)
         load(port, (addition(kind, f"key:{number // size}", number) for number in range(MEMORY_ELEMENTS)))
         time.sleep(1)  # Allocators return free pages with a delay.

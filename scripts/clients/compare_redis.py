@@ -113,7 +113,7 @@ class Episode:
         self.protocol = self.random.choice([2, 3])
         self.pipelined = self.random.random() < 0.5
         self.relative = self.random.random() < 0.5
-        self.is_standalone = number % 2 == 0
+        self.is_standalone = (seed + number) % 2 == 0
         self.names = names
         self.before = []
         self.token = 0

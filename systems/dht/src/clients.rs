@@ -251,6 +251,13 @@ impl Clients {
         self.sessions.abandoned_watches.pop()
     }
 
+    /// Takes over the copies of collections between two marks of `source`, for a client that has disconnected.
+    pub(crate) fn discard_replies(&mut self, source: &Buffer, from: Mark, to: Mark) {
+        self.sessions
+            .unused_copies
+            .extend(source.continuations(from, to).map(|marked| marked.continuation.into_value()));
+    }
+
     /// Returns a copy of a collection that no reply needs any more.
     #[inline]
     pub(crate) fn take_unused_copy(&mut self) -> Option<Box<dyn Object>> {

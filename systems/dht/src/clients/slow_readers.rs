@@ -20,6 +20,8 @@ const REPLIES_PER_EVENT: usize = 256 * 1024;
 const STUCK_MAX: Duration = Duration::from_secs(10);
 /// [`STUCK_MAX`] during a shutdown. It leaves half of the default drain timeout for the remaining steps.
 const STUCK_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(5);
+/// [`STUCK_MAX`] for a client that is not paused, but whose reply keeps an old version of a collection in memory.
+const STUCK_IN_LONG_REPLY_MAX: Duration = Duration::from_secs(60);
 
 impl Clients {
     /// How many bytes of replies may be written for a client now. At 0 it has to read first.
@@ -108,11 +110,17 @@ impl Clients {
         }
         let must_read = (session.is_paused && self.reply_room(session, cx) == 0)
             || (self.is_shutting_down && !session.waiting.is_empty());
-        if !must_read {
-            session.pace.clear_stuck();
-            return false;
-        }
-        let timeout = if self.is_shutting_down { STUCK_AT_SHUTDOWN_MAX } else { STUCK_MAX };
+        let timeout = match must_read {
+            true if self.is_shutting_down => STUCK_AT_SHUTDOWN_MAX,
+            true => STUCK_MAX,
+            false if session.waiting.has_long_reply() && !session.waiting.is_empty() => {
+                STUCK_IN_LONG_REPLY_MAX
+            }
+            false => {
+                session.pace.clear_stuck();
+                return false;
+            }
+        };
         session.pace.is_stuck(now, cx.progress(session.conn).taken, timeout)
     }
 }

@@ -52,6 +52,11 @@ impl WaitingReplies {
             + self.long_replies.as_ref().map_or(0, |long| long.bytes)
     }
 
+    /// Whether a reply keeps a copy of a collection.
+    pub(super) fn has_long_reply(&self) -> bool {
+        self.long_replies.is_some()
+    }
+
     /// Returns the number of buffered pieces.
     pub(super) fn pieces(&self) -> usize {
         self.pieces.as_ref().map_or(0, |pieces| pieces.whole.len() + usize::from(!pieces.last.is_empty()))
@@ -121,7 +126,7 @@ impl WaitingReplies {
 impl LongReplies {
     /// If the first piece is a marker, returns the next bytes of its continuation. The last of them remove the marker.
     fn write_some(&mut self, pieces: &mut Pieces) -> Option<Blob> {
-        let first = pieces.whole.front()?;
+        let first = pieces.whole.front().filter(|piece| Marked::may_be_marker(piece))?;
         let index = self.unfinished.iter().position(|marked| marked.is_marked_by(first))?;
         let (bytes, is_complete) = self.unfinished[index].continuation.write_some();
         if is_complete {

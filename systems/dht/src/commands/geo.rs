@@ -6,6 +6,7 @@ mod text;
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
+use crate::commands::sorted_sets::{AddOptions, add_elements};
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -33,7 +34,7 @@ pub(super) const FAMILY: Family = Family { group: "geo", categories: &["geo"], c
 fn geoadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let is_option = |index: &usize| ["NX", "XX", "CH"].iter().any(|name| args.is(*index, name));
     let first = 2 + (2..).take_while(is_option).count();
-    let [only_new, only_existing, counts_changes] =
+    let [only_new, only_existing, counts_changed] =
         ["NX", "XX", "CH"].map(|name| (2..first).any(|index| args.is(index, name)));
     if first == args.len() || !(args.len() - first).is_multiple_of(3) || (only_new && only_existing) {
         return Err(Error::SYNTAX);
@@ -42,18 +43,9 @@ fn geoadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         |index| Ok(Element { score: query::position(args, index)?.score(), member: args.at(index + 2) });
     let elements: SmallVec<[Element<'_>; 8]> =
         (first..args.len()).step_by(3).map(element).collect::<Result<_>>()?;
-    let count = keyspace.edit_sorted_set(args.key(1, keyspace), |set| {
-        let mut count = 0;
-        for element in elements {
-            if (only_new || only_existing) && set.as_ref().score(element.member).is_some() != only_existing {
-                continue;
-            }
-            count +=
-                usize::from(set.insert(element).is_none_or(|old| counts_changes && old != element.score));
-        }
-        count
-    })?;
-    reply.count(count);
+    let key = args.key(1, keyspace);
+    let options = AddOptions { only_new, only_existing, counts_changed, ..AddOptions::default() };
+    reply.count(add_elements(keyspace, key, options, &elements)?);
     Ok(())
 }
 

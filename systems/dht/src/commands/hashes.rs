@@ -113,8 +113,9 @@ fn write_fields(
         hash.iter().for_each(|field| write(field, &mut into));
         return Ok(());
     }
+    let count = hash.len();
     let mut cursor = 0;
-    continue_later(key, keyspace, reply, move |copy: &mut Hash, output| {
+    continue_later(key, keyspace, reply, count, move |copy: &mut Hash, output| {
         copy.drain_some(&mut cursor, |field| {
             write(field, &mut output.resp());
             !output.is_full()

@@ -165,10 +165,12 @@ fn lrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         left.start += output.fill(list.iter_from(left.start).take(left.len()), |element, into| {
             element.with_bytes(|bytes| into.bulk(bytes))
         });
-        left.is_empty()
+        left.len()
     };
-    if !step(list, &mut reply.first_step()) {
-        continue_later(key, keyspace, reply, move |list, output| step(ListRef::Chunked(list), output));
+    if let left @ 1.. = step(list, &mut reply.first_step()) {
+        continue_later(key, keyspace, reply, left, move |list, output| {
+            step(ListRef::Chunked(list), output) == 0
+        });
     }
     Ok(())
 }

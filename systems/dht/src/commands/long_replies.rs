@@ -7,10 +7,11 @@
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::continuation::{Output, Portable};
 use crate::protocol::reply::Reply;
-use crate::values::{Collection, downcast_mut};
+use crate::values::{Collection, ValueRef, downcast_mut};
 use state::table::Object;
 
-/// Lets `step` finish a reply later, from a copy of the key's current value. `step` returns whether the reply is complete.
+/// Lets `step` write the `left` remaining elements of a reply later, from a copy of the key's current value.
+/// `step` returns whether the reply is complete.
 ///
 /// The value must be an object. A packed value always fits into the first step.
 #[cold]
@@ -18,10 +19,11 @@ pub(super) fn continue_later<C: Collection>(
     key: Key<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
+    left: usize,
     mut step: impl FnMut(&mut C, &mut Output<'_>) -> bool + Clone + Portable,
 ) {
-    let value =
-        keyspace.peek(key).and_then(|entry| entry.object()).expect("a long reply comes from an object");
+    let entry = keyspace.peek(key).expect("the key exists");
+    let value = entry.object().expect("a long reply comes from an object");
     let step = move |value: &mut dyn Object, output: &mut Output<'_>| step(downcast_mut(value), output);
-    reply.continue_with(value.duplicate(), Box::new(step));
+    reply.continue_with(value.duplicate(), Box::new(step), value.bytes() / ValueRef::of(&entry).len() * left);
 }

@@ -6,6 +6,7 @@ use crate::keyspace::{Keyspace, expiry_at};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::rdb::read::Payload;
+use crate::rdb::read::input::{ReadError, TOO_LARGE};
 use crate::rdb::read::store::store;
 use crate::rdb::read::value::Decoded;
 
@@ -64,7 +65,10 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         span_ms => Some(expiry_at(span_ms.saturating_add(keyspace.now_ms()))),
     };
     let payload = Payload::verify(args.at(3)).ok_or("ERR DUMP payload version or checksum are wrong")?;
-    let value = match payload.decode() {
+    let value = match payload.decode(args.limits.request_max) {
+        Err(ReadError::Invalid(reason)) if reason == TOO_LARGE => {
+            return Err(format!("ERR {TOO_LARGE}").into());
+        }
         Ok(Decoded::Unsupported(_)) | Err(_) => return Err("ERR Bad data format".into()),
         Ok(value) if value.longest() > args.limits.value_max => return Err(Error::VALUE_TOO_LONG),
         Ok(value) => value,

@@ -87,15 +87,24 @@ fn smismember(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_
 }
 
 fn smembers(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let key = args.key(1, keyspace);
-    let set = keyspace.set(key)?;
+    write_stored_set(args.key(1, keyspace), keyspace, reply, Keyspace::set)
+}
+
+fn write_stored_set<'s>(
+    key: Key<'_>,
+    keyspace: &mut Keyspace<'s>,
+    reply: &mut Reply<'_>,
+    look_up: for<'k> fn(&'k mut Keyspace<'s>, Key<'_>) -> Result<SetRef<'k>>,
+) -> Result {
+    let set = look_up(keyspace, key)?;
     if !matches!(set, SetRef::Table(table) if table.bytes() > STEP_BYTES) {
         write_set(set, reply);
         return Ok(());
     }
-    reply.resp().set(set.len());
+    let count = set.len();
+    reply.resp().set(count);
     let mut cursor = 0;
-    continue_later(key, keyspace, reply, move |copy: &mut Set, output| {
+    continue_later(key, keyspace, reply, count, move |copy: &mut Set, output| {
         copy.drain_some(&mut cursor, |member| {
             output.resp().bulk(member);
             !output.is_full()
@@ -128,9 +137,8 @@ fn spop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
         2 => 1,
         3 => {
             let count = args.count(2, 0, "ERR value is out of range, must be positive")?;
-            let set = keyspace.set_for_update(key)?;
-            if count >= set.len() {
-                write_set(set, reply);
+            if count >= keyspace.set_for_update(key)?.len() {
+                write_stored_set(key, keyspace, reply, Keyspace::set_for_update)?;
                 keyspace.remove(key);
                 return Ok(());
             }

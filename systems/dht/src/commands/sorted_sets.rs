@@ -9,6 +9,7 @@ mod ranges;
 mod score;
 
 use crate::commands::row::*;
+pub(super) use add::{AddOptions, add_elements};
 use algebra::Operation::{Difference, Intersection, Union};
 use algebra::{combine, store};
 use interval::By::{Member, Rank, Score};

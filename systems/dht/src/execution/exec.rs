@@ -37,7 +37,7 @@ impl Engine {
             self.stats.error(&error);
             return self.end_execution();
         }
-        let length_max = into.len() + EXEC_REPLY_MAX;
+        let length_max = into.charged_len() + EXEC_REPLY_MAX;
         request::for_each(&queued.requests, |request| {
             self.surveys.record(request);
             if is_pipelined && request.command.has(WRITE) {
@@ -82,7 +82,7 @@ pub(super) fn execute_one(
     length_max: usize,
     into: &mut Buffer,
 ) -> Result {
-    let has_room = into.len() < length_max;
+    let has_room = into.charged_len() < length_max;
     Reply::write(into, format, |reply| {
         if !has_room && !request.command.has(WRITE) {
             return Err(Error::REPLY_TOO_LONG);

@@ -243,7 +243,7 @@ impl Engine {
             Ok(())
         });
         opening.err().inspect(|error| self.stats.error(error));
-        let length_max = buffer.len() + EXEC_REPLY_MAX;
+        let length_max = buffer.charged_len() + EXEC_REPLY_MAX;
         request::for_each(&transaction.requests, |request| match request.command.handler {
             _ if !is_allowed => {}
             Handler::Server(_) | Handler::Container => {

@@ -7,14 +7,18 @@ use crate::message::DhtContext;
 use crate::stats::key_survey::{DURATION_MIN_MS, KeyReport, KeySurvey};
 use crate::timer::Timer;
 use core::time::Duration;
+use machine::WallTime;
 
 /// The pause between the steps of a scan, which keeps its share of the core at a few per cent.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
+/// An older result is not reported, so that a page which is opened again does not show outdated figures first.
+const AGE_MAX_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
     running: Option<Box<KeySurvey>>,
-    last: Option<KeyReport>,
+    /// The last result, and the time at which its survey ended.
+    last: Option<(KeyReport, WallTime)>,
 }
 
 impl Surveys {
@@ -27,7 +31,7 @@ impl Surveys {
 }
 
 impl Engine {
-    /// Returns the result of the last survey, if there was one, and begins another unless one is running.
+    /// Returns the result of the last survey, if it is recent, and begins another unless one is running.
     pub(crate) fn survey_keys(&mut self, cx: &mut impl DhtContext) -> Option<KeyReport> {
         if self.surveys.running.is_none()
             && let Some(store) = &mut self.store
@@ -36,7 +40,12 @@ impl Engine {
             self.surveys.running = Some(Box::new(KeySurvey::new(self.now, random)));
             cx.set_timer(Timer::Survey.id(), STEP_INTERVAL);
         }
-        self.surveys.last.clone()
+        let last = self
+            .surveys
+            .last
+            .as_ref()
+            .filter(|(_, ended_at)| self.now.millis() - ended_at.millis() <= AGE_MAX_MS);
+        last.map(|(report, _)| report.clone())
     }
 
     pub(crate) fn on_survey_timer(&mut self, cx: &mut impl DhtContext) {
@@ -45,7 +54,10 @@ impl Engine {
             self.store.as_ref().is_some_and(|store| survey.scan_some(&store.databases, self.now));
         match DURATION_MIN_MS.saturating_sub(survey.duration_ms(self.now)) {
             _ if !is_scanned => cx.set_timer(Timer::Survey.id(), STEP_INTERVAL),
-            0 => self.surveys.last = self.surveys.running.take().map(|survey| survey.finish(self.now)),
+            0 => {
+                self.surveys.last =
+                    self.surveys.running.take().map(|survey| (survey.finish(self.now), self.now))
+            }
             left_ms => cx.set_timer(Timer::Survey.id(), Duration::from_millis(left_ms)),
         }
     }

@@ -4,9 +4,9 @@
 //! room, so the backlog consists of keys that were changed before their turn.
 
 use crate::config::DATABASES;
-use crate::keyspace::snapshot::{LARGE_MIN, Output};
-use crate::values::{Type, ValueRef};
-use machine::{Blob, CoreId, WallTime};
+use crate::keyspace::snapshot::{Output, SharedValue};
+use crate::values::ValueRef;
+use machine::{CoreId, WallTime};
 use state::table::Object;
 use state::{Entry, Slot, View};
 use std::collections::VecDeque;
@@ -35,25 +35,19 @@ pub(crate) struct LargeKey {
     pub(crate) database: u8,
     pub(crate) name: Box<[u8]>,
     pub(crate) expiry: Option<WallTime>,
-    value: LargeValue,
-}
-
-#[derive(Debug)]
-enum LargeValue {
-    String(Blob),
-    Collection(Type, Box<dyn Object>),
+    value: SharedValue,
 }
 
 impl LargeKey {
     pub(crate) fn value(&self) -> ValueRef<'_> {
         match &self.value {
-            LargeValue::String(blob) => ValueRef::String(View::Blob(blob)),
-            LargeValue::Collection(kind, object) => ValueRef::of_object(*kind, &**object),
+            SharedValue::String(blob) => ValueRef::String(View::Blob(blob)),
+            SharedValue::Collection(kind, object) => ValueRef::of_object(*kind, &**object),
         }
     }
 
     pub(crate) fn into_object(self) -> Option<Box<dyn Object>> {
-        if let LargeValue::Collection(_, object) = self.value { Some(object) } else { None }
+        self.value.into_object()
     }
 }
 
@@ -103,17 +97,10 @@ impl Backlog {
 
 impl Output for Backlog {
     fn add(&mut self, database: u8, _: Slot, entry: &Entry<'_>) {
-        let value = match (entry.object(), entry.value) {
-            _ if self.has_overflowed => return,
-            (Some(object), _) if object.bytes() >= LARGE_MIN => {
-                Some(LargeValue::Collection(Type::of(entry), object.duplicate()))
-            }
-            (None, View::Blob(blob)) if blob.len() >= LARGE_MIN && Type::of(entry) == Type::String => {
-                Some(LargeValue::String(blob.clone()))
-            }
-            _ => None,
-        };
-        if let Some(value) = value {
+        if self.has_overflowed {
+            return;
+        }
+        if let Some(value) = SharedValue::of(entry) {
             return self.large.push(LargeKey {
                 database,
                 name: entry.key.into(),

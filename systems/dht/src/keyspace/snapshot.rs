@@ -12,14 +12,40 @@ use crate::keyspace::effect::{self, Effect};
 use crate::values::hash::Hash;
 use crate::values::list::{End, List, ListRef};
 use crate::values::{Type, downcast_mut};
-use machine::WallTime;
+use machine::{Blob, WallTime};
 use state::table::{EntryLocation, Object};
-use state::{Entry, Slot, Table};
+use state::{Entry, Slot, Table, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A collection of this many bytes is written in steps.
-pub(super) const LARGE_MIN: usize = 64 * 1024;
+/// A value of this many bytes is written in steps.
+const LARGE_MIN: usize = 64 * 1024;
+
+/// A copy of a large value, which shares the memory of the stored value.
+#[derive(Debug)]
+pub(super) enum SharedValue {
+    String(Blob),
+    Collection(Type, Box<dyn Object>),
+}
+
+impl SharedValue {
+    /// Returns `None` for a value that is small enough to be encoded at once.
+    pub(super) fn of(entry: &Entry<'_>) -> Option<Self> {
+        match (Type::of(entry), entry.object(), entry.value) {
+            (Type::String, _, View::Blob(blob)) if blob.len() >= LARGE_MIN => {
+                Some(Self::String(blob.clone()))
+            }
+            (kind, Some(object), _) if object.bytes() >= LARGE_MIN => {
+                Some(Self::Collection(kind, object.duplicate()))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn into_object(self) -> Option<Box<dyn Object>> {
+        if let Self::Collection(_, object) = self { Some(object) } else { None }
+    }
+}
 
 /// Receives the keys of a snapshot.
 pub(crate) trait Output {
@@ -65,8 +91,7 @@ pub(crate) struct Effects {
 struct LargeValue {
     /// The encoded [`Effect::Key`].
     key: Vec<u8>,
-    kind: Type,
-    object: Box<dyn Object>,
+    value: SharedValue,
     expiry: Option<WallTime>,
     /// The position of the next element. Its meaning depends on the type.
     cursor: u64,
@@ -186,7 +211,7 @@ impl Snapshot<Effects> {
             return None;
         }
         let Effects { effects, large, .. } = &mut self.output;
-        large.pop_if(|value| value.write_some(effects.len() + bytes_max, effects)).map(|value| value.object)
+        large.pop_if(|value| value.write_some(effects.len() + bytes_max, effects))?.value.into_object()
     }
 }
 
@@ -196,23 +221,17 @@ impl Output for Effects {
     }
 
     fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {
-        self.large.into_iter().map(|value| value.object)
+        self.large.into_iter().filter_map(|large| large.value.into_object())
     }
 
     fn add(&mut self, database: u8, slot: Slot, entry: &Entry<'_>) {
         self.keys += 1;
         let key_effect = Effect::Key { database, slot, name: entry.key };
-        match entry.object().filter(|object| object.bytes() >= LARGE_MIN) {
-            Some(object) => {
+        match SharedValue::of(entry) {
+            Some(value) => {
                 let mut key = Vec::new();
                 key_effect.write(&mut key);
-                self.large.push(LargeValue {
-                    key,
-                    kind: Type::of(entry),
-                    object: object.duplicate(),
-                    expiry: entry.expiry,
-                    cursor: 0,
-                });
+                self.large.push(LargeValue { key, value, expiry: entry.expiry, cursor: 0 });
             }
             None => {
                 key_effect.write(&mut self.effects);
@@ -226,20 +245,36 @@ impl LargeValue {
     /// Writes elements until `into` has about `length_max` bytes. Returns whether the value is complete.
     fn write_some(&mut self, length_max: usize, into: &mut Vec<u8>) -> bool {
         into.extend_from_slice(&self.key);
-        let (copy, cursor) = (&mut *self.object, &mut self.cursor);
-        let is_complete = match self.kind {
-            Type::Hash => write_fields(downcast_mut::<Hash>(copy), cursor, length_max, into),
-            Type::List => write_elements(downcast_mut(copy), length_max, into),
-            Type::Set => effect::sets::write_some(downcast_mut(copy), cursor, length_max, into),
-            Type::SortedSet => effect::sorted_sets::write_some(downcast_mut(copy), cursor, length_max, into),
-            Type::Stream => effect::streams::write_some(downcast_mut(copy), cursor, length_max, into),
-            Type::String => unreachable!("a string is not an object"),
+        let cursor = &mut self.cursor;
+        let is_complete = match &mut self.value {
+            SharedValue::String(blob) => write_bytes(blob, cursor, length_max, into),
+            SharedValue::Collection(kind, copy) => match kind {
+                Type::Hash => write_fields(downcast_mut(&mut **copy), cursor, length_max, into),
+                Type::List => write_elements(downcast_mut(&mut **copy), length_max, into),
+                Type::Set => effect::sets::write_some(downcast_mut(&mut **copy), cursor, length_max, into),
+                Type::SortedSet => {
+                    effect::sorted_sets::write_some(downcast_mut(&mut **copy), cursor, length_max, into)
+                }
+                Type::Stream => {
+                    effect::streams::write_some(downcast_mut(&mut **copy), cursor, length_max, into)
+                }
+                Type::String => unreachable!("a string is not an object"),
+            },
         };
         if is_complete && self.expiry.is_some() {
             Effect::Expiry(self.expiry).write(into);
         }
         is_complete
     }
+}
+
+/// Writes a string from its end to its start, so that recovery allocates it only once. `written` counts its bytes.
+fn write_bytes(string: &[u8], written: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
+    let end = string.len() - *written as usize;
+    let start = end.saturating_sub(length_max.saturating_sub(into.len()).max(1));
+    Effect::Patch { offset: start as u64, bytes: &string[start..end] }.write(into);
+    *written += (end - start) as u64;
+    start == 0
 }
 
 fn write_fields(hash: &mut Hash, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {

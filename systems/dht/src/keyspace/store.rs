@@ -15,6 +15,9 @@ use std::sync::Arc;
 
 /// A removed object of this many bytes is freed in steps.
 const FREE_LATER_MIN: usize = 256 * 1024;
+/// The most objects that wait to be freed. Commands can remove objects faster than the steps free them, so beyond this number each
+/// removal frees the smallest object at once.
+const FREE_LATER_MAX: usize = 16;
 /// The segments of a removed table that one step frees. Each has at most 64 entries.
 const FREE_SEGMENTS: usize = 128;
 
@@ -61,6 +64,10 @@ pub(super) struct Garbage {
 impl Garbage {
     pub(super) fn add(&mut self, object: Option<Box<dyn Object>>) {
         self.objects.extend(object.filter(|object| object.bytes() >= FREE_LATER_MIN));
+        if self.objects.len() > FREE_LATER_MAX {
+            let smallest = (0..self.objects.len()).min_by_key(|index| self.objects[*index].bytes());
+            self.objects.swap_remove(smallest.expect("there are objects"));
+        }
     }
 
     /// Adds a table, unless a snapshot still shares it.

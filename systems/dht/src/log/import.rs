@@ -236,7 +236,9 @@ impl Loader {
 
     /// Stores a placeholder if the payload of a RESTORE has a type that dht does not have.
     fn restore_unsupported(&mut self, words: &[&[u8]]) -> Option<()> {
-        let Ok(Decoded::Unsupported(description)) = Payload::verify(words[3])?.decode() else { return None };
+        let Ok(Decoded::Unsupported(description)) = Payload::verify(words[3])?.decode(usize::MAX) else {
+            return None;
+        };
         self.set_placeholder(words[1], &description, Expiry::Never);
         Some(())
     }

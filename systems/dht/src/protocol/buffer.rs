@@ -12,6 +12,8 @@ pub(crate) struct Buffer {
     blob_bytes: usize,
     /// The unwritten parts of replies, each with the index of the blob that marks its place. They are ordered by that index.
     continuations: Vec<(usize, Continuation)>,
+    /// The sum of their charges.
+    charges: usize,
 }
 
 /// A continuation that has left its buffer. The marker is a blob that takes its place in the queues of replies, which know only bytes.
@@ -22,6 +24,10 @@ pub(crate) struct Marked {
 }
 
 impl Marked {
+    pub(crate) fn may_be_marker(blob: &Blob) -> bool {
+        blob.len() == 1
+    }
+
     pub(crate) fn is_marked_by(&self, blob: &Blob) -> bool {
         self.marker.as_ptr() == blob.as_ptr()
     }
@@ -39,6 +45,12 @@ impl Buffer {
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.bytes.len() + self.blob_bytes
+    }
+
+    /// The length, plus the bytes that count for the unwritten parts of replies.
+    #[inline]
+    pub(crate) fn charged_len(&self) -> usize {
+        self.len() + self.charges
     }
 
     #[inline]
@@ -63,6 +75,7 @@ impl Buffer {
     }
 
     pub(super) fn push_continuation(&mut self, continuation: Continuation) {
+        self.charges += continuation.charge();
         self.continuations.push((self.blobs.len(), continuation));
         // The marker is recognized by its address, so it needs an allocation of its own.
         self.push(Piece::Blob(vec![0].into()));
@@ -96,7 +109,9 @@ impl Buffer {
         self.bytes.truncate(mark.bytes);
         if mark.blobs < self.blobs.len() {
             self.blob_bytes -= self.blobs.drain(mark.blobs..).map(|(_, blob)| blob.len()).sum::<usize>();
-            self.continuations.truncate(self.continuations.partition_point(|(index, _)| *index < mark.blobs));
+            while let Some((_, continuation)) = self.continuations.pop_if(|(index, _)| *index >= mark.blobs) {
+                self.charges -= continuation.charge();
+            }
         }
     }
 
@@ -109,6 +124,7 @@ impl Buffer {
     /// Appends everything between two marks to another buffer.
     pub(crate) fn copy(&self, from: Mark, to: Mark, into: &mut Self) {
         for (index, continuation) in self.continuations_between(from, to) {
+            into.charges += continuation.charge();
             into.continuations.push((into.blobs.len() + index - from.blobs, continuation.duplicate()));
         }
         self.pieces(from, to, |piece| into.push(piece));

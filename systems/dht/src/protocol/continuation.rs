@@ -83,12 +83,13 @@ pub(crate) struct Continuation {
 }
 
 impl Continuation {
-    pub(super) fn new(value: Box<dyn Object>, step: Box<dyn Step>, version: Version) -> Self {
-        Self { charge: value.bytes().min(CHARGE_MAX), value, step, version }
+    /// `bytes` is an estimate of what is left to write.
+    pub(super) fn new(value: Box<dyn Object>, step: Box<dyn Step>, version: Version, bytes: usize) -> Self {
+        Self { charge: bytes.min(CHARGE_MAX), value, step, version }
     }
 
     pub(super) fn duplicate(&self) -> Self {
-        Self::new(self.value.duplicate(), Step::duplicate(&*self.step), self.version)
+        Self::new(self.value.duplicate(), Step::duplicate(&*self.step), self.version, self.charge)
     }
 
     /// The bytes that count towards the limits on unread replies.

@@ -178,9 +178,9 @@ impl<'a> Reply<'a> {
         Output::new(&mut self.buffer.bytes, self.format.version())
     }
 
-    /// Lets `step` write the elements that the first step has left, when the client is ready for them.
-    pub(crate) fn continue_with(&mut self, value: Box<dyn Object>, step: Box<dyn Step>) {
-        self.buffer.push_continuation(Continuation::new(value, step, self.version()));
+    /// Lets `step` write the elements that the first step has left, when the client is ready for them. They have about `bytes` bytes.
+    pub(crate) fn continue_with(&mut self, value: Box<dyn Object>, step: Box<dyn Step>, bytes: usize) {
+        self.buffer.push_continuation(Continuation::new(value, step, self.version(), bytes));
     }
 
     /// Appends bytes that are already encoded.

@@ -1,7 +1,8 @@
 //! Reads the RDB format of Redis and Valkey: snapshots, and the payloads of DUMP.
 //!
 //! Reading has two steps. A value is first decoded and checked completely, and only then [stored](store). Damaged input therefore never
-//! changes a key. No length in the input is trusted as the size of an allocation: memory grows only with the bytes that were read.
+//! changes a key. No length in the input is trusted as the size of an allocation: memory grows only with the bytes that were read
+//! or decompressed.
 
 mod collections;
 pub(crate) mod file;
@@ -34,15 +35,16 @@ impl<'a> Payload<'a> {
         (crc64(0, covered) == u64::from_le_bytes(*checksum)).then_some(Self { body, dialect })
     }
 
-    pub(crate) fn decode(self) -> Result<Decoded<'a>, ReadError> {
-        let mut input = Input(self.body);
+    /// Decodes the value. Its compressed parts may expand to `expansion_max` bytes in all.
+    pub(crate) fn decode(self, expansion_max: usize) -> Result<Decoded<'a>, ReadError> {
+        let mut input = Input { bytes: self.body, expansion_max };
         let mut value_type = input.byte()?;
         if value_type == opcode::KEY_METADATA_OR_SLOT_IMPORT && self.dialect == Dialect::Redis {
             input.skip_key_metadata()?;
             value_type = input.byte()?;
         }
         let value = collections::reader(value_type, self.dialect)?(&mut input)?;
-        if value.is_empty_collection() || !input.0.is_empty() {
+        if value.is_empty_collection() || !input.bytes.is_empty() {
             return invalid("the payload is not exactly one value");
         }
         Ok(value)

@@ -32,7 +32,10 @@ impl Dht {
         let mut entries = replies::entries(replies).peekable();
         while let Some(first) = entries.next() {
             let conn = first.header.to.conn;
-            let Some(mut session) = self.clients.take(conn) else { continue };
+            let Some(mut session) = self.clients.take(conn) else {
+                self.clients.discard_replies(replies, first.start, first.end);
+                continue;
+            };
             self.deliver_entry(&mut session, replies, first, cx);
             while let Some(entry) = entries.next_if(|entry| entry.header.to.conn == conn) {
                 self.deliver_entry(&mut session, replies, entry, cx);

@@ -97,8 +97,8 @@ pub(crate) struct KeySurvey {
     database: u8,
     slot: Option<Slot>,
     within_slot: u64,
-    /// A uniform sample of the uses of keys, each with its database.
-    sample: Vec<(u8, Vec<u8>)>,
+    /// A uniform sample of the uses of keys, each with its database, its shortened name, and a hash of its whole name.
+    sample: Vec<(u8, Vec<u8>, u64)>,
     uses: u64,
     random: Rng,
 }
@@ -120,11 +120,12 @@ impl KeySurvey {
 
     /// Offers the use of a key to the sample.
     pub(crate) fn record_use(&mut self, database: u8, name: &[u8]) {
+        let used = || (database, shortened(name), state::hash::hash64(name, 0));
         self.uses += 1;
         if self.sample.len() < SAMPLE_MAX {
-            self.sample.push((database, shortened(name)));
+            self.sample.push(used());
         } else if let Some(replaced) = self.sample.get_mut(self.random.below(self.uses) as usize) {
-            *replaced = (database, shortened(name));
+            *replaced = used();
         }
     }
 
@@ -163,7 +164,7 @@ impl KeySurvey {
         for equal in
             self.sample.chunk_by(|one, other| one == other).filter(|equal| equal.len() >= occurrences_min)
         {
-            let (database, name) = equal[0].clone();
+            let (database, name, _) = equal[0].clone();
             let uses_per_second = (equal.len() as u64 * self.uses * 1000).div_ceil(divisor);
             self.report.hottest.push(HotKey { database, name, uses_per_second });
         }

@@ -72,6 +72,20 @@ fn a_long_reply_keeps_its_place_and_ignores_later_changes() {
 }
 
 #[test]
+fn a_short_range_of_a_large_list_counts_only_its_own_bytes_as_unread() {
+    let limits = dht::Limits { clients_memory: dht::MemoryShare::Bytes(16 << 20), ..dht::Limits::default() };
+    let mut simulation = Simulation::new(1, sim::Setup::new(crate::config(limits)));
+    let additions: Vec<_> = (0..8 * ELEMENTS).map(|n| Request::command(&CASES[0].1(n))).collect();
+    let mut observer = Connection::open(&mut simulation);
+    observer.ask(&mut simulation, &additions);
+    let reader = simulation.client();
+    simulation.stall(reader);
+    simulation.send(reader, "LRANGE list 0 299\r\n".repeat(60) + "SET last 1\r\n");
+    simulation.run_for(Duration::from_secs(1));
+    assert_eq!(observer.ask(&mut simulation, &[Request::command("GET last")])[0].number(), 1);
+}
+
+#[test]
 fn an_unread_reply_is_not_written_ahead() {
     for (_, add, reads) in CASES {
         let mut simulation =

@@ -34,6 +34,7 @@ const MORE_COMMANDS: &[&str] = &[
     "RPOPLPUSH $list $list",
     "RPUSH $list $blob $blob $blob $blob $blob",
     "HSET $hash $field $blob $field $blob f4 $blob f5 $blob f6 $blob",
+    "SETRANGE $string 70000 $blob",
     "SPOP $set",
     "SPOP $set $count",
     "SADD $set $blob $blob $blob $blob $blob",

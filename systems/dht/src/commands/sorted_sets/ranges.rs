@@ -95,11 +95,11 @@ pub(super) fn zrange(
             Order::Ascending => output.fill(elements, |element, into| layout.write(element, into)),
             Order::Descending => output.fill(elements.rev(), |element, into| layout.write(element, into)),
         };
-        left.is_empty()
+        left.len()
     };
-    if !step(set, &mut reply.first_step()) {
-        continue_later(key, keyspace, reply, move |set: &mut SortedSet, output| {
-            step(SortedSet::as_ref(set), output)
+    if let left @ 1.. = step(set, &mut reply.first_step()) {
+        continue_later(key, keyspace, reply, left, move |set: &mut SortedSet, output| {
+            step(SortedSet::as_ref(set), output) == 0
         });
     }
     Ok(())
@@ -127,11 +127,21 @@ pub(super) fn count(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
 pub(super) fn remove(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, by: By) -> Result {
     let interval = Interval::parse(args, 2, by, Order::Ascending)?;
-    keyspace.edit_sorted_set(args.key(1, keyspace), |set| {
+    let key = args.key(1, keyspace);
+    let is_whole = keyspace.edit_sorted_set(key, |set| {
         let ranks = interval.positions(set.as_ref(), Order::Ascending, 0);
         reply.count(ranks.len());
-        set.remove_range(ranks);
-    })
+        let is_whole = ranks.len() == set.as_ref().len();
+        if !is_whole {
+            set.remove_range(ranks);
+        }
+        is_whole
+    })?;
+    if is_whole {
+        // A removed key is freed in steps.
+        keyspace.remove(key);
+    }
+    Ok(())
 }
 
 /// Removes the first `count_max` elements in `order`, and writes them as an array.

@@ -5,7 +5,7 @@ use super::replies::write_entry;
 use crate::commands::args::Args;
 use crate::commands::long_replies::continue_later;
 use crate::keyspace::{Key, Keyspace};
-use crate::protocol::continuation::Output;
+use crate::protocol::continuation::{Output, STEP_BYTES};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::stream::{Entry, Id, Stream};
@@ -31,21 +31,18 @@ impl Selection {
             reply.array(0);
             return Ok(());
         };
-        self.count = self.count_in(stream);
+        self.count = stream.entries().count(self.start, self.end, self.count);
         reply.array(self.count);
-        if !self.write_some(stream, &mut reply.first_step()) {
-            continue_later(key, keyspace, reply, move |stream, output| self.write_some(stream, output));
+        // XREAD lists many streams in one reply. Once that is long, the further streams are written entirely in later steps.
+        if reply.check_length(STEP_BYTES).is_ok() {
+            self.write_some(stream, &mut reply.first_step());
+        }
+        if self.count > 0 {
+            continue_later(key, keyspace, reply, self.count, move |stream, output| {
+                self.write_some(stream, output)
+            });
         }
         Ok(())
-    }
-
-    fn count_in(&self, stream: &Stream) -> usize {
-        let entries = stream.entries();
-        if self.end >= stream.counters().last_id && entries.first().is_none_or(|first| self.start <= first.id)
-        {
-            return entries.len().min(self.count);
-        }
-        entries.range(self.start, self.end).take(self.count).count()
     }
 
     /// Writes the next entries and removes them from the selection. Returns whether none is left.

@@ -271,7 +271,6 @@ pub(super) fn xread(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     sources.retain(|source| source.has_reply);
     write_header(sources.len(), reply);
     for Source { key, after, .. } in sources {
-        reply.check_length(args.limits.reply_max)?;
         write_key(key, &mut reply.resp());
         let start = after.next().expect("the stream has a later entry");
         Selection { start, end: Id::MAX, count: read.count, is_reversed: false }

@@ -121,7 +121,7 @@ impl StreamRequests {
         }
         let key = &*self.key;
         let written = self.length + self.trimmed + self.deleted.len() as u64;
-        let added = self.entries_added.max(written).to_string();
+        let added = argument(self.entries_added.max(written));
         let max_deleted = text(self.max_deleted_id.min(self.last_id));
         (written > 0 || visit(&[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"", b""]))
             && visit(&[b"XSETID", key, &text(self.last_id), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", &max_deleted])
@@ -148,17 +148,22 @@ impl StreamRequests {
     }
 }
 
+/// Formats a counter. Commands accept only signed 64-bit numbers.
+fn argument(counter: u64) -> String {
+    counter.min(i64::MAX.cast_unsigned()).to_string()
+}
+
 impl Group {
     fn write(&self, key: &[u8], visit: &mut Visit<'_>) -> bool {
         let name = &*self.name;
-        let read = self.entries_read.map_or_else(|| "-1".to_owned(), |count| count.to_string());
+        let read = self.entries_read.map_or_else(|| "-1".to_owned(), argument);
         visit(&[b"XGROUP", b"CREATE", key, name, &text(self.last_id), b"ENTRIESREAD", read.as_bytes()])
             && self
                 .consumers
                 .iter()
                 .all(|consumer| visit(&[b"XGROUP", b"CREATECONSUMER", key, name, consumer]))
             && self.pending.iter().all(|Pending { id, consumer, time_ms, deliveries }| {
-                let [time, count] = [time_ms, deliveries].map(|number| number.to_string().into_bytes());
+                let [time, count] = [time_ms, deliveries].map(|number| argument(*number).into_bytes());
                 let options: [&[u8]; 6] = [b"TIME", &time, b"RETRYCOUNT", &count, b"FORCE", b"JUSTID"];
                 visit(&[[b"XCLAIM", key, name, consumer, b"0", &text(*id)], options].concat())
             })

@@ -68,7 +68,7 @@ pub(super) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     }
 }
 
-/// Removes `IDMP producer message`, `IDMPAUTO producer` and the default `KEEPREF` from XADD or XTRIM.
+/// Removes `IDMP producer message`, `IDMPAUTO producer`, the default `KEEPREF` and a `LIMIT` without effect from XADD or XTRIM.
 fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     let mut kept = Vec::with_capacity(words.len());
     let (start, mut rest) = words.split_at(words.len().min(2));
@@ -83,7 +83,10 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
             _ if is("KEEPREF") => (1, false),
             _ if is("NOMKSTREAM") => (1, true),
             Some(&(b"=" | b"~")) if is("MAXLEN") || is("MINID") => (3, true),
-            _ if is("MAXLEN") || is("MINID") || is("LIMIT") => (2, true),
+            _ if is("MAXLEN") || is("MINID") => (2, true),
+            // Redis logs approximate trimming as exact, and ignores its LIMIT in a replay.
+            _ if is("LIMIT") && kept.contains(&&b"="[..]) => (2, false),
+            _ if is("LIMIT") => (2, true),
             // Redis logs the ID of an entry that it has added. It logs a duplicate message too, but leaves its `*`.
             _ if has_producer && is("*") => return Translation::Nothing,
             _ => break,

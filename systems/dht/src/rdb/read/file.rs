@@ -60,7 +60,7 @@ impl RdbReader {
     /// # Errors
     /// If `bytes` ends within the record, the call can be repeated with more bytes.
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> core::result::Result<(RdbRecord<'a>, usize), ReadError> {
-        let mut input = Input(bytes);
+        let mut input = Input::new(bytes);
         let record = match self.version {
             Some(version) => self.read_record(&mut input, version)?,
             None => {
@@ -68,7 +68,7 @@ impl RdbReader {
                 RdbRecord::Nothing
             }
         };
-        let length = bytes.len() - input.0.len();
+        let length = bytes.len() - input.bytes.len();
         self.checksum = crc64(self.checksum, &bytes[..length]);
         Ok((record, length))
     }

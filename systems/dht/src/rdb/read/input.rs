@@ -45,13 +45,30 @@ impl Dialect {
 
 /// The bytes that have not been read yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Input<'a>(pub(super) &'a [u8]);
+pub(super) struct Input<'a> {
+    pub(super) bytes: &'a [u8],
+    /// The bytes that decompression and repeated field names may still add.
+    pub(super) expansion_max: usize,
+}
+
+/// The reason for refusing input that exceeds [`Input::expansion_max`].
+pub(crate) const TOO_LARGE: &str = "the value expands to more bytes than a request may have";
 
 impl<'a> Input<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, expansion_max: usize::MAX }
+    }
+
+    pub(super) fn expand(&mut self, bytes: usize) -> Result {
+        ensure(bytes <= self.expansion_max, TOO_LARGE)?;
+        self.expansion_max -= bytes;
+        Ok(())
+    }
+
     #[inline]
     pub(super) fn take(&mut self, count: u64) -> Result<&'a [u8]> {
-        let missing = count.saturating_sub(self.0.len() as u64);
-        self.0.split_off(..count as usize).ok_or(ReadError::Truncated(missing))
+        let missing = count.saturating_sub(self.bytes.len() as u64);
+        self.bytes.split_off(..count as usize).ok_or(ReadError::Truncated(missing))
     }
 
     #[inline]
@@ -81,7 +98,7 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn string(&mut self) -> Result<Cow<'a, [u8]>> {
-        let Some(0xc0..) = self.0.first() else {
+        let Some(0xc0..) = self.bytes.first() else {
             let length = self.length()?;
             return self.take(length).map(Cow::Borrowed);
         };
@@ -92,7 +109,9 @@ impl<'a> Input<'a> {
             3 => {
                 let packed_length = self.length()?;
                 let length = self.length()?;
-                let string = lzf::decompress(self.take(packed_length)?, length as usize);
+                let packed = self.take(packed_length)?;
+                self.expand(length as usize)?;
+                let string = lzf::decompress(packed, length as usize);
                 return string
                     .map_or_else(|| invalid("a compressed string is damaged"), |bytes| Ok(bytes.into()));
             }

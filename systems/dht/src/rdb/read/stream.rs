@@ -20,12 +20,11 @@ pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decod
     input.each(|input| {
         let base = input.string()?;
         ensure(base.len() == size_of::<Id>(), "a node of a stream has no ID")?;
-        let base = read_raw_id(&mut Input(&base))?;
+        let base = read_raw_id(&mut Input::new(&base))?;
         let block = input.string()?;
         let elements = Packing::Listpack.unpack(&block)?;
-        Node(&elements)
-            .read(base, block.len(), &mut stream)
-            .map_or_else(|| invalid("a node of a stream is damaged"), Ok)
+        let repeated = Node(&elements).read(base, block.len(), &mut stream);
+        repeated.map_or_else(|| invalid("a node of a stream is damaged"), |bytes| input.expand(bytes))
     })?;
     let length = input.length()?;
     let mut counters = Counters { last_id: read_id(input)?, max_deleted_id: Id::MIN, entries_added: length };
@@ -41,12 +40,13 @@ pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decod
         [Id::MIN].into_iter().chain(ids()).is_sorted_by(|a, b| a < b),
         "the IDs of a stream do not ascend",
     )?;
-    let greatest = ids().next_back().unwrap_or(Id::MIN).max(counters.max_deleted_id);
-    ensure(greatest <= counters.last_id, "a stream has an entry after its last ID")?;
     ensure(
-        (length..1 << 63).contains(&counters.entries_added),
-        "a stream has a wrong count of added entries",
+        ids().next_back().is_none_or(|id| id <= counters.last_id),
+        "a stream has an entry after its last ID",
     )?;
+    // XSETID can leave these counters inconsistent, and that must not make a whole file unreadable.
+    counters.max_deleted_id = counters.max_deleted_id.min(counters.last_id);
+    counters.entries_added = counters.entries_added.max(length);
     stream.counters = counters;
     input.each(|input| read_group(input, value_type, &stream).map(|group| stream.groups.push(group)))?;
     ensure(
@@ -72,7 +72,8 @@ struct Node<'e, 'a>(&'e [Element<'a>]);
 
 impl Node<'_, '_> {
     /// A node has the counts of its live and deleted entries, the fields of its first entry, a zero, and then the entries.
-    fn read(mut self, base: Id, bytes: usize, stream: &mut DecodedStream) -> Option<()> {
+    /// Returns the bytes of the field names that the entries repeat.
+    fn read(mut self, base: Id, bytes: usize, stream: &mut DecodedStream) -> Option<usize> {
         let live = self.count()?;
         let deleted = self.count()?;
         let shared_count = self.count()?;
@@ -105,7 +106,7 @@ impl Node<'_, '_> {
                 stream.entries.push(StreamEntry { id, names, first_value });
             }
         }
-        (self.0.is_empty() && stream.entries.len() - entries_before == live).then_some(())
+        (self.0.is_empty() && stream.entries.len() - entries_before == live).then_some(live * shared_bytes)
     }
 
     fn integer(&mut self) -> Option<i64> {
