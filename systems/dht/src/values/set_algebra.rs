@@ -92,7 +92,8 @@ mod tests {
             let bound = [400, 3000, 3000, 60_000][seed as usize % 4];
             let models = [0, 1, 2].map(|_| {
                 let member = |number: u64| {
-                    format!("m{number:0width$}", width = if number % 50 == 0 { 300 } else { 1 }).into_bytes()
+                    format!("m{number:0width$}", width = if number.is_multiple_of(50) { 300 } else { 1 })
+                        .into_bytes()
                 };
                 (0..random.between(bound / 2, 2 * bound))
                     .map(|_| member(random.below(bound)))

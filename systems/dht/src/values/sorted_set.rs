@@ -6,15 +6,15 @@
 mod large;
 mod leaf;
 mod members;
-mod run;
+mod packed_run;
 mod score;
 mod tree;
 
 use crate::values::{Collection, Type};
 use core::ops::Range;
 use large::Large;
-pub(crate) use run::Element;
-use run::Run;
+pub(crate) use packed_run::Element;
+use packed_run::Run;
 use score::EncodedScore;
 use state::table::{Object, Relocator};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(crate) enum SortedSetRef<'a> {
 
 impl<'a> SortedSetRef<'a> {
     /// The value of a key that does not exist.
-    pub(crate) const EMPTY: Self = Self::Packed(run::EMPTY);
+    pub(crate) const EMPTY: Self = Self::Packed(packed_run::EMPTY);
 
     /// The name that OBJECT ENCODING returns.
     pub(crate) fn encoding(self) -> &'static str {
@@ -93,7 +93,9 @@ impl<'a> SortedSetRef<'a> {
     pub(crate) fn range(self, ranks: Range<usize>) -> Iter<'a> {
         match self {
             Self::Packed(bytes) => Iter { ranks, run: Run::new(bytes), first: 0, large: None },
-            Self::Large(large) => Iter { ranks, run: Run::new(run::EMPTY), first: 0, large: Some(large) },
+            Self::Large(large) => {
+                Iter { ranks, run: Run::new(packed_run::EMPTY), first: 0, large: Some(large) }
+            }
         }
     }
 
@@ -119,7 +121,9 @@ impl<'a> SortedSetRef<'a> {
         {
             return large.count_below(Element { member, ..first });
         }
-        run::partition_point(self.len(), |rank| self.get(rank).is_some_and(|element| element.member < member))
+        packed_run::partition_point(self.len(), |rank| {
+            self.get(rank).is_some_and(|element| element.member < member)
+        })
     }
 
     /// Visits about `count` elements, or all elements of a packed set. Returns the next cursor, or 0 at the end.
@@ -200,7 +204,7 @@ pub(crate) enum SortedSet {
 
 impl Default for SortedSet {
     fn default() -> Self {
-        Self::unpack(run::EMPTY)
+        Self::unpack(packed_run::EMPTY)
     }
 }
 
@@ -226,7 +230,7 @@ impl SortedSet {
         let found = SortedSetRef::Packed(bytes).rank(element.member);
         match found {
             Some((_, score)) if score == element.score => return Some(score),
-            Some((rank, _)) => _ = run::remove(bytes, rank..rank + 1),
+            Some((rank, _)) => _ = packed_run::remove(bytes, rank..rank + 1),
             None => {}
         }
         let score = EncodedScore::new(element.score);
@@ -235,7 +239,7 @@ impl SortedSet {
         if run.len() < PACKED_LEN_MAX && size <= PACKED_BYTES_MAX {
             let rank = run.partition_point(|other| other < element);
             bytes.resize(size, 0);
-            run::insert(bytes, rank, &score, element.member);
+            packed_run::insert(bytes, rank, &score, element.member);
         } else {
             let mut large = Large::new(seed);
             SortedSetRef::Packed(bytes).iter().chain([element]).for_each(|element| _ = large.insert(element));
@@ -258,7 +262,7 @@ impl SortedSet {
     pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
         match self {
             Self::Packed(bytes) => {
-                let size = run::remove(bytes, ranks);
+                let size = packed_run::remove(bytes, ranks);
                 bytes.truncate(size);
             }
             Self::Large(large) => Arc::make_mut(large).remove_range(ranks),

@@ -51,7 +51,7 @@ impl Rules {
 
 /// The arguments of XCLAIM.
 #[derive(Debug)]
-struct Claim {
+struct ClaimRequest {
     rules: Rules,
     ids: Vec<Id>,
     /// An entry that is not pending is claimed too.
@@ -60,7 +60,7 @@ struct Claim {
     last_id: Id,
 }
 
-impl Claim {
+impl ClaimRequest {
     fn parse(args: &Args<'_>, now_ms: u64) -> Result<Self> {
         let rules = Rules::parse(args, now_ms, "XCLAIM")?;
         let ids = args.from(5).map_while(|word| parse::id(word).ok()).collect();
@@ -124,7 +124,7 @@ pub(super) fn xclaim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     keyspace.edit_stream(args.key(1, keyspace), |editor| {
         let stream = editor.stream();
         let group = existing_group(args, stream)?;
-        let Claim { rules, ids, is_forced, last_id } = Claim::parse(args, now_ms)?;
+        let ClaimRequest { rules, ids, is_forced, last_id } = ClaimRequest::parse(args, now_ms)?;
         // An ID that is repeated is claimed again, starting from its new delivery.
         let mut claimed = BTreeMap::new();
         let (mut entries, mut deleted) = (Vec::new(), Vec::new());

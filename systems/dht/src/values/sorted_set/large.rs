@@ -1,7 +1,7 @@
 //! A large sorted set, which keeps its map of members and its tree consistent.
 
 use super::members::Members;
-use super::run::Element;
+use super::packed_run::Element;
 use super::score::EncodedScore;
 use super::tree::Tree;
 use crate::values::field_table::FieldSearch;

@@ -1,6 +1,6 @@
 //! The allocations of the tree's leaves. A leaf is a [run] with a little spare capacity, directly after its reference counts.
 
-use super::run::{self, Run};
+use super::packed_run::{self, Run};
 use core::ops::Range;
 use prefetch_index::prefetch_index;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) fn resize_leaf(leaf: &mut Arc<[u8]>, size: usize, bytes: &mut usize) 
 
 /// Removes elements from a leaf, and shrinks it if much of it is then unused.
 pub(super) fn remove_from_leaf(leaf: &mut Arc<[u8]>, indexes: Range<usize>, bytes: &mut usize) {
-    let size = run::remove(Arc::make_mut(leaf), indexes);
+    let size = packed_run::remove(Arc::make_mut(leaf), indexes);
     if leaf.len() - size >= LEAF_STEP + LEAF_STEP / 2 {
         resize_leaf(leaf, size, bytes);
     }

@@ -4,7 +4,7 @@
 //! alias, so ranges read only the leaves. The alias of a long member is a *handle*: the byte `HANDLE_MARK` and a keyed hash. The map
 //! stores such a member after its score, and that is the only copy. A member that begins with `HANDLE_MARK` is treated as long.
 
-use super::run::Element;
+use super::packed_run::Element;
 use super::score::{self, EncodedScore};
 use crate::values::field::Field;
 use crate::values::field_table::{FieldSearch, FieldTable};

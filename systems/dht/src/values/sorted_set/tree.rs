@@ -5,7 +5,7 @@
 
 use super::leaf::{ARC_HEADER, LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
-use super::run::{self, Element, Run};
+use super::packed_run::{self, Element, Run};
 use super::score::EncodedScore;
 use core::ops::Range;
 use state::table::Relocator;
@@ -150,7 +150,7 @@ impl Subtree {
                 if size > leaf.len() {
                     resize_leaf(leaf, size, bytes);
                 }
-                run::insert(Arc::make_mut(leaf), index, score, alias);
+                packed_run::insert(Arc::make_mut(leaf), index, score, alias);
             }
             Node::Branch(children) => {
                 let children = Arc::make_mut(children);
@@ -222,7 +222,7 @@ impl Subtree {
                 *bytes -= next.bound.bytes();
                 let size = Run::new(leaf).size() + Run::new(&other).size();
                 resize_leaf(leaf, size, bytes);
-                run::append(Arc::make_mut(leaf), Run::new(&other));
+                packed_run::append(Arc::make_mut(leaf), Run::new(&other));
             }
             (Node::Branch(children), Node::Branch(others)) => {
                 let mut others = Arc::unwrap_or_clone(others);
@@ -295,7 +295,8 @@ fn merge_if_sparse(children: &mut Vec<Subtree>, index: usize, bytes: &mut usize)
 
 impl Default for Tree {
     fn default() -> Self {
-        let root = Subtree { bound: Bound::default(), len: 0, node: Node::Leaf(new_leaf(run::EMPTY, 1)) };
+        let root =
+            Subtree { bound: Bound::default(), len: 0, node: Node::Leaf(new_leaf(packed_run::EMPTY, 1)) };
         Self { bytes: root.own_bytes(), root }
     }
 }
