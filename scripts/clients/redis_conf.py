@@ -168,6 +168,14 @@ def test_only_the_first_start_loads_the_file_that_redis_would_load():
             assert redis_files(home) == files
 
 
+def test_a_redis_conf_allows_values_as_long_as_redis_does():
+    with directory() as home:
+        conf = SOCKET_ONLY + "dir .\n"
+        run_redis(home, conf, ["SETBIT", "bitmap", 200_000_000, 1], ["SAVE"])
+        with Dht(home, conf) as dht:
+            assert dht.client().setbit("bitmap", 200_000_000, 0) == 1
+
+
 def test_a_first_start_that_was_interrupted_loads_again():
     conf = SOCKET_ONLY + "dir .\n"
     for leftover in ("core-0.snapshot.new", "core-0.snapshot"):

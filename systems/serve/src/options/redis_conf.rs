@@ -74,6 +74,10 @@ const REDIS_FILES: &str = "redis-files";
 /// Limits for which Redis allows more than the option does, with the option's maximum. Larger values are reduced to it.
 const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
 
+/// The settings that determine which of Redis's files the first start loads.
+const FILE_SETTINGS: [&str; 6] =
+    ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated"];
+
 /// A setting's [plain name](plain_name) and its value.
 pub(super) type Setting = (String, String);
 
@@ -134,6 +138,7 @@ pub(super) fn options(
                 None => option(&name, &value),
             },
             REDIS_FILES => {}
+            _ if is_redis_conf && FILE_SETTINGS.contains(&&*name) => {}
             _ if is_without_option(&name) => ignored.push(name),
             _ if is_redis_conf => match CRITICAL.iter().find(|known| is_misspelling(&name, known)) {
                 Some(known) => return Err(format!("there is no setting {name}; did you mean {known}?")),

@@ -94,10 +94,12 @@ impl File {
         if let Some(socket) = self.get("unixsocket").filter(|path| !path.is_empty()) {
             self.set("unixsocket", self.path(socket).display().to_string());
         }
-        let stored =
-            ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated"];
-        let stored =
-            stored.map(|name| self.get(name).map_or(String::new(), |value| format!("{name} {value}")));
+        if self.get("proto-max-bulk-len").or(self.get("max-value")).is_none() {
+            // This is the default of Redis, so its data may have such values.
+            self.set("proto-max-bulk-len", "512mb".to_owned());
+        }
+        let stored = super::FILE_SETTINGS
+            .map(|name| self.get(name).map_or(String::new(), |value| format!("{name} {value}")));
         self.set(REDIS_FILES, stored.join("\n"));
         let acl = std::mem::take(&mut self.acl);
         acl.apply(&mut self.settings)?;

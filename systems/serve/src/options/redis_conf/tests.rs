@@ -16,6 +16,7 @@ const OPTIONS: &[&str] = &[
 fn convert(text: &str) -> Result<String, String> {
     let (options, ignored) = options(read(text)?, |name| OPTIONS.contains(&name))?;
     let options = options.iter().filter(|(name, _)| name != "cluster-enabled" && name != REDIS_FILES);
+    let options = options.filter(|(name, value)| (&**name, &**value) != ("proto-max-bulk-len", "512mb"));
     let options: Vec<String> = options.map(|(name, value)| format!("{name}={value}")).collect();
     Ok(format!("{} | {}", options.join(" "), ignored.join(", ")))
 }
@@ -42,6 +43,7 @@ fn settings_become_options() {
     check("requirepass \"a:b \"", "requirepass=a:b  | ");
     check("loglevel NOTICE\ntls-port 0\nrequirepass \"\"", "log-level=notice | tls-port");
     check("port 0\nunixsocket a.sock\ndir /d", "port=none unixsocket=/d/a.sock dir=/d | ");
+    check("dbfilename a.rdb\naof-load-truncated no", " | ");
     check("proto-max-bulk-len 1gb", "proto-max-bulk-len=536870912 | proto-max-bulk-len above 536870912");
 }
 

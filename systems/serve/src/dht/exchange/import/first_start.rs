@@ -54,7 +54,7 @@ impl<'a> RedisFiles<'a> {
         let count = self.convert(&path, snapshot, config).map_err(|error| {
             ExitError::unreadable(format!(
                 "{}. Nothing was loaded. Correct this and start again, or move the files of Redis away to start without \
-                 keys; `dht import` can then load the keys that are usable",
+                 keys. If the files are intact, `dht import` can then load the keys that dht supports",
                 error.sentence
             ))
         })?;
