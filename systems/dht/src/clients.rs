@@ -53,7 +53,7 @@ pub(crate) struct Clients {
     accepted: u64,
     /// Clients that sent SHUTDOWN. They get no reply, and their connections are closed when the process exits.
     shutdown_requested_by: Vec<ReplyTo>,
-    /// A connection to another node is full. Framed text is not read, because it might have to be forwarded.
+    /// The output buffer of a connection to another node is full. Framed text is not read, because it might have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
     is_log_congested: bool,
     /// A client's next request is read only when the previous one has its reply.
@@ -124,8 +124,8 @@ impl Clients {
         true
     }
 
-    /// Takes a session out in order to read its requests. `input` is the number of available bytes. The caller must then call
-    /// [`end_reading`](Self::end_reading).
+    /// Takes a session out of [`Sessions`] in order to read its requests. `input` is the number of available bytes. The caller must then
+    /// call [`end_reading`](Self::end_reading).
     #[inline]
     pub(crate) fn begin_reading(
         &mut self,
@@ -239,7 +239,7 @@ impl Clients {
         self.release(session, cx);
     }
 
-    /// Takes a session out. The caller must return it with [`release`](Self::release).
+    /// Takes a session out of [`Sessions`] for the current event. The caller must return it with [`release`](Self::release).
     #[inline]
     pub(crate) fn take(&mut self, conn: ConnId) -> Option<Box<Session>> {
         self.sessions.take(conn)
@@ -251,7 +251,8 @@ impl Clients {
         self.sessions.abandoned_watches.pop()
     }
 
-    /// Takes over the copies of collections between two marks of `source`, for a client that has disconnected.
+    /// Discards the replies between two marks of `source`, because their client has disconnected. The copies of collections that those
+    /// replies hold are kept so that they can be freed later.
     pub(crate) fn discard_replies(&mut self, source: &Buffer, from: Mark, to: Mark) {
         self.sessions
             .unused_copies
@@ -375,13 +376,14 @@ impl Clients {
         }
     }
 
-    /// Returns the lines of CLIENT LIST, except for a session that is currently taken out.
+    /// Returns the lines of CLIENT LIST. A session that is currently taken out of [`Sessions`] is omitted.
     pub(crate) fn list(&self, filter: &ClientFilter, now: Instant) -> String {
         let selected = self.sessions.iter().filter(|session| session.info.matches(filter));
         selected.map(|session| session.describe(now, self.shard.core.0)).collect()
     }
 
-    /// Executes CLIENT KILL on all sessions except one that is currently taken out. Returns how many were closed.
+    /// Executes CLIENT KILL on all sessions except the one, if any, that is currently taken out of [`Sessions`]. Returns how many were
+    /// closed.
     pub(crate) fn kill(&mut self, filter: &ClientFilter, cx: &mut impl Context) -> usize {
         let killed = self.sessions.conns(|session| session.info.matches(filter));
         killed.iter().for_each(|conn| self.disconnect(*conn, cx));

@@ -20,7 +20,7 @@ pub(crate) struct Cluster {
     shard: ShardInfo,
     placement: Placement,
     pub(crate) own_slots: SlotSet,
-    /// The owning core of each slot. It is smaller than `placement`, and can be prefetched.
+    /// The owning core of each slot. This table is smaller than `placement`, and its entries can be prefetched.
     cores: Box<[CoreId]>,
     /// Static nodes that share the keys; empty when this node has all of them.
     nodes: Vec<Node>,

@@ -115,14 +115,15 @@ pub struct Limits {
     /// The maximum size of a reply that can be much longer than the data (MGET, HMGET, HRANDFIELD, KEYS), in bytes. A
     /// larger reply is an error. It must be below the runtime's `output_max`.
     pub reply_max: usize,
-    /// Bytes that keys and values may cost on this node (`maxmemory`); 0 for no limit. A write that would exceed the limit
+    /// The maximum memory for keys and values on this node, in bytes (`maxmemory`); 0 for no limit. A write that would exceed the limit
     /// evicts keys first. If the policy allows none to be evicted, it gets
     /// `-OOM command not allowed when used memory > 'maxmemory'.`
     pub memory_max: u64,
     /// The limits on one client's unread replies (`client-output-buffer-limit`).
     pub output: OutputLimits,
     /// The limit on the unread replies of all clients of this node (`maxmemory-clients`). Near the limit, the clients
-    /// with the most unread replies are paused until they read. Cores broadcast their totals as for `clients_max`.
+    /// with the most unread replies are paused until they read. Cores broadcast their totals in the same way as their client counts for
+    /// `clients_max`.
     pub clients_memory: MemoryShare,
     /// Which keys are evicted (`maxmemory-policy`).
     pub policy: EvictionPolicy,

@@ -2,7 +2,7 @@
 //!
 //! A command on one key is executed at once if this core owns the key, and is otherwise added to the turn's batch for the owner.
 //! Everything else is a [`transaction`]: a command or an EXEC on several cores, or a command that finds its slot locked.
-//! This layer does not know sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
+//! This layer has no access to sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
 
 mod durability;
 mod exec;
@@ -57,7 +57,7 @@ pub(crate) struct Engine {
     limits: Limits,
     encoding: EncodingParameters,
     pub(crate) cluster: Cluster,
-    /// `None` while a transaction has borrowed it. The whole core is locked then.
+    /// `None` while a transaction has borrowed the store. The whole core is locked then.
     store: Option<Box<Store>>,
     /// The store's statistics as they were when it was last lent.
     lent_stats: StoreStats,
@@ -227,7 +227,7 @@ impl Engine {
         }
     }
 
-    /// Handles a shipment. Replies are returned, because they are for the clients of this core.
+    /// Handles a shipment. If it contains replies, they are returned so that the caller can deliver them to this core's clients.
     pub(crate) fn on_shipment(
         &mut self,
         from: CoreId,
@@ -247,7 +247,7 @@ impl Engine {
         None
     }
 
-    /// Sends everything that the turn has gathered.
+    /// Sends everything that was queued for sending during this turn of the event loop.
     pub(crate) fn end_turn(&mut self, cx: &mut impl DhtContext) {
         self.schedule_snapshot_step(cx);
         self.send_effects();
@@ -284,7 +284,7 @@ impl Engine {
 
 const AT_HOME: &str = "the store is not lent while its core is unlocked";
 
-/// Calls the function of a data command. Clients and transactions all come through here.
+/// Calls the function of a data command. Both single requests and transactions execute their commands through this function.
 #[inline]
 fn call(
     request: &Request<'_>,

@@ -2,8 +2,8 @@
 //!
 //! Every core sends the effects of a turn to the [`sequencer`] on core 0, which appends them to one log in the order of
 //! their arrival. Delivery between cores is causal, so that order never puts an effect before one that it could depend on. A
-//! transaction is executed by one core, so all its effects are in one batch and therefore in one record. Whatever a crash keeps of
-//! the log is thus a prefix of the history that ends between commands, and recovery has nothing to undo.
+//! transaction is executed by one core, so all its effects are in one batch and therefore in one record. The part of the log that survives
+//! a crash is thus a prefix of the history that ends between commands, and recovery has nothing to undo.
 
 pub mod export;
 pub mod import;

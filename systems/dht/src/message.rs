@@ -81,12 +81,12 @@ pub enum ToSequencer {
     RequestSnapshot {
         /// Identifies the client on the sender.
         waiter: u64,
-        /// The client waits for the end, so the cores do not pause between steps.
+        /// The client waits until the snapshot is complete, so the cores do not pause between steps.
         is_urgent: bool,
         /// If a snapshot is in progress, another one follows it.
         is_scheduled: bool,
     },
-    /// A client has asked for a snapshot although there is no data directory, which INFO shows as a failure on all cores.
+    /// A client has asked for a snapshot although there is no data directory. INFO then reports a failed snapshot on all cores.
     NoDataDirectory,
     /// The process is ending, and the sender's clients have no more requests.
     Drained {
@@ -117,7 +117,7 @@ pub enum FromSequencer {
         error: Option<StorageError>,
         took_ms: u64,
     },
-    /// All cores have drained, and everything that the durability requires has been handed to the runtime.
+    /// All cores have drained, and all data that the durability level requires has been handed to the runtime.
     Stopped,
 }
 

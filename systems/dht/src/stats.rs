@@ -128,7 +128,8 @@ impl Stats {
         self.counters.count_errors(error.text().split(' ').next().unwrap_or_default(), 1);
     }
 
-    /// Records a request that is about to be executed, and that was read on core `from` or in an earlier event.
+    /// Records a request that is about to be executed. The request was either forwarded by core `from`, or read by this core in an earlier
+    /// event.
     #[inline]
     pub(crate) fn work_for_core(&mut self, request: &Request<'_>, from: CoreId) {
         // A request that the current event has read is counted already.

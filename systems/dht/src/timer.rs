@@ -12,7 +12,7 @@ pub(crate) enum Timer {
     IdleClients,
     /// Resumes clients that had used up their share of a turn.
     NextTurn,
-    /// Appends the effects that wait under `batch`.
+    /// Appends the buffered effects to the log under `--durability batch`.
     Log,
     /// Resumes commands that were paused because a turn had produced too many effects.
     Resume,

@@ -1,4 +1,4 @@
-//! Enforces `maxclients`, and tracks the client load of other cores for it and for `maxmemory-clients`.
+//! Enforces `maxclients`. Also tracks the client load of the other cores, which both `maxclients` and `maxmemory-clients` need.
 //!
 //! Both limits apply to the whole node, but each core has its own clients. Querying the other cores for every decision
 //! would cost a round trip, so each core broadcasts its numbers whenever they have changed significantly.
@@ -77,7 +77,7 @@ impl ClientCounts {
     }
 }
 
-/// Closes a connection over the limit, with an error.
+/// Sends an error to a connection that exceeds `maxclients`, and closes it.
 pub(super) fn reject(conn: ConnId, is_framed: bool, cx: &mut impl Context) {
     let text = "max number of clients reached";
     let mut bytes = Vec::new();

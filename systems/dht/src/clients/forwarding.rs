@@ -1,5 +1,5 @@
-//! Flow control for the requests of one client that other cores execute: how many may be in flight, and which replies
-//! the next send waits for.
+//! Flow control for the requests of one client that other cores execute: how many may be in flight, and which replies must arrive before
+//! the next write to the client's connection.
 //!
 //! The length of a reply is not known when its request is forwarded. So the number of outstanding requests starts small, grows with
 //! each reply, and shrinks when a reply is long.
@@ -16,9 +16,9 @@ const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct Forwarding {
     window: usize,
-    /// The requests that the current event has forwarded.
+    /// The number of requests that the current event has forwarded.
     in_event: usize,
-    /// The replies that must arrive before the next send.
+    /// The number of replies that must arrive before the next write to the client's connection.
     awaited: usize,
 }
 

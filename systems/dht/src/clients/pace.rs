@@ -21,8 +21,8 @@ pub(super) struct Pace {
     stop_at: usize,
     /// The client is resumed in the next turn.
     pub(super) waits_for_turn: bool,
-    /// While the client must read to make progress: the total bytes that it has accepted, and when that total last
-    /// changed.
+    /// The total bytes that the client has accepted, and the time at which that total last changed. This is set only while the client
+    /// cannot make progress without reading its replies.
     stuck: Option<(u64, Instant)>,
     /// The time since which the client's waiting replies have exceeded the soft limit.
     over_since: Option<Instant>,
@@ -59,7 +59,8 @@ impl Pace {
         self.stuck = None;
     }
 
-    /// Whether a client that must read has accepted no bytes for `timeout`. `taken` is the total since it connected.
+    /// Whether the client has accepted no bytes for `timeout`, although it has replies to read. `taken` is the number of bytes that it has
+    /// accepted since it connected.
     pub(super) fn is_stuck(&mut self, now: Instant, taken: u64, timeout: Duration) -> bool {
         let (_, since) = *self.stuck.insert(match self.stuck {
             Some(before) if before.0 == taken => before,

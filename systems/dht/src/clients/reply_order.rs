@@ -13,7 +13,7 @@ const CAPACITY_MAX: usize = 1024 * 1024;
 /// Once the withheld replies reach this many bytes, they are sent without waiting for forwarded requests.
 const WITHHELD_MAX: usize = 16 * 1024;
 
-/// The replies of one event that are next in order.
+/// Buffers the replies of one event that can be sent at once, because no earlier reply is missing.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyWriter {
     pub(crate) buffer: Buffer,
@@ -45,7 +45,7 @@ impl ReplyWriter {
         }
     }
 
-    /// Adds the reply for a ticket, which is between two marks of `source`.
+    /// Adds the reply for a ticket. The reply's bytes are between two marks of `source`.
     #[inline]
     pub(crate) fn complete(
         &mut self,

@@ -80,9 +80,9 @@ pub(crate) struct Multi {
     pub(crate) queued: Queued,
     /// The database that the next queued command uses.
     pub(crate) database: u8,
-    /// The queued requests that concern the connection or the server and not keys.
+    /// The queued connection and server commands, which do not access keys.
     pub(crate) deferred: Buffer,
-    /// Some command needs more than keys of this core.
+    /// At least one queued command needs something other than individual keys of this core.
     pub(crate) needs_transaction: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
@@ -261,8 +261,8 @@ impl Session {
         self.unread_at_shutdown = if self.has_unread { left } else { 0 };
     }
 
-    /// Marks the input that was left unread by a block, so that it is still read during the shutdown. Later input is
-    /// read only if it arrives together with the last of those bytes.
+    /// Records how much input was left unread because the session was blocked, so that this input is still read during the shutdown. Later
+    /// input is read only if it arrives together with the last of those bytes.
     pub(super) fn begin_shutdown(&mut self) {
         self.unread_at_shutdown = if self.has_unread { self.unread } else { 0 };
     }

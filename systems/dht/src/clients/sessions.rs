@@ -1,4 +1,4 @@
-//! All sessions of a core.
+//! All sessions of a core. While an event works on a session, that session is temporarily taken out of the collection.
 
 use crate::clients::session::Session;
 use crate::execution::transaction::WatchedKeys;

@@ -1,7 +1,7 @@
 //! Handles clients that read replies more slowly than they send requests. Most libraries read nothing until they have
 //! sent a whole pipeline.
 //!
-//! Their requests are still executed, and the replies wait in memory. At the memory limits, a client is paused until it
+//! The requests of such a client are still executed, and the replies wait in memory. At the memory limits, a client is paused until it
 //! reads. If it will not read before it has sent everything, both sides are deadlocked, so a paused client that accepts
 //! no bytes for a long time is closed.
 
@@ -24,7 +24,7 @@ const STUCK_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 const STUCK_IN_LONG_REPLY_MAX: Duration = Duration::from_secs(60);
 
 impl Clients {
-    /// How many bytes of replies may be written for a client now. At 0 it has to read first.
+    /// How many bytes of replies may be written for a client now. If the result is 0, the client must read its waiting replies first.
     #[inline]
     pub(super) fn reply_room(&self, session: &Session, cx: &impl Context) -> usize {
         let room = if session.waiting.is_empty() { cx.writable_bytes(session.conn) } else { 0 };
@@ -51,8 +51,8 @@ impl Clients {
         if session.is_node { limits.replica } else { limits.normal }
     }
 
-    /// Resumes a paused client. If it has already had this turn, it is resumed in the next. If there is no room for its
-    /// replies, it stays paused until it reads.
+    /// Resumes a paused client. If its requests were already read in this turn of the event loop, it is resumed in the next turn. If there
+    /// is no room for its replies, it stays paused until it reads.
     pub(super) fn try_resume(&mut self, session: &mut Session, cx: &mut impl Context) {
         if self.reply_room(session, cx) == 0 {
             self.arm_timer(cx);

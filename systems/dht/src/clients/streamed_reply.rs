@@ -10,7 +10,7 @@ impl Clients {
         self.sessions.get(conn).is_some()
     }
 
-    /// Whether a client has room for another part. If it has not, the service gets `on_writable` later.
+    /// Whether a client's connection has room for another part. If it has no room, the service gets `on_writable` later.
     pub(crate) fn has_room(&self, conn: ConnId, cx: &impl Context) -> bool {
         self.sessions.get(conn).is_some_and(|session| session.waiting.is_empty())
             && cx.writable_bytes(conn) > 0

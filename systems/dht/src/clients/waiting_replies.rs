@@ -3,7 +3,7 @@
 //!
 //! Small replies are packed into large pieces, so that a million five-byte replies do not need a million entries. Each
 //! piece is moved to the runtime without a copy, and freed once it is sent. The rest of a
-//! [long reply](crate::protocol::continuation) is written only when its turn has come and the connection has room.
+//! [long reply](crate::protocol::continuation) is written only when all earlier replies have been sent and the connection has room.
 
 use crate::protocol::buffer::Marked;
 use machine::reply_queue::Piece;
@@ -32,9 +32,9 @@ struct Pieces {
 
 #[derive(Debug, Default)]
 struct LongReplies {
-    /// The continuations whose markers are among the pieces, or still wait for earlier replies.
+    /// The continuations of unfinished long replies. The marker of each is either among the pieces or still waiting for earlier replies.
     unfinished: VecDeque<Marked>,
-    /// The sum of their charges.
+    /// The total bytes that the continuations in `unfinished` count towards the limits on unread replies.
     bytes: usize,
     unused_copies: Vec<Box<dyn Object>>,
 }
@@ -106,7 +106,7 @@ impl WaitingReplies {
         }
     }
 
-    /// Moves the copies of finished replies to `into`.
+    /// Moves the copies of collections from which finished long replies were written to `into`.
     #[inline]
     pub(super) fn take_unused_copies(&mut self, into: &mut Vec<Box<dyn Object>>) {
         if let Some(long) = &mut self.long_replies {
@@ -115,7 +115,7 @@ impl WaitingReplies {
         }
     }
 
-    /// Returns the copies of all long replies, for a connection that has closed.
+    /// Returns the copies of collections that all long replies hold. It is called when the connection has closed.
     pub(super) fn into_copies(self) -> impl Iterator<Item = Box<dyn Object>> {
         let LongReplies { unfinished, unused_copies, .. } =
             self.long_replies.map(|long| *long).unwrap_or_default();
@@ -124,7 +124,8 @@ impl WaitingReplies {
 }
 
 impl LongReplies {
-    /// If the first piece is a marker, returns the next bytes of its continuation. The last of them remove the marker.
+    /// If the first piece is a marker, returns the next bytes of its continuation. The marker is removed when the continuation's last bytes
+    /// are returned.
     fn write_some(&mut self, pieces: &mut Pieces) -> Option<Blob> {
         let first = pieces.whole.front().filter(|piece| Marked::may_be_marker(piece))?;
         let index = self.unfinished.iter().position(|marked| marked.is_marked_by(first))?;

@@ -43,7 +43,7 @@ pub(super) struct View<'a> {
     pub(super) config: &'a Config,
     pub(super) shard: ShardInfo,
     pub(super) is_at_core_port: bool,
-    /// The address of this node that the client has connected to, where it is known.
+    /// The local address to which the client has connected, if it is known.
     pub(super) host: Option<IpAddr>,
 }
 
@@ -175,7 +175,8 @@ impl View<'_> {
         shared.into_iter().chain(owners.into_iter().map(|owner| (owner, None))).collect()
     }
 
-    /// Returns the owners of slots. This node is one owner, or with `names_cores` one for each core.
+    /// Returns the owners of slots. If `names_cores` is true, each core of this node is a separate owner. Otherwise the whole node is one
+    /// owner.
     fn owners_as(&self, names_cores: bool) -> Vec<Owner> {
         let own_id = self.own_id();
         let mut owners: Vec<Owner> = Vec::new();

@@ -37,8 +37,9 @@ impl fmt::Debug for Users {
 }
 
 impl Users {
-    /// Reads lines of `user:password`, or of a password alone, which belongs to the default user. Lines that are empty or begin with `#`
-    /// are skipped. A password that contains a colon must be preceded by `user:`. A user may have several passwords, on several lines.
+    /// Parses credentials. Each line is either `user:password` or only a password, which then belongs to the default user. Lines that are
+    /// empty or begin with `#` are skipped. A password that contains a colon must be preceded by `user:`. A user may have several
+    /// passwords, on several lines.
     ///
     /// # Errors
     /// Returns a message if a line is invalid or there is no user.

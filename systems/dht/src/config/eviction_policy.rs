@@ -7,7 +7,7 @@ pub(crate) const SAMPLES: usize = 5;
 
 macro_rules! policies {
     ($($(#[$about:meta])* $policy:ident = $name:literal,)*) => {
-        /// Which key is evicted for a write that needs its memory.
+        /// Determines which key is evicted when a write would exceed the memory limit.
         #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
         pub enum EvictionPolicy {
             $($(#[$about])* $policy,)*

@@ -1,7 +1,7 @@
 //! Parameters of CONFIG GET and CONFIG SET.
 //!
 //! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. For any other parameter
-//! it succeeds only if the value is already in effect, because applications often set one at start-up to be sure.
+//! it succeeds only if the value is already in effect, because applications often set a parameter at start-up as a precaution.
 
 use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
 use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
@@ -127,7 +127,7 @@ const SLOW_MAX: u32 = 65_536;
 /// Parameter names are truncated to this many bytes.
 const NAME_MAX: usize = 128;
 
-/// Returns `None` for a parameter that cannot change, if `value` is already in effect.
+/// Parses the new value of one parameter. Returns `None` if the parameter cannot change but `value` is already in effect.
 fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result<Option<ConfigChange>> {
     let text = String::from_utf8_lossy(value);
     let not_memory = || failed(name, "argument must be a memory value");

@@ -1,5 +1,5 @@
-//! This core's side of the log: it sends each turn's effects to the sequencer and, under `sync`, holds the replies that a power cut
-//! could make wrong.
+//! This core's side of the log: it sends each turn's effects to the sequencer and, under `sync`, holds back replies that depend on changes
+//! which are not yet durable.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -26,7 +26,7 @@ pub(super) struct HeldReplies(VecDeque<Held>);
 #[derive(Debug)]
 struct Held {
     batch: u64,
-    /// The core that has the clients.
+    /// The core to which the recipients of these replies are connected.
     home: CoreId,
     replies: Buffer,
 }

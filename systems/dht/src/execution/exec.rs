@@ -10,14 +10,15 @@ use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyFormat};
 
-/// Once the reply to an EXEC has this many bytes, further reads and long replies become an error. Its writes are still executed.
+/// Once the reply to an EXEC has this many bytes, each further read command, and each write with a long reply, returns an error instead of
+/// its result. The writes are still executed.
 pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
 /// The maximum length of a status or integer reply, in bytes.
 const SHORT_REPLY_MAX: usize = 64;
 
 impl Engine {
-    /// Executes data commands whose keys are here and not locked, for a client that watches no key. They need no transaction, because
-    /// nothing else runs on this core meanwhile.
+    /// Executes the queued data commands of a client that watches no key. All their keys must be on this core and unlocked. The commands
+    /// need no transaction, because nothing else runs on this core meanwhile.
     ///
     /// Returns whether the reply must be [held](Self::hold) until the log is durable.
     pub(crate) fn execute_queued(

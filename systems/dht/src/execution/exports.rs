@@ -15,12 +15,12 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::{CoreId, Instant};
 
-/// The maximum number of exports that run at once. Each one adds a copy to the first write of every key.
+/// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
 const EXPORTS_MAX: usize = 4;
 /// The maximum entries and bytes that one step scans.
 const STEP_ENTRIES: usize = 512;
 const STEP_BYTES: usize = 64 * 1024;
-/// The maximum bytes of the backlog in one part. Taking them costs nothing here, but the client's core computes their checksum.
+/// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute its checksum.
 const PART_BYTES: usize = 512 * 1024;
 /// The smallest limit on a core's backlog. The scan itself must not reach it.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
@@ -29,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_micros(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Exports {
-    /// The requests for the next step. An export has at most one of each kind.
+    /// The requests that the next step will handle. Each export has at most one request of each kind.
     requests: Vec<(ExportId, ExportRequest)>,
     /// The large keys of which only the beginning has been sent.
     writers: Vec<(ExportId, LargeKeyWriter)>,
@@ -109,7 +109,7 @@ impl Exports {
             export.scan_some(&store.databases, STEP_ENTRIES, STEP_BYTES);
         }
         let chunks = export.output.take(PART_BYTES);
-        // Nothing else can be sent during a large key, so the backlog is emptied first.
+        // The parts of a large key must not be interleaved with other keys, so the backlog is sent before a large key begins.
         let remaining = if export.output.bytes() > 0 || export.output.has_overflowed {
             Remaining::Keys
         } else if let Some(key) = export.output.large.pop() {

@@ -1,11 +1,11 @@
 //! Locks on the slots of this core, which a transaction holds while it visits other cores.
 //!
-//! A transaction locks its cores in ascending order. On each core it joins the queues of all its slots in one step. So it waits only
-//! for earlier transactions on this core and for higher cores, and there can be no deadlock. A lock on the whole store waits at a
-//! gate until all earlier locks are released, and all later ones wait behind it.
+//! A transaction locks its cores in ascending order. On each core it joins the queues of all its slots in one step. A transaction therefore
+//! waits only for transactions that reached this core earlier, and those need only higher cores afterwards, so there can be no deadlock. A
+//! lock on the whole store waits at a gate until all earlier locks are released, and all later locks wait behind it.
 //!
 //! Slots are locked instead of keys because that needs no copies, hashing or comparisons. Two unrelated keys share a slot with a
-//! probability of 1 in 16,384. Keys with the same hash tag always share one, but they are used together anyway.
+//! probability of 1 in 16,384. Keys with the same hash tag always share a slot, but they are used together anyway.
 
 use machine::Slab;
 use machine::id::Key;
@@ -21,9 +21,9 @@ pub(crate) enum Access {
     Store,
 }
 
-/// The locks of a core. Each has a waiter of type `T` until it is granted.
+/// The locks of a core. Each lock holds a waiter of type `T` until the lock is granted.
 ///
-/// Every lock belongs to a request that was read within its connection's limit of outstanding requests, which bounds their number.
+/// The number of locks is bounded, because every lock belongs to a request and each connection has a limit on outstanding requests.
 #[derive(Debug)]
 pub(super) struct Locks<T> {
     locks: Slab<Lock<T>>,
@@ -34,7 +34,7 @@ pub(super) struct Locks<T> {
     /// The oldest lock on the whole store, followed by every lock that was requested after it.
     gate: VecDeque<Key>,
     granted: VecDeque<Key>,
-    /// While this is set, everything counts as locked and no waiter gets its turn.
+    /// While this is set, everything counts as locked and no lock is granted.
     pub(super) is_paused: bool,
 }
 

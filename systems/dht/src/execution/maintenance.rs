@@ -17,7 +17,8 @@ const EXPIRY_WAIT_MIN: Duration = Duration::from_millis(10);
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of keys that one step evicts. Evicting them takes about a millisecond.
 const EVICTIONS_MAX: usize = 1024;
-/// The time from the last step that freed much memory until that memory is returned. It must exceed the allocator's purge delay.
+/// The delay between the last step that freed a large amount of memory and the return of that memory to the operating system. It must
+/// exceed the allocator's purge delay.
 const PURGE_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -37,7 +38,8 @@ impl Maintenance {
         self.compactor.next_table(store.databases.numbers().map(|database| store.databases.table(database)))
     }
 
-    /// Frees removed data or, when none is left, compacts the rest. Returns whether removed data is left.
+    /// Frees the memory of removed data. Once all of it is freed, compacts the live data instead. Returns whether some removed data has yet
+    /// to be freed.
     fn reclaim(&mut self, store: &mut Store, now: WallTime) -> bool {
         let had_garbage = store.has_garbage();
         let has_garbage = store.free_some();

@@ -1,8 +1,8 @@
 //! The memory limit of the node.
 //!
 //! Each core broadcasts its memory use whenever it has changed by a small fraction of the limit, so every core knows the total without a
-//! query. Redis evicts from all keys alike. To come close to that, the cores with the most evictable keys do the evicting, even if one
-//! large value on another core is most of the data.
+//! query. Redis chooses its victims from all keys with equal probability. To approximate that, eviction happens on the cores that have the
+//! most evictable keys, even if one large value on another core uses most of the memory.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -19,7 +19,7 @@ const EXCESS_SHARE: u64 = 64;
 
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
-    /// The last published use of each core. The entry of this core stays zero.
+    /// The memory use that each core last published. The entry of this core stays zero.
     cores: Vec<MemoryUse>,
     /// The sum of `cores`.
     others: MemoryUse,
@@ -79,7 +79,7 @@ impl Engine {
         (self.own_bytes() + self.memory.others.bytes + more).saturating_sub(self.limits.memory_max)
     }
 
-    /// Whether this core has about the average number of evictable keys or more. That is always true of some core.
+    /// Whether this core has at least roughly the average number of evictable keys. At least one core always meets this condition.
     fn has_most_evictable(&self) -> bool {
         let own = self.own_evictable();
         own > 0 && own * u64::from(self.shard.cores) * 8 >= (own + self.memory.others.evictable) * 7
@@ -100,7 +100,7 @@ impl Engine {
     /// Evicts keys to make room for a write.
     ///
     /// A write frees at most twice its own size and leaves the rest to the maintenance timer. Eviction therefore keeps up with
-    /// writes, and none of them waits long after the limit was lowered.
+    /// writes, and no write waits long after the limit was lowered.
     pub(super) fn make_room(&mut self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
         let excess = self.excess(needed);

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 /// A part of a parcel. The shipments from one core to another keep their order.
 #[derive(Debug)]
 pub(crate) enum Shipment {
-    /// Encoded [requests](crate::commands::request) on one key each, which the receiver owns.
+    /// Encoded [requests](crate::commands::request) that each access one key. The receiving core owns those keys.
     Requests(Buffer),
     /// Encoded [replies](crate::execution::replies) for clients of the receiver.
     Replies(Buffer),
@@ -23,7 +23,7 @@ pub(crate) enum Shipment {
     /// A transaction that needed strict order has been executed.
     EndStrictOrder,
     Log(LogInput),
-    /// The receiver has the client of this export.
+    /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
 }
 
@@ -44,7 +44,7 @@ pub(crate) enum ExportPart {
     Overflowed,
 }
 
-/// The data that the sender of an [`ExportPart`] still has.
+/// Describes the data that the sender of an [`ExportPart`] has yet to send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Remaining {
     /// The next part must come from the same core.
@@ -83,7 +83,7 @@ impl Shipment {
 pub(crate) struct Outbox {
     own: CoreId,
     destinations: Vec<Destination>,
-    /// The other cores for which something may have been gathered.
+    /// The other cores for which something may have been queued in this turn.
     touched: Vec<CoreId>,
 }
 

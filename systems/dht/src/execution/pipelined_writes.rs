@@ -5,9 +5,9 @@
 //! earlier one.
 //!
 //! That is possible only if the pipeline's core sent the earlier write after the transaction began. Delivery between cores is causal,
-//! so anything that was sent before is ahead of the transaction at every stop. This file records, for each slot, a time by which the
-//! predecessors of its last pipelined write had been sent. A transaction that began before that time starts again in
-//! [strict order](crate::execution::transaction::Order).
+//! so anything that was sent before is ahead of the transaction at every stop. For each slot, this module tracks the last pipelined write,
+//! and records a time by which all earlier requests of that pipeline had been sent. A transaction that began before that time starts again
+//! in [strict order](crate::execution::transaction::Order).
 
 use crate::commands::request::Request;
 use machine::Instant;

@@ -1,4 +1,4 @@
-//! The encoding of replies on their way to the core that has the client: a fixed header, and then the bytes for the client.
+//! The encoding of replies on their way to the core to which the client is connected: a fixed header, and then the bytes for the client.
 
 use crate::commands::request::field;
 use crate::protocol::buffer::{Buffer, Mark};
@@ -7,7 +7,7 @@ use machine::{ConnId, Ticket};
 
 const HEADER: usize = 31;
 
-/// The meaning of an entry for the client's core.
+/// The kind of an entry, which determines how the client's core handles it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The reply for a ticket.

@@ -1,4 +1,5 @@
-//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer while it has credit.
+//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer. The sequencer limits the
+//! chunks in flight by granting credit for each.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -34,7 +35,7 @@ pub(super) struct SnapshotCopy {
     /// The journal's change counter at the start of the latest snapshot, and at the start of the last committed snapshot.
     changes_at_start: u64,
     changes_saved: u64,
-    /// This core's own, empty log has a snapshot.
+    /// Whether a snapshot has been committed for this core's own log. Only the sequencer writes records, so that log is empty.
     has_own_snapshot: bool,
     keys: u64,
     keys_ahead: u64,
@@ -124,7 +125,8 @@ impl Engine {
             return;
         }
         self.snapshot.changes_saved = self.snapshot.changes_at_start;
-        // The runtime removes the logs of earlier core counts and formats once every core's log has a snapshot.
+        // Logs that were written with another number of cores, or in an older format, are removed by the runtime only once every core's log
+        // has a snapshot. So each core commits one empty snapshot.
         if self.shard.core != SEQUENCER && !core::mem::replace(&mut self.snapshot.has_own_snapshot, true) {
             cx.commit_snapshot(LogPosition::default());
         }

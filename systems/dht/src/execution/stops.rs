@@ -22,7 +22,7 @@ impl Engine {
         Router { cluster: &self.cluster, limits: &self.limits, shard: self.shard, is_at_core_port }
     }
 
-    /// Queues a request on one key behind the lock on its slot.
+    /// Queues a single-key request until the lock on its slot is released.
     #[cold]
     pub(super) fn wait_for_lock(&mut self, home: CoreId, request: &Request<'_>) {
         self.submit(Transaction::for_command(request, home, self.router(false)));
@@ -81,7 +81,7 @@ impl Engine {
         }
     }
 
-    /// Checks a transaction that has reached its keys on this core for conflicts with pipelined writes. Returns `None` if it was
+    /// Checks whether a transaction conflicts with pipelined writes to its keys on this core. Returns `None` if the transaction was
     /// restarted.
     fn check_order(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
         let slots = transaction.stops[transaction.next_stop].loans.iter().map(|loan| loan.slot);
@@ -203,7 +203,7 @@ impl Engine {
         }
     }
 
-    /// Sends the loans of a stop back. Copies are dropped instead.
+    /// Returns the keys that were borrowed at a stop to their owning core. Keys that were only copied are dropped instead.
     fn release(&mut self, mut release: Release, access: Access) {
         if access == Access::Shared {
             release.stop.loans.clear();

@@ -11,7 +11,8 @@ use machine::WallTime;
 
 /// The pause between the steps of a scan, which keeps its share of the core at a few per cent.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
-/// An older result is not reported, so that a page which is opened again does not show outdated figures first.
+/// The maximum age of a reported result. An older result is not reported, so that a page which is opened again does not show outdated
+/// figures first.
 const AGE_MAX_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 //!
 //! It visits the owners of its keys in ascending order. At each stop it takes a lock and borrows the keys, or the whole store if a
 //! command needs all keys. The last core executes the ordinary command functions, logs their effects, and sends each loan back in a
-//! [`Release`]. So there is one mechanism for MGET, RENAME, FLUSHALL and EXEC, and a crash can never keep half of one.
+//! [`Release`]. So there is one mechanism for MGET, RENAME, FLUSHALL and EXEC, and a crash can never leave one of them partly applied.
 
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
@@ -34,7 +34,7 @@ pub(crate) struct Queued {
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub(super) purpose: Purpose,
-    /// The core that has the client.
+    /// The core to which the client is connected.
     pub(super) home: CoreId,
     /// Encoded [requests](crate::commands::request).
     pub(super) requests: Buffer,
@@ -47,11 +47,11 @@ pub(crate) struct Transaction {
     pub(super) is_pipelined: bool,
     pub(super) writes: bool,
     pub(super) needs_memory: bool,
-    /// Its reply is put together on the client's core, because it contains commands about the connection or the server.
+    /// The transaction contains connection or server commands, so its reply is assembled on the client's core.
     pub(super) has_server_commands: bool,
     /// A scan continues on later cores up to this number, exclusive.
     pub(super) scan_end: u16,
-    /// The latest time of the cores that it has visited.
+    /// The latest wall-clock time among the cores that the transaction has visited.
     pub(super) now: WallTime,
     /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
@@ -108,7 +108,7 @@ impl Stop {
     }
 }
 
-/// Returns the loans of a stop after the transaction has been executed, and releases its lock.
+/// The message that a stop receives after the transaction has been executed. It returns the borrowed keys and releases the stop's lock.
 #[derive(Debug)]
 pub(crate) struct Release {
     pub(super) stop: Stop,
@@ -118,7 +118,7 @@ pub(crate) struct Release {
     pub(super) snapshot: Option<SnapshotStart>,
 }
 
-/// The facts that routing needs.
+/// The information that is needed to compute a transaction's route.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Router<'a> {
     pub(crate) cluster: &'a Cluster,

@@ -1,4 +1,4 @@
-//! Export and import: every key as the RESP requests that rebuild it, which `dht import` and `redis-cli --pipe` both read. An expiry is
+//! Exports each key as the RESP requests that rebuild it. Both `dht import` and `redis-cli --pipe` read this format. An expiry is
 //! exported as an absolute time, so a key expires at the same time wherever it is imported. The keys of a data directory can
 //! also be written as an RDB file.
 

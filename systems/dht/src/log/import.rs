@@ -50,7 +50,7 @@ pub struct Loader {
     limits: Limits,
     replies: Buffer,
     now: WallTime,
-    /// The prefix of placeholders, once there has been one.
+    /// The prefix that identifies placeholder values. It is `None` until the first placeholder is stored.
     placeholder: Option<String>,
 }
 
@@ -97,7 +97,7 @@ impl Loader {
 
     /// Stores a key of an RDB file.
     pub fn insert(&mut self, key: &RdbKey<'_>) {
-        // A time of 0 would not be in the future even here.
+        // The loader's clock stands at 0, so an expiry must be at least 1 to keep the key from expiring during the import.
         let expiry = key.expiry_ms.map(|at_ms| expiry_at(at_ms.max(1)));
         if let Decoded::Unsupported(description) = &key.value {
             return self.set_placeholder(&key.name, description, expiry.map_or(Expiry::Never, Expiry::At));
@@ -163,7 +163,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Runs MOVE or COPY, whose destination is the database at `index`. That database is table 1 of the selected store meanwhile.
+    /// Runs MOVE or COPY, whose destination database is named by `words[index]`. While the command runs, that database is swapped into
+    /// table 1 of the selected store.
     fn with_other_database(
         &mut self,
         command: &Command,
@@ -187,7 +188,7 @@ impl Loader {
         self.swap_tables((self.selected, 1), (other, 0)).and(result)
     }
 
-    /// Exchanges two tables, each given by its store and its number there.
+    /// Exchanges two tables. Each is identified by the number of its store and its index within that store.
     fn swap_tables(&mut self, one: (u64, u8), other: (u64, u8)) -> Result<(), Failure> {
         self.create_store(one.0)?;
         self.create_store(other.0)?;
@@ -212,8 +213,9 @@ impl Loader {
             .map_err(|error| logged_commands::classify(&error))
     }
 
-    /// Redis removes an array or a vector set with its last element, and does not log that. But it logs only commands that succeed. If
-    /// such a command needs a key to be free, or to have a type that dht has, the placeholder there is stale.
+    /// Removes placeholders for keys that no longer existed in Redis when it logged this command. Redis deletes an array or a vector set
+    /// when its last element is removed, and does not log the deletion. However, it logs only commands that succeed. So if a logged command
+    /// requires a key to be missing, or to have a type that dht supports, a placeholder under that key must be stale.
     fn remove_stale_placeholders(&mut self, command: &Command, words: &[&[u8]]) {
         let Some(prefix) = self.placeholder.clone() else { return };
         let (skipped, database) = match (command.name, command.group) {

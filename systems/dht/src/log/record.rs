@@ -45,7 +45,7 @@ impl RecordWriter {
         let length = self.len();
         for start in (0..length.max(1)).step_by(piece_max) {
             let end = length.min(start + piece_max);
-            // The kind overwrites the last byte of the previous piece.
+            // The byte for this piece's kind overwrites the last byte of the previous piece, which has already been written.
             self.bytes[start] = match (start == 0, end == length) {
                 (true, true) => WHOLE,
                 (true, false) => FIRST_PIECE,

@@ -63,7 +63,8 @@ impl Recovery {
         self.summary
     }
 
-    /// The same old records always give the same result, so the undoing need not be logged.
+    /// Ends the recovery of formats 1 and 2, which undoes their incomplete transactions. This need not be logged, because a later recovery
+    /// would read the same records and undo the same transactions.
     fn finish_legacy(&mut self, store: &mut Store) {
         if let Some(recovered) = self.legacy.take().map(|legacy| legacy.finish(&mut store.databases)) {
             self.summary.undone += recovered.undone.len() as u64;

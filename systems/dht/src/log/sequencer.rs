@@ -31,7 +31,7 @@ pub(crate) enum LogInput {
         effects: Vec<u8>,
         changes: u64,
     },
-    /// The snapshot with this number has the data as they are after all earlier batches.
+    /// The snapshot with this number includes the effects of all earlier batches, and of no later batch.
     SnapshotPoint(u64),
     SnapshotChunk {
         number: u64,
@@ -54,13 +54,13 @@ pub(crate) struct Sequencer {
     state: LogState,
     snapshots: Snapshots,
     records: u64,
-    /// Groups of changes that became durable together, by the logarithm of their size.
+    /// A histogram of the number of changes that became durable together, with logarithmic buckets.
     groups: [u64; LOG_GROUPS],
 }
 
 #[derive(Debug, Default)]
 struct Group {
-    /// Under `sync`, the last batch of each core that has one here.
+    /// Under `sync`, the number of the last batch that each core contributed to this group.
     batches: Vec<(CoreId, u64)>,
     changes: u64,
     bytes: usize,
@@ -119,7 +119,7 @@ impl Sequencer {
             return;
         }
         if is_empty {
-            // These batches are barriers, which are durable together with whatever precedes them.
+            // These batches have no effects and serve only as barriers. They count as durable once all earlier records are durable.
             let batches = core::mem::take(&mut self.pending.batches);
             match self.appended.back_mut() {
                 Some((_, group)) => group.batches.extend(batches),
@@ -149,7 +149,8 @@ impl Sequencer {
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
         match event {
             StorageEvent::LogDurable(position) => self.on_durable(position, cx),
-            // Effects that arrive now may have been acknowledged under `batch`. They wait here, or the log would have a gap.
+            // Effects that arrive now may have been acknowledged under `batch`. They must be kept until the disk has room, because dropping
+            // them would leave a gap in the log.
             StorageEvent::DiskFull => self.set_state(LogState::Refusing(StorageError::DiskFull), cx),
             StorageEvent::DiskFailed => self.set_state(LogState::Refusing(StorageError::DiskFailed), cx),
             StorageEvent::SnapshotCommitted(_) | StorageEvent::SnapshotAborted => {}

@@ -1,4 +1,4 @@
-//! The sequencer's side of snapshots, of which there is one at a time.
+//! The sequencer's side of snapshots. Only one snapshot is written at a time.
 //!
 //! A transaction on all stores begins the copy on every core and sends the snapshot's point, which is a position in the log. The
 //! cores then send their chunks, which are written to one file. When all chunks are there and the log is durable up to the point,
@@ -15,7 +15,7 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
-/// After a failure, only a client can start a snapshot for this long.
+/// After a failure, no snapshot starts automatically for this long. A client can still request one.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 /// The interval at which a busy disk is polled for room.
 const DISK_INTERVAL: Duration = Duration::from_millis(1);
@@ -28,15 +28,15 @@ pub(super) struct Snapshots {
     /// Another snapshot follows the current one.
     is_scheduled: bool,
     last_number: u64,
-    /// The growth of the log starts no snapshot before this time.
+    /// No snapshot starts automatically before this time, however much the log grows.
     not_before: Instant,
-    /// The bytes of the log after the last committed snapshot, and of that snapshot.
+    /// The bytes logged since the last committed snapshot, and the size of that snapshot.
     pub(super) log_bytes: u64,
     bytes: u64,
     committed: u64,
     /// The number of cores that have drained.
     drained: u16,
-    /// Only snapshots keep the data, so a clean stop writes one.
+    /// Writes are not logged, so a graceful shutdown must write a snapshot.
     saves_at_stop: bool,
     warn: Option<fn(&str)>,
 }
@@ -49,7 +49,7 @@ struct Current {
     requested_by: Option<(CoreId, u64)>,
     /// The process exits after this snapshot.
     is_last: bool,
-    /// The position in the log and the value of `log_bytes` there, once they are known.
+    /// The snapshot's position in the log, and the value of `log_bytes` at that position. It is `None` until the point has arrived.
     point: Option<(LogPosition, u64)>,
     is_point_durable: bool,
     /// The number of cores that have sent their last chunk.
@@ -57,7 +57,7 @@ struct Current {
     is_committing: bool,
     bytes: u64,
     record: RecordWriter,
-    /// The senders of chunks whose credit waits for the disk.
+    /// The cores that have sent a chunk, and that get new credit once the disk can accept more.
     owed_credit: Vec<CoreId>,
 }
 
@@ -118,7 +118,8 @@ impl Snapshots {
         }
     }
 
-    /// Called when all cores have drained. The last snapshot replaces one in progress, which would miss the latest writes.
+    /// Called when all cores have drained. If a snapshot is in progress, the final snapshot replaces it, because the earlier one would miss
+    /// the latest writes.
     fn stop(&mut self, cx: &mut impl DhtContext) {
         match &self.current {
             _ if !self.saves_at_stop => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),

@@ -1,4 +1,4 @@
-//! The numbers of the RDB format, and its checksum.
+//! The type codes, opcodes and checksum of the RDB format.
 
 /// The first byte of a value. Redis and Valkey agree on the types up to [`STREAM_3`](value_type::STREAM_3).
 pub(crate) mod value_type {
@@ -44,7 +44,7 @@ pub(crate) mod value_type {
 
 /// The first byte of a record that is not a key.
 pub(crate) mod opcode {
-    /// Redis: metadata that modules attach to the next key. Valkey: a slot migration in progress.
+    /// In Redis, this is metadata that modules attach to the next key. In Valkey, it marks a slot migration in progress.
     pub(crate) const KEY_METADATA_OR_SLOT_IMPORT: u8 = 0xf3;
     pub(crate) const SLOT_INFO: u8 = 0xf4;
     pub(crate) const FUNCTION: u8 = 0xf5;

@@ -19,7 +19,7 @@ use crate::rdb::format::{crc64, opcode};
 use input::{Dialect, Input, ReadError, invalid};
 use value::Decoded;
 
-/// The payload of a DUMP whose version and checksum are right.
+/// A DUMP payload whose version and checksum have been verified.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Payload<'a> {
     body: &'a [u8],

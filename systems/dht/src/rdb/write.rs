@@ -21,9 +21,9 @@ use machine::WallTime;
 use state::Entry;
 use std::sync::Arc;
 
-/// The version of Redis 2.6, which introduced DUMP.
+/// The RDB version of Redis 2.6, which introduced DUMP.
 const DUMP_VERSION: u16 = 6;
-/// The version of Redis 4.0, which is the first to have binary scores.
+/// The RDB version of Redis 4.0, which is the first to have binary scores.
 const SORTED_SET_VERSION: u16 = 8;
 
 /// Returns the payload of DUMP: the type, the value, the version and a checksum.
@@ -36,7 +36,7 @@ pub(crate) fn dump(value: ValueRef<'_>) -> Vec<u8> {
     payload
 }
 
-/// Appends a key with its expiry and value, as a file has it.
+/// Appends a key with its expiry and value, in the format of an RDB file.
 pub(crate) fn write_entry(entry: &Entry<'_>, into: &mut Vec<u8>) {
     write_at_once(into, async |encoder| {
         write_key(entry.key, entry.expiry, ValueRef::of(entry), encoder).await
@@ -68,7 +68,7 @@ impl LargeKeyWriter {
         self.key.database
     }
 
-    /// Returns the next bytes, which may be none, and whether they are the last. It must not be called after the last bytes.
+    /// Returns the next bytes (possibly none), and whether the key is now complete. It must not be called again once the key is complete.
     pub(crate) fn step(&mut self) -> (Vec<u8>, bool) {
         let is_complete = run_step(self.writer.as_mut());
         (self.output.replace(Vec::new()), is_complete)

@@ -1,4 +1,5 @@
-//! Delivers the replies that other cores, transactions and the log have released to the clients of this core.
+//! Delivers replies to the clients of this core. The replies come from other cores or from transactions, or were held until the log was
+//! durable.
 
 use super::Dht;
 use crate::clients::session::Session;
@@ -19,7 +20,8 @@ impl Dht {
         self.clients.is_order_strict = self.engine.is_order_strict();
     }
 
-    /// Handles the shipments that this core has addressed to itself. No session may be taken out.
+    /// Handles the shipments that this core has addressed to itself. The caller must first return any session that it has taken from
+    /// `Clients`.
     #[inline]
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
         while let Some(shipment) = self.engine.outbox.take_own() {

@@ -152,7 +152,7 @@ impl Dht {
         }
     }
 
-    /// Holds the reply that was just written from `start` on until the log is durable.
+    /// Holds back the reply that was just written, which begins at `start`, until the log is durable.
     pub(super) fn hold_reply(
         &mut self,
         session: &mut Session,

@@ -41,7 +41,8 @@ struct Export {
     file: FileWriter,
     /// The cores that have more keys. The first is asked next.
     cores: VecDeque<CoreId>,
-    /// While the connection has no room: the total bytes that the client has accepted, and when that total last changed.
+    /// The total bytes that the client has accepted, and the time at which that total last changed. This is set only while the connection
+    /// has no room.
     blocked: Option<(u64, Instant)>,
 }
 
@@ -87,7 +88,8 @@ impl Dht {
 
     pub(super) fn on_export_part(&mut self, id: ExportId, part: ExportPart, cx: &mut impl DhtContext) {
         let Some(index) = self.exports.running.iter().position(|export| export.number == id.number) else {
-            // The client has left, and the earlier request to end the export may have overtaken its beginning.
+            // The client has left, and the request to end the export may have reached the cores before the export began there. So the
+            // request is sent again.
             return self.end_export_on_cores(id.number, cx);
         };
         let export = &mut self.exports.running[index];

@@ -109,7 +109,7 @@ impl Dht {
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
         results.add(self.answer(&query, cx));
-        // The client's own session is taken out, so `answer` has not seen it.
+        // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
             Query::ListClients(filter) if session.info.matches(filter) => {
                 results.text.push_str(&session.describe(cx.now(), self.shard.core.0));
@@ -178,7 +178,8 @@ impl Dht {
         match asker {
             Asker::Client(to) => self.clients.reply_late(to, |reply| results.write(reply), cx),
             Asker::StatusPage(request) => {
-                // The page needs no password. Names can be secrets, so it shows them only if anyone could also ask by RESP.
+                // The page needs no password. Key names can be secret, so the page shows them only if anyone could also read them over RESP
+                // without a password.
                 let shows_names = self.config.users.is_open() && self.config.resp.is_some();
                 let json = metrics_server::keys_as_json(results.keys, shows_names);
                 self.metrics_server.respond_json(request, 200, &json, cx);

@@ -156,7 +156,8 @@ impl Dht {
         (slot, self.engine.store().map(|store| store.locate(slot, key)))
     }
 
-    /// Prefetches the keys of several connections that have each sent one request. A pipeline prefetches for itself.
+    /// Prefetches the keys of several connections that have each sent one request. The keys of a pipeline are prefetched when its batch is
+    /// read instead.
     pub(super) fn prefetch_single_requests(&self, coming: &[&[u8]]) {
         let Some(store) = self.engine.store().filter(|_| coming.len() >= PREFETCH_MIN) else { return };
         // This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.

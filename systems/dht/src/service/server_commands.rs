@@ -146,7 +146,7 @@ impl Dht {
         Ok(())
     }
 
-    /// Checks credentials. Without users, the default user may give any password, but AUTH with a password alone is an
+    /// Checks credentials. If no users are configured, any password is accepted for the user `default`, but AUTH without a user name is an
     /// error.
     fn authenticate(&self, session: &mut Session, credentials: Credentials<'_>) -> Result {
         let users = &self.config.users;
@@ -242,7 +242,7 @@ fn write_fixed(reply: FixedReply, writer: &mut Writer<'_>) {
     }
 }
 
-/// CLIENT TRACKINGINFO: clients get no messages about changes.
+/// Writes the reply to CLIENT TRACKINGINFO, which always reports that tracking is off.
 fn write_tracking_info(writer: &mut Writer<'_>) {
     writer.map(3);
     writer.bulk(b"flags");
@@ -254,7 +254,7 @@ fn write_tracking_info(writer: &mut Writer<'_>) {
     writer.array(0);
 }
 
-/// ROLE: a master without replicas.
+/// Writes the reply to ROLE, which always describes a master without replicas.
 fn write_role(writer: &mut Writer<'_>) {
     writer.array(3);
     writer.bulk(b"master");

@@ -1,4 +1,5 @@
-//! Shutdown. Requests that were read are answered, the log or the last snapshot gets every change, and then the connections are closed.
+//! Shutdown. Requests that were read are answered, every change is written to the log or to a final snapshot, and then the connections are
+//! closed.
 
 use super::Dht;
 use crate::config::Durability;

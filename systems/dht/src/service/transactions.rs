@@ -20,7 +20,7 @@ const EXEC: usize = id_of("exec");
 const SELECT: usize = id_of("select");
 const WATCH_KEY: usize = id_of("watch-key");
 const UNWATCH_KEY: usize = id_of("unwatch-key");
-/// These commands are carried out at once between MULTI and EXEC.
+/// These commands are executed immediately instead of being queued, even between MULTI and EXEC.
 const NEVER_QUEUED: [usize; 6] =
     [EXEC, id_of("discard"), id_of("multi"), id_of("watch"), id_of("quit"), id_of("reset")];
 
@@ -133,7 +133,7 @@ impl Dht {
         Ok(())
     }
 
-    /// Carries out the next command about the connection or the server of the client's EXEC.
+    /// Executes the next connection or server command that the client's EXEC has deferred.
     pub(super) fn execute_next_deferred(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let Some(mut deferred) = session.deferred.take() else { return };
         let mut words = Vec::new();

@@ -45,7 +45,7 @@ pub struct CoreStats {
     pub overfull_closed: u64,
     /// Records appended to the log.
     pub log_runs: u64,
-    /// Groups of changes that became durable together, by the logarithm of their size.
+    /// A histogram of the number of changes that became durable together, with logarithmic buckets.
     pub log_groups: Vec<u64>,
     /// Replies that wait until the log is durable.
     pub log_held: u64,
@@ -57,7 +57,7 @@ pub struct CoreStats {
     pub is_log_refused: bool,
     /// Bytes of the log that a restart would read after the last snapshot.
     pub log_bytes: u64,
-    /// Changes since that snapshot.
+    /// The number of changes since the last snapshot.
     pub unsaved: u64,
     /// Snapshots finished since the start, and the bytes of the last one.
     pub snapshots: u64,

@@ -16,7 +16,7 @@ const LISTED_MAX: usize = 10;
 const NAME_MAX: usize = 128;
 /// The entries that one step looks at, which takes about 50 µs.
 const STEP_ENTRIES: usize = 1024;
-/// The number of uses in the sample. A key with 1 % of a core's uses is in it about ten times.
+/// The number of key accesses in the sample. A key that gets 1 % of a core's accesses appears in the sample about ten times.
 const SAMPLE_MAX: usize = 1024;
 /// A key that is in a full sample fewer times than this is probably there by chance.
 const OCCURRENCES_MIN: usize = 4;
@@ -118,7 +118,7 @@ impl KeySurvey {
         }
     }
 
-    /// Offers the use of a key to the sample.
+    /// Records an access to a key, which is added to the sample at random.
     pub(crate) fn record_use(&mut self, database: u8, name: &[u8]) {
         let used = || (database, shortened(name), state::hash::hash64(name, 0));
         self.uses += 1;

@@ -1,5 +1,5 @@
 //! Chooses the request that SLOWLOG shows if the current event turns out to be slow. It picks the request that was
-//! probably the slowest: a command on all keys, or else the longest request. The first bytes are copied while the event
+//! probably the slowest: a command on all keys, or else the longest request. The first bytes of that request are copied while the event
 //! runs, and parsed only if they are needed.
 
 use crate::commands::table::{COMMANDS, id_of};

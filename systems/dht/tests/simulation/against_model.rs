@@ -208,8 +208,8 @@ fn every_reply_matches_the_model() {
     ]);
 }
 
-/// Connections are reset in the middle: the replies until then are right, other clients are not affected, and no
-/// connection stays in the count.
+/// Connections are reset in the middle of a pipeline. The replies up to the reset must be correct, other clients must be unaffected, and
+/// the count of clients must not include the closed connections.
 #[test]
 fn a_reset_affects_no_other_client() {
     let mut counts = Counts::new();

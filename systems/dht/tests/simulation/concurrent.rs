@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const CLIENTS: usize = 4;
 const PIPELINE_MAX: usize = 3;
-/// Disconnections in one round. Each can leave requests with an unknown outcome, which multiply the search.
+/// Disconnections in one round. Each can leave requests with an unknown outcome, which greatly enlarge the search for a serial order.
 const DISCONNECTS_MAX: usize = 3;
 /// The number of later operations with which a request of a disconnected client may race.
 const ABANDONED_FOR: usize = 12;

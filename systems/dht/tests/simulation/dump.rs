@@ -5,7 +5,7 @@ use crate::resp::{Bytes, Command, Connection, Reply, Request};
 use dht::Dht;
 use sim::Simulation;
 
-/// The commands that read a key. After the first, all but one fail with `WRONGTYPE`.
+/// The commands that read a key. Each command after the first reads one type, so all but one of those fail with `WRONGTYPE`.
 const READS: [&str; 7] =
     ["PEXPIRETIME", "GET", "HGETALL", "LRANGE 0 -1", "SMEMBERS", "ZRANGE 0 -1 WITHSCORES", "XRANGE - +"];
 

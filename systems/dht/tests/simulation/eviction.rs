@@ -129,7 +129,7 @@ fn one_list_may_use_the_memory_of_the_whole_node() {
         assert!((LIMIT * 9 / 10..LIMIT).contains(&stored), "{stored} bytes were stored");
         check_settles_at(&mut simulation, LIMIT);
 
-        // The list has filled the other cores' memory too, until it shrinks.
+        // The list uses the memory of the whole node, so writes on the other cores are refused too until it shrinks.
         let writes = || (0..8).map(|key| format!("SET {key} {}", element.repeat(4)));
         for write in writes() {
             assert!(ask(&mut simulation, client, &write, "\r\n").starts_with("-OOM "));

@@ -173,7 +173,7 @@ impl<'a> Search<'a> {
                     return true;
                 }
             }
-            // A read that fits here gains nothing from a later position.
+            // A read changes nothing, so if its reply matches at this position, later positions need not be tried.
             if operation.is_read_only() {
                 return false;
             }

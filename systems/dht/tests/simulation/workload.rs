@@ -170,7 +170,7 @@ const SEVERAL_KEYS: &[&str] = &[
     "LMPOP 3 $list $list $list $end COUNT $count",
 ];
 
-/// Commands that only a client which shares its keys can use. They affect all keys, or reply in no fixed order.
+/// Commands that only the shared workload uses, because they affect all keys or their replies have no fixed order.
 const SHARED: &[&str] = &[
     "HGETALL $hash",
     "HGETALL $hash",

@@ -14,8 +14,8 @@ const REQUEST_BYTES: usize = 1024 * 1024;
 /// Receives the words of a request, and returns whether to go on.
 pub(crate) type Visit<'a> = dyn FnMut(&[&[u8]]) -> bool + 'a;
 
-/// Calls `visit` with each request that replaces `key` with a value. The first request is the only SET or DEL, and a collection's expiry is
-/// the last. Returns false as soon as `visit` does.
+/// Calls `visit` with each request that replaces `key` with a value. The first request is a SET or a DEL, and no later request is. If a
+/// collection has an expiry, the last request sets it. Returns false as soon as `visit` does.
 pub(crate) fn rebuild(
     key: &[u8],
     value: ValueRef<'_>,

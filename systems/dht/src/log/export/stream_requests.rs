@@ -1,7 +1,8 @@
 //! The requests that rebuild a stream with its counters and consumer groups.
 //!
-//! An entry can be pending although it was deleted or trimmed, but XCLAIM ignores such an ID. So a placeholder entry is added for it, and
-//! removed after the claims. No command sets the times at which a consumer was last seen, so they become the time of the import.
+//! An entry can be pending although it was deleted or trimmed, but XCLAIM ignores such an ID. So a placeholder entry with that ID is added,
+//! and is removed again after the XCLAIM requests. No command sets the times at which a consumer was last seen, so they become the time of
+//! the import.
 
 use std::collections::BTreeSet;
 

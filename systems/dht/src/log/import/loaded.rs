@@ -8,7 +8,7 @@ use crate::values::ValueRef;
 use machine::WallTime;
 use state::{Entry, Slot};
 
-/// A part of a snapshot ends after the key with which it reaches this many bytes.
+/// Once a part of a snapshot has this many bytes, it ends after the current key.
 const PART_BYTES: usize = 1024 * 1024;
 
 /// The outcome for one key.
@@ -20,7 +20,7 @@ pub enum Loaded<'a> {
     Unsupported {
         /// The name of the key.
         name: &'a [u8],
-        /// Describes such values in the plural.
+        /// The name of the value's type in the plural, such as "arrays".
         description: &'a str,
     },
     /// The key, or each of its fields, has expired.
@@ -73,7 +73,7 @@ impl LoadedKey<'_> {
         }
     }
 
-    /// The memory that the key uses, in bytes. No element is longer.
+    /// The memory that the key uses, in bytes. This is also an upper bound on the length of each element.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.entry.cost()

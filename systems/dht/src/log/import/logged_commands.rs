@@ -1,8 +1,9 @@
-//! The commands that Redis 8 and Valkey 9 log and dht does not have, and the meaning of errors during a replay.
+//! Translates commands that appear in the logs of Redis 8 and Valkey 9 but that dht does not implement. Also classifies the errors that
+//! occur during a replay.
 
 use crate::protocol::errors::Error;
 
-/// The name of the longest command that is translated.
+/// The length of the longest command name that is translated.
 const NAME_MAX: usize = "RESTORE-ASKING".len();
 
 /// The reason why a command was not replayed.
@@ -21,7 +22,7 @@ pub(super) enum Translation<'a> {
     Words(Vec<&'a [u8]>),
     /// The command changes nothing that dht stores.
     Nothing,
-    /// XDELEX, or with a group XACKDEL.
+    /// XDELEX or, if there is a group, XACKDEL.
     DeleteEntries {
         key: &'a [u8],
         group: Option<&'a [u8]>,
@@ -39,7 +40,7 @@ pub(super) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     let name = buffer.get_mut(..words[0].len()).unwrap_or_default();
     name.iter_mut().zip(words[0]).for_each(|(upper, letter)| *upper = letter.to_ascii_uppercase());
     match (&*name, &words[1..]) {
-        // The last two concern idempotent producers, which dht does not track.
+        // XCFGSET and XIDMPRECORD concern idempotent producers, which dht does not track.
         (
             b"PING" | b"ECHO" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFDEBUG" | b"XCFGSET"
             | b"XIDMPRECORD",
@@ -87,7 +88,8 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
             // Redis logs approximate trimming as exact, and ignores its LIMIT in a replay.
             _ if is("LIMIT") && kept.contains(&&b"="[..]) => (2, false),
             _ if is("LIMIT") => (2, true),
-            // Redis logs the ID of an entry that it has added. It logs a duplicate message too, but leaves its `*`.
+            // When Redis adds an entry, it logs the actual ID in place of `*`. A logged `*` therefore marks a duplicate message, which
+            // added nothing.
             _ if has_producer && is("*") => return Translation::Nothing,
             _ => break,
         };

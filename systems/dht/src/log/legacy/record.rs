@@ -1,8 +1,8 @@
 //! Records of formats 1 and 2. They contain the new values of keys and not the commands, so that replaying them gives
 //! the same table at any time. A record is a sequence of entries. The reader checks each length before it uses it.
 //!
-//! A transaction is a command that changes keys of several cores. Each of them logs its part, with the same id and the
-//! number of parts; [recovery](crate::log::legacy::recovery) decides whether all of them are there.
+//! A transaction is a command that changes keys of several cores. Each of those cores logs its part, with the transaction's ID and the
+//! number of parts; [recovery](crate::log::legacy::recovery) decides whether all parts are present.
 
 use crate::config::DATABASES;
 use machine::{CoreId, WallTime};

@@ -49,7 +49,7 @@ struct PartialTransaction {
     undo: Vec<Undo>,
     /// The value of `Recovery::changes` after this transaction's last change.
     last_change: u64,
-    /// The cores whose logs contain its parts, and the first snapshot that started after it in one of those logs.
+    /// The cores whose logs contain the transaction's parts, and the first snapshot that started after it in one of those logs.
     cores: Vec<CoreId>,
     snapshot_point: Option<u64>,
 }
@@ -224,7 +224,7 @@ impl Recovery {
         }
     }
 
-    /// Records how to undo a transaction's change. Any other change makes the key's earlier changes permanent.
+    /// Records how to undo a transaction's change. A change that cannot be undone makes the key's earlier changes permanent.
     fn before_change(
         &mut self,
         database: u8,

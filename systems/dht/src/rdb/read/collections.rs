@@ -100,7 +100,8 @@ fn read_sorted_set(
     sorted_set(members, scores)
 }
 
-/// A score is text after one byte with its length. The three highest lengths stand for NaN and the infinities.
+/// Reads a score that is stored as one length byte followed by text. The three highest values of the length byte stand for NaN and the two
+/// infinities.
 fn read_text_score(input: &mut Input<'_>) -> Result<f64> {
     Ok(match input.byte()? {
         253 => f64::NAN,
@@ -139,7 +140,7 @@ fn sorted_set(members: Strings, scores: Vec<f64>) -> Result<Decoded<'static>> {
     Ok(Decoded::SortedSet(members, scores))
 }
 
-/// `add` reads one field, and returns its expiry.
+/// Reads a hash. `add` reads one field and returns its expiry.
 fn read_hash(
     input: &mut Input<'_>,
     add: impl Fn(&mut Input<'_>, &mut Strings) -> Result<Option<i64>>,
@@ -153,13 +154,14 @@ fn add_field(input: &mut Input<'_>, fields: &mut Strings) -> Result {
     add_string(input, fields).and_then(|()| add_string(input, fields))
 }
 
-/// The expiry follows the field, and is -1 for none.
+/// Reads a field in Valkey's format. The expiry follows the field, and is -1 if the field does not expire.
 fn add_valkey_field(input: &mut Input<'_>, fields: &mut Strings) -> Result<Option<i64>> {
     add_field(input, fields)?;
     input.time().map(|expiry| (expiry != -1).then_some(expiry))
 }
 
-/// The expiry precedes each field. It is 0 for none, and otherwise one more than its distance from `earliest`.
+/// Reads a hash in Redis's format, in which a number for the expiry precedes each field. The number is 0 if the field does not expire, and
+/// otherwise `expiry - earliest + 1`.
 fn read_redis_hash(input: &mut Input<'_>, earliest: i64) -> Result<Decoded<'static>> {
     read_hash(input, |input, fields| {
         let distance = input.length()?.checked_sub(1);
@@ -168,7 +170,7 @@ fn read_redis_hash(input: &mut Input<'_>, earliest: i64) -> Result<Decoded<'stat
     })
 }
 
-/// A field has `width` elements: its name, its value, and possibly its expiry, which is 0 for none.
+/// Reads a hash from a packed block. Each field has `width` elements: its name, its value, and possibly its expiry, which is 0 for none.
 fn read_packed_hash(input: &mut Input<'_>, packing: Packing, width: usize) -> Result<Decoded<'static>> {
     let mut fields = Strings::default();
     let mut expiries = Vec::new();
@@ -188,7 +190,7 @@ fn hash(fields: Strings, expiries: Vec<Option<i64>>) -> Result<Decoded<'static>>
     Ok(Decoded::Hash(fields, expiries))
 }
 
-/// An array is a count, an optional insert position, and then an index, a tag and a value for each element.
+/// Skips an array, which consists of a count, an optional insert position, and then an index, a tag and a value for each element.
 fn skip_array<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     let count = input.length()?;
     if input.length()? != 0 {
@@ -205,7 +207,7 @@ fn skip_array<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     Ok(Decoded::Unsupported("arrays".to_owned()))
 }
 
-/// The value begins with the name of its type, in nine letters of six bits, and a version of ten bits.
+/// Skips the value of a module. It begins with the name of its type (nine characters of six bits each) and a ten-bit version.
 fn skip_module_value<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.length()?;

@@ -33,7 +33,7 @@ pub struct RdbKey<'a> {
     /// The name of the key.
     pub name: Cow<'a, [u8]>,
     pub(crate) value: Decoded<'a>,
-    /// In Unix milliseconds. It may be in the past.
+    /// The expiry in Unix milliseconds. It may be in the past.
     pub(crate) expiry_ms: Option<i64>,
 }
 

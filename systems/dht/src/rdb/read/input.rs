@@ -47,7 +47,7 @@ impl Dialect {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Input<'a> {
     pub(super) bytes: &'a [u8],
-    /// The bytes that decompression and repeated field names may still add.
+    /// The number of bytes by which the value may still grow through decompression and repeated field names.
     pub(super) expansion_max: usize,
 }
 

@@ -1,5 +1,5 @@
-//! Decodes the blocks in which Redis packs small elements: listpacks since version 7, ziplists before that, intsets,
-//! and the zipmaps of hashes up to version 2.4. An RDB file stores each block as one string.
+//! Decodes the blocks in which Redis packs small elements: listpacks (since Redis 7), ziplists (before Redis 7), intsets, and zipmaps (for
+//! hashes, up to Redis 2.4). An RDB file stores each block as one string.
 
 use super::input::{Result, invalid};
 use super::value::Strings;
@@ -41,7 +41,7 @@ impl Packing {
     }
 
     fn elements(self, mut bytes: Bytes<'_>) -> Option<Vec<Element<'_>>> {
-        // A header has the block's size, in a ziplist the offset of the last element, and a count that saturates.
+        // The header contains the block's size, the offset of the last element (only in a ziplist), and a saturating count of the elements.
         let size = bytes.0.len();
         let count = match self {
             Self::Intset => return bytes.intset(),
@@ -92,7 +92,7 @@ impl<'a> Bytes<'a> {
         Some(Element::Bytes(self.take(length)?))
     }
 
-    /// An intset has the width of its numbers, their count, and the numbers.
+    /// Reads an intset, which consists of the width of its numbers, their count, and the numbers themselves.
     fn intset(&mut self) -> Option<Vec<Element<'a>>> {
         let width = self.unsigned(4).filter(|width| matches!(width, 2 | 4 | 8))?;
         let count = self.unsigned(4).filter(|count| count * width == self.0.len())?;
@@ -131,7 +131,7 @@ impl<'a> Bytes<'a> {
         Some(element)
     }
 
-    /// Skips the size after a listpack element, which has seven bits in each byte. For a size just below a power of 128,
+    /// Skips the size that follows a listpack element. The size is stored with seven bits per byte. For a size just below a power of 128,
     /// Redis may begin with an unnecessary zero.
     fn skip_back_length(&mut self, size: usize) -> Option<()> {
         let mut stored = usize::from(self.byte()?);

@@ -9,10 +9,11 @@ use crate::values::sorted_set::Element;
 use machine::WallTime;
 use state::{Expiry, Value};
 
-/// The latest expiry of a field, in the year 4199. Valkey can store later ones.
+/// The latest expiry that a field can have, which is in the year 4199. Valkey can store later expiries.
 const FIELD_EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
-/// Replaces the value and the expiry of a key. Fields that have expired are left out. An unsupported value only removes the key.
+/// Replaces the value and the expiry of a key. Fields that have expired are left out. If the value has an unsupported type, the key is
+/// removed and nothing is stored.
 pub(crate) fn store(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,

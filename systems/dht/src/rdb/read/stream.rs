@@ -11,8 +11,8 @@ use crate::values::stream::{Activity, Counters, Delivery, Id, Position};
 use core::ops::Range;
 use std::collections::BTreeMap;
 
-/// The entries of a node may repeat its field names up to this many times the node's size. Redis puts 100 entries in a node by
-/// default. Without a limit, a short payload could describe terabytes.
+/// The entries of a node can share field names. Once the names are repeated for each entry, they may total at most this many times the
+/// node's size. Redis puts 100 entries in a node by default. Without a limit, a short payload could describe terabytes.
 const REPETITION_MAX: usize = 256;
 
 pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decoded<'static>> {
@@ -29,7 +29,7 @@ pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decod
     let length = input.length()?;
     let mut counters = Counters { last_id: read_id(input)?, max_deleted_id: Id::MIN, entries_added: length };
     if value_type >= STREAM_2 {
-        // The first ID follows from the entries.
+        // The stored first ID is skipped, because it can be derived from the entries.
         read_id(input)?;
         counters.max_deleted_id = read_id(input)?;
         counters.entries_added = input.length()?;
@@ -71,8 +71,8 @@ fn read_raw_id(input: &mut Input<'_>) -> Result<Id> {
 struct Node<'e, 'a>(&'e [Element<'a>]);
 
 impl Node<'_, '_> {
-    /// A node has the counts of its live and deleted entries, the fields of its first entry, a zero, and then the entries.
-    /// Returns the bytes of the field names that the entries repeat.
+    /// Reads a node, which consists of the counts of its live and deleted entries, the fields of its first entry, a zero, and then the
+    /// entries. Returns the bytes of the field names that the entries repeat.
     fn read(mut self, base: Id, bytes: usize, stream: &mut DecodedStream) -> Option<usize> {
         let live = self.count()?;
         let deleted = self.count()?;
@@ -127,7 +127,7 @@ impl Node<'_, '_> {
     }
 }
 
-/// A group lists its pending entries, and then its consumers with the IDs that each of them owns.
+/// Reads a consumer group, which lists its pending entries, and then its consumers with the IDs that each of them owns.
 fn read_group(input: &mut Input<'_>, value_type: u8, stream: &DecodedStream) -> Result<Group> {
     let name = input.string()?.into_owned();
     let last_delivered = read_id(input)?;
@@ -176,7 +176,8 @@ fn read_group(input: &mut Input<'_>, value_type: u8, stream: &DecodedStream) -> 
     Ok(Group { name, position: Position { last_id: last_delivered, entries_read }, consumers })
 }
 
-/// Redis 6 did not count the entries that a group has read. The count is known only at the two ends of the stream.
+/// Estimates how many entries a group has read, which Redis 6 did not store. The count can be derived only if the group is at the start or
+/// the end of the stream.
 fn estimate_entries_read(stream: &DecodedStream, last_delivered: Id) -> Option<u64> {
     match stream.entries.first().map(|first| first.id) {
         None => Some(0),

@@ -11,10 +11,10 @@ pub(crate) enum Decoded<'a> {
     Set(Strings),
     /// The members and their scores.
     SortedSet(Strings, Vec<f64>),
-    /// Names and values in turn, and the expiry of each field in Unix milliseconds.
+    /// Alternating field names and values, and the expiry of each field in Unix milliseconds.
     Hash(Strings, Vec<Option<i64>>),
     Stream(Box<DecodedStream>),
-    /// A value of a type that dht does not have. The text describes such values in the plural.
+    /// A value of a type that dht does not have. The text names the type in the plural, such as "arrays".
     Unsupported(String),
 }
 
@@ -103,7 +103,7 @@ pub(super) struct Consumer {
     pub(super) pending: Vec<Delivery>,
 }
 
-/// Whether any two strings are equal. Sorting has no bad case that a client could provoke, as a hash table might have.
+/// Whether any two strings are equal. It sorts the strings instead of using a hash table, because a client could provoke hash collisions.
 pub(super) fn has_duplicates<'a>(strings: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut sorted: Vec<&[u8]> = strings.collect();
     sorted.sort_unstable();

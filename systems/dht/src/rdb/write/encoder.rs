@@ -1,4 +1,4 @@
-//! The numbers and strings of the RDB format, and the means to write a value in bounded steps.
+//! Encodes the numbers and strings of the RDB format, and supports writing a value in bounded steps.
 //!
 //! The functions that write values are `async` only so that they can be suspended, like generators. They wait for nothing. Each type
 //! thus has one plain loop, which serves both small values that are written at once and large values that are written in steps.

@@ -5,9 +5,9 @@ use crate::rdb::format::{crc64, opcode};
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
 
-/// The version of Redis 7.0, which is the first to have all counters of streams. Valkey reads it too.
+/// The RDB version of Redis 7.0, which is the first to have all counters of streams. Valkey reads it too.
 pub(super) const STREAM_VERSION: u16 = 10;
-/// The version of Redis 7.4, which is the first to have fields that expire. Valkey has another format for them.
+/// The RDB version of Redis 7.4, which is the first to have fields that expire. Valkey has another format for them.
 pub(super) const FIELD_EXPIRY_VERSION: u16 = 12;
 
 /// The state of a file that is being written.
@@ -34,7 +34,7 @@ impl FileWriter {
         header
     }
 
-    /// Adds encoded keys, or a part of one, to the checksum. Returns the bytes that must precede them in the file.
+    /// Adds encoded keys, or a part of one key, to the checksum. Returns the bytes that must precede them in the file.
     pub(crate) fn add(&mut self, database: u8, keys: &[u8]) -> Vec<u8> {
         let is_selected = self.database.replace(database) == Some(database);
         let select = if is_selected { Vec::new() } else { vec![opcode::SELECT, database] };

@@ -1,6 +1,6 @@
 //! Builds a listpack, in which Redis stores the entries of a stream.
 
-/// The total length in 4 bytes, and the number of elements in 2.
+/// The size of the header, which has 4 bytes for the total length and 2 bytes for the number of elements.
 const HEADER: usize = 6;
 const END: u8 = 0xff;
 
@@ -45,8 +45,9 @@ impl Listpack {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // A reader derives the number of these bytes from the length. These are the bounds of Redis 7. Redis 8.8 and Valkey 9.1 use one byte
-        // less for a length of exactly 16,383, and no encoding of such an element suits both.
+        // A reader computes the size of the trailing length field from the element's length. The thresholds below are those of Redis 7.
+        // Redis 8.8 and Valkey 9.1 use one byte less for a length of exactly 16,383, and no encoding of such an element is readable by both
+        // the older and the newer servers.
         let more = [128, 16_383, 2_097_151, 268_435_455].iter().filter(|bound| length >= **bound).count();
         self.bytes.push((length >> (7 * more)) as u8);
         self.bytes.extend((0..more).rev().map(|index| (length >> (7 * index)) as u8 | 0x80));
@@ -56,7 +57,7 @@ impl Listpack {
         self.bytes.push(END);
         let length = self.bytes.len() as u32;
         self.bytes[..4].copy_from_slice(&length.to_le_bytes());
-        // The greatest count means that the elements must be counted.
+        // A count of `u16::MAX` means that the reader must count the elements itself.
         self.bytes[4..HEADER].copy_from_slice(&u16::try_from(self.count).unwrap_or(u16::MAX).to_le_bytes());
         self.bytes
     }

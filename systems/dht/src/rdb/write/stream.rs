@@ -1,7 +1,7 @@
 //! Writes a stream: its entries in nodes, its counters, and its consumer groups.
 //!
-//! The format is that of Redis 7.0, so that every later server reads it. It lacks only the time of each consumer's last successful read,
-//! for which a server uses the time of the last attempt.
+//! The format is that of Redis 7.0, so that every later server reads it. It lacks only the time of each consumer's last successful read. A
+//! server that loads the stream uses the time of the last attempted read instead.
 
 use crate::rdb::format::ENTRY_SAME_FIELDS;
 use crate::rdb::write::encoder::Encoder;
@@ -14,7 +14,8 @@ const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
 pub(super) async fn write(stream: &Stream, encoder: &mut Encoder<'_>) {
-    // The number of nodes precedes them, and depends on the sizes of the entries.
+    // The format puts the number of nodes before the nodes. That number depends on the sizes of the entries, so it is counted in a first
+    // pass.
     let mut node = Vec::new();
     let mut node_count = 0;
     let mut entries = stream.entries().iter().peekable();
@@ -56,7 +57,8 @@ fn next_node<'a>(
     (!node.is_empty()).then_some(bytes)
 }
 
-/// Returns the listpack of a node. It begins with the field names of the first entry, which entries with the same names omit.
+/// Returns the listpack of a node. The listpack begins with the field names of the first entry. Entries that have the same field names
+/// store only their values.
 fn pack(node: &[Entry<'_>]) -> Vec<u8> {
     let first = node[0];
     let first_names: Vec<Word<'_>> = first.fields().map(|[name, _]| name).collect();
