@@ -207,7 +207,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
-    // The ports are bound by now, so a Redis that still runs with the same file has stopped this start.
+    // Load the files of Redis only after binding the ports. If a Redis were still running with the same redis.conf, binding would already
+    // have failed.
     let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
     let temporary = redis_files.load(plan.node, &plan.config)?;
     plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));

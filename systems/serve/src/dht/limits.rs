@@ -125,7 +125,8 @@ impl LimitOptions {
         }
     }
 
-    /// Enlarges the runtime's buffers by as much as `--max-value` has raised the limits on a request and on a reply.
+    /// A large `--max-value` raises the size limits on requests and replies. This function enlarges the runtime's buffers by the same
+    /// amounts.
     pub(super) fn enlarge_buffers(&self, runtime: &mut reactor::Limits) {
         let (limits, default) = (self.limits(), Limits::default());
         runtime.input_max += limits.request_max - default.request_max;

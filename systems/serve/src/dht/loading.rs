@@ -77,7 +77,7 @@ impl Loading {
             }
             (b"CLIENT", [action, _, ..]) if IGNORED.iter().any(|name| action.eq_ignore_ascii_case(name)) => {}
             (b"CLIENT", [action, _]) if action.eq_ignore_ascii_case(b"SETNAME") => session.has_state = true,
-            // The commands after these must not run outside their transaction, even if loading ends meanwhile.
+            // The commands that follow MULTI or WATCH must not run outside their transaction, even if loading ends meanwhile.
             (b"MULTI" | b"WATCH", _) => {
                 session.has_state = true;
                 return Err(LOADING);

@@ -114,7 +114,7 @@ fn is_boolean(table: &toml::Table, key: &str) -> bool {
     table.iter().any(|(name, value)| value.is_bool() && redis_conf::plain_name(name) == key)
 }
 
-/// Whether the option takes a path or free text. It would read `access-log = false` as a file named `false`.
+/// Whether the option takes a path or free text. Such an option would read `access-log = false` as a file named `false`.
 fn takes_any_text(arg: &Arg) -> bool {
     let parsed = arg.get_value_parser().type_id();
     (parsed == TypeId::of::<PathBuf>() || parsed == TypeId::of::<String>())

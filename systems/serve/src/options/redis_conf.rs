@@ -68,10 +68,12 @@ const WITHOUT_OPTION: &str = "
 const CRITICAL: &[&str] =
     &["appendfsync", "appendonly", "auth-file", "requirepass", "unixsocket", "unixsocketperm"];
 
-/// The hidden option that locates the files of Redis. [`read`] always sets it, so it also identifies the format.
+/// The hidden option that locates the files of Redis. [`read`] always sets this option, so its presence also shows that the configuration
+/// came from a redis.conf.
 const REDIS_FILES: &str = "redis-files";
 
-/// Limits for which Redis allows more than the option does, with the option's maximum. Larger values are reduced to it.
+/// Settings for which Redis allows larger values than `dht` does, each with the maximum of `dht`. A larger value is reduced to that
+/// maximum.
 const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
 
 /// The settings that determine which of Redis's files the first start loads.

@@ -2,9 +2,9 @@
 //!
 //! Bad input must not leave the server half changed, so the whole input is verified before the first key is sent.
 //!
-//! The commands of an append-only file are never sent to the server. There, `INCR` would build on a key that is already
+//! The commands of an append-only file are never sent to the server. On the server, `INCR` would build on a key that is already
 //! present, `FLUSHALL` would remove unrelated keys, and a key would expire before the command that extends its life.
-//! Instead, the commands are replayed here, on an empty keyspace, and the server receives each resulting key.
+//! Instead, the commands are replayed in this process, on an empty keyspace, and the server receives each resulting key.
 //! A snapshot or an export needs no replay, and is streamed.
 
 mod command;

@@ -91,7 +91,7 @@ impl<'a> User<'a> {
                 "nopass" => user.passwords = vec!["nopass"],
                 "resetpass" => user.passwords.clear(),
                 "reset" => user = Self::default(),
-                // dht has no channels and no RESTORE.
+                // These rules have no effect, because dht has no channels and always checks the whole payload of RESTORE.
                 "allchannels" | "resetchannels" | "sanitize-payload" | "skip-sanitize-payload" | "alldbs" => {
                 }
                 _ if rule.starts_with('&') => {}

@@ -1,8 +1,8 @@
-//! The commands that create the part of a collection that has been read.
+//! Builds the commands that recreate a collection, as its pages are read.
 
 use dht::export::write_request;
 
-/// A page that is read, and a command that is written, have about `PAGE_BYTES` and at most `PAGE_MAX` elements.
+/// Each page that is read, and each command that is written, has about `PAGE_BYTES` bytes and at most `PAGE_MAX` elements.
 const PAGE_BYTES: usize = 256 * 1024;
 const PAGE_MAX: usize = 2048;
 /// The number of elements in a collection's first page.

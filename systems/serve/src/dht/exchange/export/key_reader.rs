@@ -15,7 +15,7 @@ use reactor::ExitError;
 /// Field names are added to a request for their values until the names total this many bytes.
 const NAMES_BYTES_MAX: usize = 16 * 1024;
 
-/// The largest list, in bytes, that is read with one LRANGE if it changed between its pages.
+/// If a list changes while its pages are read, it is read again with a single LRANGE, provided that it has at most this many bytes.
 const WHOLE_LIST_MAX: usize = 32 * 1024 * 1024;
 
 /// The maximum number of attempts at one step, and at reading a key from its beginning. After that, the key is left out.
@@ -143,7 +143,7 @@ impl KeyReader {
         );
     }
 
-    /// Each repetition of a step halves its page.
+    /// Returns the number of elements to request. Each repetition of a step halves that number.
     fn page_size(&self) -> usize {
         self.commands.page_size().unbounded_shr(self.repeats as u32).max(1)
     }
@@ -246,7 +246,7 @@ impl KeyReader {
         }
     }
 
-    /// `before` and `after` are the expiries of the key.
+    /// Handles a page. `before` and `after` are the key's expiry as it was read before and after the page.
     fn on_page(&mut self, page: Page, before: i64, after: i64, source: &Source) -> Progress {
         self.expiry = (after >= 0).then_some(after);
         match page {

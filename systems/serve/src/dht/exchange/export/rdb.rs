@@ -1,4 +1,4 @@
-//! Copies the RDB file of a running server, which it requests with SYNC as `redis-cli --rdb` does.
+//! Requests an RDB file from a running server with SYNC, as `redis-cli --rdb` does, and copies it to the output.
 
 use super::output::unwritable;
 use crate::dht::exchange::connection::Connection;

@@ -38,7 +38,7 @@ pub(super) enum StreamPage {
 }
 
 impl StreamReader {
-    /// Appends the request whose reply [`begin`](Self::begin) takes.
+    /// Appends the XINFO request. Its reply must be passed to [`begin`](Self::begin).
     pub(super) fn ask_outline(key: &[u8], count: usize, requests: &mut Vec<u8>) {
         write_request(requests, &[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", count.to_string().as_bytes()]);
     }
@@ -147,7 +147,8 @@ fn successor((ms, sequence): Id) -> Option<Id> {
     sequence.checked_add(1).map(|next| (ms, next)).or_else(|| Some((ms.checked_add(1)?, 0)))
 }
 
-/// Parses rows of an ID, a consumer, a time that `to_unix_ms` converts, and a count.
+/// Parses pending entries. Each row has an ID, a consumer, a time and a delivery count. `to_unix_ms` converts the time into Unix
+/// milliseconds.
 fn parse_pending(rows: Reply<'_>, to_unix_ms: impl Fn(u64) -> u64) -> Replied<Vec<Pending>> {
     let parse = |row| {
         let [entry, consumer, time, deliveries] = tuple(row)?;

@@ -1,6 +1,6 @@
-//! The first start with a redis.conf loads the files that Redis would load.
+//! When the server first starts with a redis.conf, it loads the files that Redis would load.
 //!
-//! They are converted into the first snapshot of the data directory before the server starts, so clients never see partial data. The
+//! Those files are converted into the first snapshot of the data directory before the server starts, so clients never see partial data. The
 //! files of Redis are only read. Once the server has run in the directory, they are never loaded again.
 
 use super::input::{self, InputFile};
@@ -118,8 +118,8 @@ impl<'a> RedisFiles<'a> {
         if self.is("appendonly", "yes") { self.find(&logs).next() } else { self.find(&[snapshot]).next() }
     }
 
-    /// The paths of the snapshot, of the manifest, and of a single append-only file of Redis 6. Redis 7 moves the latter into the directory
-    /// of the manifest.
+    /// Returns the paths of the snapshot and of the manifest, followed by the two possible paths of Redis 6's single append-only file. That
+    /// file has a second path because Redis 7 moves it into the directory of the manifest.
     fn names(&self) -> [PathBuf; 4] {
         let directory = Path::new(self.get("appenddirname").unwrap_or("appendonlydir"));
         let log = self.get("appendfilename").unwrap_or("appendonly.aof");

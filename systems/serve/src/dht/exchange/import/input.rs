@@ -62,7 +62,7 @@ fn find_parts(path: &Path) -> Result<Option<Vec<PathBuf>>, ExitError> {
     if is_manifest(path) {
         return read_manifest(path).map(Some);
     }
-    // One part alone would give old values, or counters that start from 0.
+    // Importing only one part would give outdated values, or counters that start from 0.
     let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     for manifest in manifests_in(directory).unwrap_or_default() {
         if let Ok(parts) = read_manifest(&manifest)

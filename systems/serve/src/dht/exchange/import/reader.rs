@@ -14,7 +14,7 @@ use dht::import::{RdbKey, RdbReader, RdbRecord, ReadError};
 use dht::rdb::crc64;
 use reactor::ExitError;
 
-/// `redis-cli --rdb -` leaves the delimiter of the transfer after the snapshot: this many hexadecimal digits.
+/// `redis-cli --rdb -` writes the transfer's end delimiter after the snapshot. The delimiter has this many hexadecimal digits.
 const DELIMITER_LENGTH: u64 = 40;
 
 pub(super) enum Record<'a> {
@@ -44,8 +44,8 @@ pub(super) enum Role {
 /// The reason why reading ended early.
 pub(super) struct Stop {
     pub(super) error: ExitError,
-    /// If the file is truncated, the length of the part that has only complete commands, transactions and exported keys.
-    /// A snapshot has no such part, because its checksum is at its end.
+    /// If the file is truncated, the length of its longest prefix that has only complete commands, transactions and exported keys.
+    /// A snapshot has no usable prefix, because its checksum is at its end.
     pub(super) complete_length: Option<u64>,
 }
 

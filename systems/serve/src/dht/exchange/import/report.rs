@@ -40,7 +40,7 @@ impl Report {
         }
     }
 
-    /// Returns the key if there is one to import, and otherwise counts the reason.
+    /// Returns the key if it can be imported. Otherwise counts it as expired or unsupported.
     pub(super) fn count_if_missing<'a>(&mut self, loaded: Loaded<'a>) -> Option<LoadedKey<'a>> {
         match loaded {
             Loaded::Key(key) => return Some(key),

@@ -12,12 +12,13 @@ use reactor::ExitError;
 pub(super) enum Source {
     /// Snapshots and exports. They describe one key after another, so only one key is in memory at a time.
     Files(Vec<InputFile>),
-    /// The result of input with other commands.
+    /// The keys that result from replaying any other input, such as an append-only file.
     Replayed(Box<Loader>),
 }
 
 impl Source {
-    /// Reads all files. A truncated last file is cut to its complete part, unless there is a `truncation_hint` for the error.
+    /// Reads all files. If the last file is truncated and `truncation_hint` is `None`, only its complete part is used. If there is a hint,
+    /// truncation is an error, and the hint is added to the message.
     pub(super) fn verify(
         mut files: Vec<InputFile>,
         truncation_hint: Option<&str>,
@@ -26,7 +27,8 @@ impl Source {
         let mut contents = Contents::default();
         let count = files.len();
         for (index, file) in files.iter_mut().enumerate() {
-            // Only the last file can be torn by a crash. A gap before it would corrupt later commands.
+            // Only the last file can be torn by a crash. Truncating an earlier file would leave a gap, and the commands after the gap would
+            // give wrong results.
             match (contents.scan(file, report), truncation_hint) {
                 (Ok(()), _) => {}
                 (Err(Stop { error, complete_length: Some(length) }), None) if index + 1 == count => {

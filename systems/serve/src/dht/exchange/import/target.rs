@@ -1,7 +1,7 @@
 //! Sends keys to the server in pipelines, and reports the keys that the server cannot store.
 //!
-//! A transaction replaces a collection, so a key that the server refuses keeps its old value. A large collection
-//! takes several transactions. If the server refuses a later one, the incomplete key is deleted.
+//! Each collection is replaced within a transaction, so a key that the server refuses keeps its old value. A large collection
+//! takes several transactions. If the server refuses any transaction after the first, the incomplete key is deleted.
 //!
 //! No key may land in a database other than its own, so the keys of a database that the server refuses to select are
 //! left out.
@@ -156,7 +156,8 @@ impl Target {
         self.push(&[b"EXEC"]);
         let replies = self.send_batch()?;
         let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
-        // A hash is also missing if all fields so far have expired, and then nothing is lost.
+        // A missing key does not always mean eviction. A hash also disappears if all fields sent so far have expired, and then nothing is
+        // lost.
         if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
             error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
         }
