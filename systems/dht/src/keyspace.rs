@@ -1,8 +1,8 @@
 //! The keys and values, and the typed methods by which commands use them.
 //!
-//! Every change goes through these methods, so this is the one place that serves the log, snapshots, memory accounting and WATCH.
-//! A method appends an [effect](effect::Effect) to the [journal](journal::Journal), and recovery [applies](apply) effects through
-//! the same methods. Nothing here requests I/O.
+//! Every change goes through these methods, so logging, snapshots, memory accounting and WATCH are all handled here. A method appends an
+//! [effect](effect::Effect) to the [journal](journal::Journal), and recovery [applies](apply) effects through the same methods. Nothing
+//! here requests I/O.
 
 pub(crate) mod apply;
 mod collections;
@@ -41,10 +41,10 @@ pub(crate) fn expiry_at(at_ms: i64) -> WallTime {
     WallTime::from_millis(u64::try_from(at_ms).unwrap_or(0).min(EXPIRY_MAX_MS))
 }
 
-/// The data that a command can use, at one frozen time.
+/// The data that a command can use. The clock does not advance while the command runs.
 #[derive(Debug)]
 pub(crate) struct Keyspace<'a> {
-    /// Usually the store of the executing core alone. A command on all keys has borrowed the stores of all cores.
+    /// Usually this contains only the store of the executing core. For a command on all keys, it contains the stores of all cores.
     stores: &'a mut [Box<Store>],
     journal: &'a mut Journal,
     /// The time at which keys and fields are checked for expiry.
@@ -55,15 +55,15 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) database: u8,
     /// Identifies the client for WATCH.
     pub(crate) client: u64,
-    /// A scan continues on later cores up to this number, exclusive.
+    /// A scan continues on the next core only if that core's number is below this value.
     pub(crate) scan_end: u16,
-    /// Some slots belong to other nodes. It is set only for commands on whole stores.
+    /// Whether some slots belong to other nodes. This field is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
     /// The command is part of an EXEC, where a blocking command returns at once.
     pub(crate) is_in_exec: bool,
 }
 
-/// A key with the position of its entry, whether or not that exists.
+/// A key with its location in the table. The key need not exist.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Key<'k> {
     pub(crate) name: &'k [u8],
@@ -105,7 +105,7 @@ impl<'a> Keyspace<'a> {
     }
 
     fn key_in_slot<'k>(&self, name: &'k [u8], slot: Slot) -> Key<'k> {
-        // A key that was lent by another core is a guest in the only store.
+        // If no store owns the slot, the key is on loan from another core. There is then only one store, which holds the key temporarily.
         let store = self.stores.iter().position(|store| store.slots.contains(slot)).unwrap_or(0);
         let location = self.stores[store].locate(slot, name);
         Key { name, location, store: store as u16, database: self.database }
@@ -216,7 +216,7 @@ impl<'a> Keyspace<'a> {
 
     /// Begins to watch a key for the client.
     pub(crate) fn watch(&mut self, key: Key<'_>) {
-        // A key that has already expired must not count as changed later.
+        // The look-up removes the key if it has already expired. Otherwise its later removal would count as a change.
         self.find(key);
         let client = self.client;
         self.store(key).watches.add(client, key.database, key.name);
@@ -229,7 +229,8 @@ impl<'a> Keyspace<'a> {
         self.store(key).watches.remove(client, key.database, key.name)
     }
 
-    /// Stores a whole value. The log gets every element, because the source may belong to another core at recovery.
+    /// Stores a whole value under a key. Every element is logged, instead of a reference to the source key, because during recovery the
+    /// source key may belong to another core.
     fn replace(&mut self, key: Key<'_>, entry: Detached) {
         self.remove(key);
         self.record(key, &Effect::Delete);
@@ -274,7 +275,8 @@ impl<'a> Keyspace<'a> {
         self.store(key).remove(key.database, key.name, place);
     }
 
-    /// Announces a change of a key. It must be called before the table changes.
+    /// Prepares a change of a key: lets snapshots copy the old value, marks the key's watches, and logs the effect. It must be called
+    /// before the table changes.
     #[inline]
     fn record(&mut self, key: Key<'_>, effect: &Effect<'_>) {
         let store = self.store(key);

@@ -120,13 +120,13 @@ fn downcast<C: Collection>(object: &dyn Object) -> &C {
     (object as &dyn Any).downcast_ref().expect("the tag names the type")
 }
 
-/// Like [`downcast`], for a change.
+/// Like [`downcast`], but returns a mutable reference.
 #[inline]
 pub(crate) fn downcast_mut<C: Collection>(object: &mut dyn Object) -> &mut C {
     (object as &mut dyn Any).downcast_mut().expect("the tag names the type")
 }
 
-/// A value with elements, in the form in which it is changed.
+/// The mutable form of a value that has elements.
 pub(crate) trait Collection: Object + Default {
     const TYPE: Type;
 
@@ -136,7 +136,8 @@ pub(crate) trait Collection: Object + Default {
     /// Returns the packed form if the collection is small enough for it.
     fn packed(&self) -> Option<&[u8]>;
 
-    /// Whether the key does not exist with this value. A stream exists even without entries.
+    /// Whether the collection is empty, so that its key must be removed. A stream always returns false, because it exists even without
+    /// entries.
     fn is_empty(&self) -> bool;
 
     /// Frees about a thousand allocations of a collection that was removed. Returns whether more are left.

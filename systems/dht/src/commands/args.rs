@@ -12,7 +12,7 @@ use wire::resp::integer;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Args<'r> {
     pub(crate) words: &'r [&'r [u8]],
-    /// The last word again, if it is long enough to be stored without a copy.
+    /// The last word as a blob, if it is long enough to be stored without a copy. The word is in `words` too.
     pub(crate) blob: Option<&'r Blob>,
     /// The location of word 1, if the caller has already located that key.
     pub(crate) first_key: Option<EntryLocation>,
@@ -48,7 +48,7 @@ impl<'r> Args<'r> {
         self.get(index).is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()))
     }
 
-    /// Returns the choice that the word at `index` names.
+    /// Looks up the word at `index` in `choices`, ignoring case, and returns the value that is paired with it.
     pub(super) fn choice<T: Copy>(&self, index: usize, choices: &[(&str, T)]) -> Option<T> {
         choices.iter().find(|(name, _)| self.is(index, name)).map(|(_, choice)| *choice)
     }

@@ -80,7 +80,7 @@ fn bitpos(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         Some(value) => {
             let bytes = value.as_bytes();
             let range = bit_range(first, last.unwrap_or(-1), unit, bytes.len());
-            // Unless the client has named an end, the string counts as followed by zeros.
+            // If the request has no end index, the string is treated as if it were padded with zeros.
             let padding = (!bit && last.is_none() && !range.is_empty()).then_some(range.end);
             find_bit(bytes, range, bit).or(padding)
         }

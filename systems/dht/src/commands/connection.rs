@@ -142,7 +142,7 @@ fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Query(Query::ListClients(filter)))
 }
 
-/// Whether no client here has this type.
+/// Parses a client type. Returns true for every type but NORMAL, because this server has only normal clients.
 fn is_other_type(word: &[u8]) -> Result<bool> {
     let known = ["NORMAL", "MASTER", "REPLICA", "SLAVE", "PUBSUB"];
     if known.iter().any(|kind| word.eq_ignore_ascii_case(kind.as_bytes())) {
@@ -189,7 +189,7 @@ fn reply(args: Args<'_>) -> Result<ServerCommand<'_>> {
     }
 }
 
-/// CLIENT PAUSE: clients cannot be paused on all cores at one moment.
+/// Parses CLIENT PAUSE. Only a timeout of 0 is accepted, because the cores cannot all pause their clients at the same moment.
 fn pause(args: Args<'_>) -> Result<ServerCommand<'_>> {
     args.check_subcommand_length(3, "CLIENT")?;
     if args.len() == 3 && !args.is(2, "WRITE") && !args.is(2, "ALL") {
@@ -204,7 +204,7 @@ fn pause(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Err(text.into())
 }
 
-/// CLIENT TRACKING: clients get no message when a key changes.
+/// Parses CLIENT TRACKING. Only OFF is accepted, because this server does not notify clients when a key changes.
 fn tracking(args: Args<'_>) -> Result<ServerCommand<'_>> {
     match () {
         () if args.is(1, "OFF") => Ok(ServerCommand::Ok),
@@ -219,7 +219,7 @@ fn caching(_: Args<'_>) -> Result<ServerCommand<'_>> {
     Err(text.into())
 }
 
-/// CLIENT UNBLOCK: no command here blocks.
+/// Parses CLIENT UNBLOCK. The reply is always 0, because no command of this server blocks.
 fn unblock(args: Args<'_>) -> Result<ServerCommand<'_>> {
     args.check_subcommand_length(3, "CLIENT")?;
     if args.len() == 3 && !args.is(2, "TIMEOUT") && !args.is(2, "ERROR") {

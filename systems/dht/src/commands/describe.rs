@@ -1,4 +1,4 @@
-//! COMMAND: the command table, as clients read it.
+//! COMMAND and its subcommands, which describe the command table to clients.
 
 use crate::commands::args::Args;
 use crate::commands::bitmaps;
@@ -58,7 +58,7 @@ fn write_set<'a>(words: impl Iterator<Item = &'a str> + Clone, prefix: &str, int
     words.for_each(|word| into.simple(&format!("{prefix}{word}")));
 }
 
-/// Writes the ten fields of Redis 7. The tips are left empty.
+/// Writes the ten fields with which COMMAND INFO of Redis 7 describes a command. The field for command tips is left empty.
 fn info(command: &Command, into: &mut Writer<'_>) {
     into.array(10);
     into.bulk(command.name.as_bytes());

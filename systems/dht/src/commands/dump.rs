@@ -12,7 +12,7 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_keys("dump", 2, READONLY | COPIES, READS, dump, "Returns a value in the format of RESTORE."),
 ]};
 
-/// A longer payload is moved into the reply instead of being copied.
+/// The maximum size in bytes of a payload that is copied into the reply. A longer payload is moved instead.
 const COPIED_MAX: usize = 16 * 1024;
 
 fn dump(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

@@ -36,7 +36,7 @@ pub(super) const CONDITIONS: &[(&str, Condition)] = &[
 ];
 
 impl Condition {
-    /// Having no expiry counts as later than any time.
+    /// Whether the condition allows the expiry to change from `current` to `new`. A missing expiry counts as later than any time.
     pub(super) fn allows<T: Ord>(self, current: Option<T>, new: T) -> bool {
         match self {
             Self::Absent => current.is_none(),
@@ -76,7 +76,7 @@ fn ttl(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, unit
     reply.integer(match keyspace.inspect(args.key(1, keyspace)).map(|entry| entry.expiry) {
         None => -2,
         Some(None) => -1,
-        // Seconds are rounded to the nearest, as in Redis.
+        // A time in seconds is rounded to the nearest second, as in Redis.
         Some(Some(expiry)) => (expiry.millis() as i64 - since_ms + unit.millis / 2) / unit.millis,
     });
     Ok(())

@@ -1,4 +1,4 @@
-//! The commands on hashes that list their fields after `FIELDS numfields`. All but HGETDEL are about the expiry of fields.
+//! The hash commands whose requests name fields with `FIELDS numfields`. All but HGETDEL are about the expiry of fields.
 
 use crate::commands::args::{Args, MILLIS, SECONDS, TIME_OPTIONS, TimeUnit, UNIX_MILLIS, UNIX_SECONDS};
 use crate::commands::expiry::CONDITIONS;
@@ -26,7 +26,7 @@ pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"],
     on_keys("httl", -5, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, SECONDS), "Returns the seconds until fields expire."),
 ]};
 
-/// The latest expiry of a field in Unix milliseconds, as in Redis.
+/// The latest expiry that a field may have, in Unix milliseconds, as in Redis.
 const EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 // The reply codes for one field.
@@ -142,9 +142,9 @@ fn hgetdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
 struct Options<'r> {
     words: &'r [&'r [u8]],
     expiry: Option<u64>,
-    /// PERSIST for HGETEX, and KEEPTTL for HSETEX.
+    /// Whether the request has the option PERSIST (for HGETEX) or KEEPTTL (for HSETEX).
     has_flag: bool,
-    /// FXX or FNX: all fields must exist, or none may.
+    /// `Some(true)` for FXX, which requires that all fields exist. `Some(false)` for FNX, which requires that none exists.
     must_exist: Option<bool>,
 }
 
@@ -195,7 +195,7 @@ fn hgetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     let (now, now_ms) = (keyspace.now, keyspace.now_ms());
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
         let options = Options::parse(args, false, now_ms)?;
-        // The length is checked first, because an error must not follow a change.
+        // Check the length of the reply before changing any field, because an error would not undo the changes.
         let length = options.words.iter().filter_map(|name| hash.get(name)).map(|field| field.value.len());
         if length.sum::<usize>() > args.limits.reply_max {
             return Err(Error::REPLY_TOO_LONG);

@@ -14,7 +14,7 @@ use crate::values::{Type, ValueRef};
 use state::Entry;
 
 pub(super) const DANGEROUS: &[&str] = &["keyspace", "dangerous"];
-/// The key of OBJECT and MEMORY USAGE.
+/// The key specification of the OBJECT subcommands and of MEMORY USAGE.
 pub(super) const INSPECTS_SECOND: &[KeySpec] = &[key(2, "RO")];
 
 #[rustfmt::skip]
@@ -116,7 +116,7 @@ fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     Ok(())
 }
 
-/// FLUSHDB and FLUSHALL. With both SYNC and ASYNC, the keys are removed immediately and their memory is freed in steps.
+/// FLUSHDB and FLUSHALL. SYNC and ASYNC behave alike: the keys are removed immediately and their memory is freed in steps.
 fn flush(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

@@ -1,4 +1,4 @@
-//! LCS: the longest common subsequence of two strings, by the textbook dynamic program.
+//! LCS: the longest common subsequence of two strings, computed by the textbook dynamic programming algorithm.
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
@@ -11,7 +11,8 @@ pub(super) const FAMILY: Family = Family { group: "string", categories: &["strin
     on_keys("lcs", -3, READONLY, &[KeySpec { begin: 1, find: Find::Two, usage: "RO access" }], lcs, "Finds the longest common subsequence of two strings."),
 ]};
 
-/// The greatest product of the two lengths. A table of this size has 128 MiB and blocks its core for a fraction of a second.
+/// The maximum number of table cells, which is about the product of the two string lengths. A table of this size takes 128 MiB, and filling
+/// it blocks the core for a fraction of a second.
 const CELLS_MAX: usize = 64 << 20;
 
 /// Consecutive bytes of the subsequence that are consecutive in both strings.

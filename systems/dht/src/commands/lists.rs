@@ -1,4 +1,4 @@
-//! The commands on lists that do not block.
+//! The non-blocking list commands.
 
 use crate::commands::args::Args;
 use crate::commands::long_replies::continue_later;
@@ -40,12 +40,12 @@ fn end(args: &Args<'_>, index: usize) -> Result<End> {
     args.choice(index, &[("LEFT", Front), ("RIGHT", Back)]).ok_or(Error::SYNTAX)
 }
 
-/// Resolves an index that counts from the back if it is negative.
+/// Converts an index to a position from the front. A negative index counts from the back.
 fn position(index: i64, length: usize) -> Option<usize> {
     usize::try_from(if index < 0 { index + length as i64 } else { index }).ok()
 }
 
-/// Resolves two inclusive indexes.
+/// Converts an inclusive first and last index to a range of positions within the list.
 fn range(first: i64, last: i64, length: usize) -> Range<usize> {
     let start = position(first, length).unwrap_or(0).min(length);
     start..position(last, length).map_or(0, |last| last + 1).clamp(start, length)

@@ -1,8 +1,9 @@
 //! Replies that list the elements of one stored collection, and so can have any length.
 //!
-//! Such a command has a *step*: a closure that writes the next elements and remembers its position. The command calls it once, which is
-//! enough for all but very long replies, and otherwise passes it to [`continue_later`]. Hashes and sets have no
-//! position at which a reader could resume, so they decide by their size, and the step drains the copy.
+//! Such a command has a *step*: a closure that writes the next elements and remembers its position. The command calls the step once, which
+//! completes all but very long replies. If elements remain, the command passes the step to [`continue_later`]. Hashes and sets work
+//! differently, because they have no position at which a reader could resume. Their commands check the size of the collection first. A
+//! large collection is written entirely in later steps, which consume a copy of it.
 
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::continuation::{Output, Portable};
@@ -10,8 +11,8 @@ use crate::protocol::reply::Reply;
 use crate::values::{Collection, ValueRef, downcast_mut};
 use state::table::Object;
 
-/// Lets `step` write the `left` remaining elements of a reply later, from a copy of the key's current value.
-/// `step` returns whether the reply is complete.
+/// Arranges for `step` to write the rest of a reply later. `left` is the number of remaining elements. They are read from a copy of the
+/// key's current value. `step` returns whether the reply is complete.
 ///
 /// The value must be an object. A packed value always fits into the first step.
 #[cold]

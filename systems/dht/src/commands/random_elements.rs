@@ -67,7 +67,8 @@ impl Selection {
             if may_repeat { reply.check_length(self.reply_max) } else { Ok(()) }
         };
         if may_repeat && length > size {
-            // A draw from a packed collection decodes half of it, so repeated draws take their elements from a list.
+            // A random draw from a packed collection decodes half of the collection on average. For many draws, it is cheaper to decode all
+            // elements into a vector once.
             let all: Vec<P::Element> = from.elements().collect();
             (0..length).try_for_each(|_| write(all[random.below(size as u64) as usize]))
         } else if may_repeat || length * 3 < size {
@@ -78,7 +79,7 @@ impl Selection {
                 .take(length)
                 .try_for_each(write)
         } else {
-            // Each element is selected with the probability that the elements still needed have among those still left.
+            // Selection sampling: each element is selected with the probability `needed / left`.
             let mut needed = length as u64;
             for (element, left) in from.elements().zip((1..=size as u64).rev()) {
                 if random.below(left) < needed {

@@ -1,7 +1,7 @@
 //! A request whose command is known, and the encoding in which it is sent to another core or queued in a transaction.
 //!
-//! The encoding never leaves the process. It is a fixed header followed by the words, each with a 32-bit length. A long last word
-//! is a blob of the buffer.
+//! The encoding never leaves the process. It is a fixed header followed by the words, each with a 32-bit length. If the last word is long,
+//! it is not copied but attached to the buffer as a blob.
 
 use crate::commands::args::Args;
 use crate::commands::row::Command;
@@ -18,12 +18,12 @@ use state::table::EntryLocation;
 pub(crate) struct Request<'r> {
     pub(crate) command: &'static Command,
     pub(crate) words: &'r [&'r [u8]],
-    /// The last word again, if it is long.
+    /// The last word as a blob, if it is long. The word is in `words` too.
     pub(crate) blob: Option<&'r Blob>,
     pub(crate) database: u8,
     /// The slot of the key, if there is exactly one.
     pub(crate) slot: Slot,
-    /// The ticket is valid only once a place for the reply has been reserved.
+    /// The destination of the reply. Its ticket is valid only after a place for the reply has been reserved.
     pub(crate) reply_to: ReplyTo,
     /// An earlier request of the same client had no reply yet when this one was read.
     pub(crate) is_pipelined: bool,
@@ -37,7 +37,7 @@ impl<'r> Request<'r> {
         Args { words: self.command.own_words(self.words), blob: self.blob, first_key, limits }
     }
 
-    /// The bytes of all words.
+    /// The total length of all words, in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.words.iter().map(|word| word.len()).sum()
@@ -69,7 +69,7 @@ impl<'r> Request<'r> {
     }
 }
 
-/// A decoded request whose words are in a list that it shares with others.
+/// A decoded request. Its words are stored in a vector that several decoded requests share.
 #[derive(Clone, Debug)]
 pub(crate) struct Decoded<'r> {
     without_words: Request<'r>,

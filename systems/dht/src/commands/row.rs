@@ -1,4 +1,5 @@
-//! A row of the command table: everything that checks, routing, COMMAND and the manual need to know about a command.
+//! A row of the command table: the description of one command. It is used for validating and routing requests, for COMMAND, and for the
+//! manual.
 
 use crate::commands::args::Args;
 use crate::commands::server_command::ServerCommand;
@@ -28,7 +29,7 @@ pub(crate) struct Command {
     pub(crate) group: &'static str,
     /// The index in the table. The table sets this and the following fields.
     pub(crate) id: u16,
-    /// The index of the command that a subcommand belongs to, or else `id`. Statistics are kept by it.
+    /// For a subcommand, the index of its parent command. For any other command, it equals `id`. Statistics are kept under this index.
     pub(crate) parent: u16,
     pub(crate) subcommands: u8,
     /// Whether this is a data command whose only key is word 1.
@@ -42,7 +43,7 @@ pub(crate) enum Handler {
     /// A data command on whole stores.
     Stores(Execute, Reach),
     Server(Parse),
-    /// Only its subcommands can be executed.
+    /// A command such as CLIENT, which cannot be executed without a subcommand.
     Container,
 }
 
@@ -51,8 +52,8 @@ pub(crate) enum Handler {
 pub(crate) enum Reach {
     /// The stores of all cores.
     Node,
-    /// The stores of all cores, except at a core's own port. There only that core's store is used, because a cluster client adds up the
-    /// replies of all ports.
+    /// The stores of all cores. However, a request that arrives at a core's own port uses only that core's store, because a cluster client
+    /// adds up the replies of all ports.
     Port,
     /// The stores of all cores if the function accepts the request's words, and otherwise only the keys that the row declares.
     NodeIf(fn(&[&[u8]]) -> bool),
@@ -62,7 +63,7 @@ pub(crate) enum Reach {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum StoreOf {
-    /// The core that a scan has reached. At a core's own port, that core takes its place.
+    /// The store of the core that a scan's cursor names. A request that arrives at a core's own port uses that core's store instead.
     Scan(u64),
     Slot(Slot),
 }
@@ -171,7 +172,7 @@ impl Command {
         if self.arity < 0 { count >= bound } else { count == bound }
     }
 
-    /// Returns the words that the handler gets: all but the name of a subcommand's container.
+    /// Returns the words that are passed to the handler. For a subcommand, the name of the parent command is omitted.
     #[inline]
     pub(crate) fn own_words<'r>(&self, words: &'r [&'r [u8]]) -> &'r [&'r [u8]] {
         &words[usize::from(self.id != self.parent)..]
@@ -214,9 +215,11 @@ pub(crate) const ALLOW_BUSY: Flags = 1 << 13;
 pub(crate) const INTERNAL: Flags = 1 << 14;
 /// Word 2 is a field or a member of the collection that word 1 names, so it can be prefetched.
 pub(crate) const ON_FIELD: Flags = 1 << 15;
-/// The command's reply is a copy of elements that stay stored, so a short pipeline can have very long replies.
+/// The command copies elements into its reply without removing them. A short pipeline can therefore repeat the command and produce very
+/// long replies.
 pub(crate) const COPIES: Flags = 1 << 16;
-/// The command may update a cache inside a value. It needs the locks of a write and its change is logged, but it is never refused.
+/// The command may update a cache inside a value. Like a write, it needs exclusive locks and its change is logged. Unlike a write, it is
+/// never refused.
 pub(crate) const UPDATES_CACHE: Flags = 1 << 17;
 /// With `ON_FIELD`, the last word is prefetched instead of word 2.
 pub(crate) const FIELD_IS_LAST: Flags = 1 << 18;
@@ -253,7 +256,7 @@ pub(crate) struct KeySpec {
 pub(super) enum Find {
     One,
     Two,
-    /// Every `step` words up to the end.
+    /// There is a key every `step` words, up to the end of the request.
     Rest {
         step: u8,
     },
@@ -270,7 +273,7 @@ pub(super) enum Find {
 pub(super) struct KeyOptions {
     /// The keyword that precedes the keys, as COMMAND INFO reports it. With `None`, the specification is reported as unknown.
     pub(super) keyword: Option<&'static str>,
-    /// The first half of the words after the keyword are keys. Otherwise only one word is.
+    /// If true, the first half of the words after the keyword are keys. If false, only one word is a key.
     pub(super) is_half: bool,
     /// Returns the indexes of the keys, or an empty range if the request has none or is invalid.
     pub(super) positions: fn(&[&[u8]]) -> Range<usize>,
@@ -286,12 +289,12 @@ pub(super) const fn every(step: u8, usage: &'static str) -> KeySpec {
     KeySpec { begin: 1, find: Find::Rest { step }, usage }
 }
 
-/// As many keys as word 1 says, one every `step` words.
+/// Word 1 is the number of keys. The keys follow it, one every `step` words.
 pub(super) const fn counted(step: u8, usage: &'static str) -> KeySpec {
     KeySpec { begin: 1, find: Find::Counted { step }, usage }
 }
 
-/// As many keys as the word at `begin` says.
+/// The word at `begin` is the number of keys, and the keys follow it.
 pub(super) const fn counted_at(begin: u8, usage: &'static str) -> KeySpec {
     KeySpec { begin, find: Find::Counted { step: 1 }, usage }
 }
@@ -322,7 +325,8 @@ impl KeySpec {
         matches!(self.find, Find::Counted { .. } | Find::Options(_))
     }
 
-    /// Returns the indexes of the keys. An invalid count gives none, and the command's function reports it.
+    /// Returns the indexes of the keys. If the key count in the request is invalid, the result is empty, and the command's function reports
+    /// the error.
     pub(super) fn positions(&self, words: &[&[u8]]) -> StepBy<Range<usize>> {
         let begin = usize::from(self.begin);
         match self.find {

@@ -77,7 +77,7 @@ impl<'r> ScanOptions<'r> {
         self.pattern.is_none_or(|pattern| glob_pattern::matches(pattern, name))
     }
 
-    /// Begins a page. An array of its elements must follow.
+    /// Writes the start of a scan reply, including the cursor. The caller must then write an array of the elements.
     pub(super) fn write_cursor(cursor: u64, reply: &mut Reply<'_>) {
         reply.array(2);
         reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());

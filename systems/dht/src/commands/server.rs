@@ -124,7 +124,7 @@ fn config_set(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::ConfigSet(args))
 }
 
-/// Entries that SLOWLOG GET shows by default.
+/// The number of entries that SLOWLOG GET returns by default.
 const SLOWLOG_COUNT: u32 = 10;
 
 fn slowlog_get(args: Args<'_>) -> Result<ServerCommand<'_>> {
@@ -166,8 +166,8 @@ fn debug(_: Args<'_>) -> Result<ServerCommand<'_>> {
     )
 }
 
-/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT`. Every form finishes requests and stores what the durability requires; SAVE makes a
-/// snapshot first, so that the next start-up is fast.
+/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT`. Every shutdown finishes the requests in progress and persists the data that the
+/// durability mode requires. SAVE also writes a snapshot first, so that the next start-up is fast.
 fn shutdown(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let (mut saves, mut is_nosave, mut aborts, mut others) = (false, false, false, false);
     for index in 1..args.len() {

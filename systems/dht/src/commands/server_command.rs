@@ -43,13 +43,13 @@ pub(crate) enum ServerCommand<'r> {
     ConfigureSync(SyncOptions),
     Sync,
     Shutdown {
-        /// SAVE or NOSAVE. Without either, the durability decides.
+        /// `Some(true)` for SAVE and `Some(false)` for NOSAVE. With `None`, the durability mode determines whether a snapshot is written.
         saves: Option<bool>,
     },
     Query(Query),
 }
 
-/// A reply that never differs.
+/// A reply that does not depend on the state of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FixedReply {
     Integer(i64),
@@ -127,7 +127,7 @@ pub(crate) enum SnapshotRequest {
         /// SCHEDULE: if a snapshot is in progress, another one follows it.
         is_scheduled: bool,
     },
-    /// The same as BGSAVE, with another reply.
+    /// BGREWRITEAOF does the same as BGSAVE, but has a different reply.
     BgRewriteAof,
     /// SHUTDOWN SAVE ends the process when the snapshot is complete.
     Shutdown,
@@ -153,7 +153,7 @@ impl SyncOptions {
     }
 }
 
-/// A command that every core answers about itself.
+/// A command that is sent to every core. Each core replies with its own part of the result.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     Info(InfoSections),

@@ -4,7 +4,7 @@ use crate::commands::args::Args;
 use crate::commands::server_command::{ServerCommand, SyncOptions};
 use crate::protocol::errors::{Error, Result, shown};
 
-/// The reply to a client that expects the later writes too.
+/// The error for a client that acts as a replica, and so expects a stream of writes after the RDB file.
 pub(crate) const NO_REPLICAS: Error = Error::new(
     "ERR a Redis replica cannot follow this server: SYNC only sends a file, after REPLCONF capa eof rdb-only 1, as in redis-cli --rdb",
 );

@@ -64,7 +64,7 @@ pub(super) enum Syntax {
     MSetEx,
 }
 
-/// The options that were given. A condition and an expiry come with the index of their argument, if they have one.
+/// The options that were given. `condition` and `expiry` each include the index of the option's argument, if the option takes one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SetOptions {
     pub(super) condition: Option<(Condition, usize)>,
@@ -103,7 +103,7 @@ impl SetOptions {
         Ok(options)
     }
 
-    /// Returns the expiry that was given. It is parsed last, because a syntax error takes precedence over a wrong number.
+    /// Returns the expiry that was given. It is parsed last, because a syntax error takes precedence over an invalid time.
     pub(super) fn expiry(&self, args: &Args<'_>, now_ms: i64) -> Result<Option<Expiry>> {
         Ok(Some(match self.expiry {
             None => return Ok(None),
@@ -116,7 +116,7 @@ impl SetOptions {
     }
 }
 
-/// Records one of several options that exclude each other.
+/// Records one of several mutually exclusive options. Fails if a different one was recorded before.
 fn choose<T: PartialEq>(chosen: &mut Option<(T, usize)>, option: T, index: usize) -> Result {
     if chosen.as_ref().is_some_and(|(earlier, _)| *earlier != option) {
         return Err(Error::SYNTAX);

@@ -1,6 +1,7 @@
 //! SORT and SORT_RO, on lists, sets and sorted sets.
 //!
-//! The keys that BY and GET patterns name depend on the data, so a request with such a pattern borrows the stores of all cores.
+//! A BY or GET pattern builds key names from the sorted elements. These keys are not known in advance, so a request with such a pattern
+//! borrows the stores of all cores.
 
 mod options;
 
@@ -35,10 +36,12 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["set"
         .with_keys(&[SOURCE, PATTERNS]),
 ]};
 
-/// The memory in bytes for copies of the values that patterns name. Many elements can name the same long value.
+/// The maximum memory, in bytes, for copies of the values that patterns refer to. A limit is needed because many elements can refer to the
+/// same long value.
 const COPIES_MAX: usize = 1 << 30;
 
-/// Byte strings in one allocation. Values are copied here, because each look-up in the keyspace ends the borrow of the last.
+/// Byte strings in one allocation. Values are copied here, because a value that is borrowed from the keyspace cannot be kept across the
+/// next look-up.
 #[derive(Debug, Default)]
 struct Strings {
     bytes: Vec<u8>,

@@ -104,7 +104,8 @@ pub(crate) fn subcommands(command: &Command) -> &'static [Command] {
 
 /// The length of the longest name. Longer words are not even hashed, because a client may send megabytes.
 const NAME_MAX: usize = 24;
-/// The look-up table has at least four places for each command, so that chains stay short.
+/// The base-2 logarithm of the size of the look-up table. The table has at least four places for each command, so that probe sequences stay
+/// short.
 const PLACE_BITS: u32 = 11;
 const _: () = assert!(COUNT * 4 <= 1 << PLACE_BITS);
 const EMPTY: u16 = u16::MAX;

@@ -1,4 +1,4 @@
-//! MULTI, EXEC and WATCH. The service keeps the queue of a client, and the owner of each watched key keeps the watch.
+//! MULTI, EXEC and WATCH. The service stores each client's queued commands. A watch is stored on the core that owns the watched key.
 
 use crate::commands::row::*;
 use crate::commands::server_command::ServerCommand;

@@ -7,12 +7,12 @@ use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
 use state::{Expiry, Value};
 
-/// No string is longer, whatever `--max-value` was when it was written.
+/// An upper bound on the length of a logged string, whatever `--max-value` was when the log was written.
 const STRING_MAX: u64 = 1 << 32;
 
 /// Applies those effects that concern the store's slots. Returns `None` at the first effect that is invalid.
 ///
-/// Nothing expires here: an expiry happens where the log has its deletion.
+/// Keys do not expire while effects are applied. An expired key is removed only when its logged deletion is applied.
 pub(crate) fn apply(mut effects: &[u8], store: &mut Box<Store>) -> Option<()> {
     let mut journal = Journal::default();
     let mut keyspace = Keyspace::new(core::slice::from_mut(store), &mut journal, BEFORE_ANY_EXPIRY);

@@ -1,4 +1,4 @@
-//! The part of changing a collection that does not depend on its type.
+//! The code for changing a collection that all collection types share.
 
 use super::{Key, Keyspace};
 use crate::keyspace::effect::Effect;
@@ -8,7 +8,8 @@ use crate::values::{Collection, Type, downcast_mut};
 use state::Value;
 use state::table::Content;
 
-/// A collection that has shrunk to this many bytes is packed again. It is well below the size at which one is unpacked.
+/// A collection that has shrunk to this many bytes is packed again. The value is well below the size at which a collection outgrows its
+/// packed form.
 const REPACK_BYTES_MAX: usize = 512;
 
 /// Records the effects on one collection.
@@ -41,8 +42,8 @@ impl KeyJournal<'_> {
 impl Keyspace<'_> {
     /// Lets `edit` change a collection. A missing key is an empty collection, and a collection that ends up empty is removed.
     ///
-    /// One edit must never empty a collection and then add to it. Its effects are applied one by one, which would remove the key and
-    /// its expiry in between.
+    /// One edit must never empty a collection and then add to it. Recovery applies the effects one by one, so it would remove the key as
+    /// soon as the collection is empty, and the key's expiry would be lost.
     #[inline]
     pub(super) fn edit<C: Collection, R>(
         &mut self,
@@ -99,7 +100,8 @@ impl Keyspace<'_> {
             store.watches.touch(key.database, key.name);
         }
         match place {
-            // Applying the effects empties the collection too, so the removal needs no effect of its own.
+            // The removal is not logged. When recovery applies the logged effects, the collection becomes empty and is removed in the same
+            // way.
             Some(place) if is_empty => store.remove(key.database, key.name, place),
             _ if C::TYPE == Type::Hash => {
                 store.field_expiries[usize::from(key.database)].set(key.name, next_expiry)

@@ -14,7 +14,7 @@ pub(crate) struct Databases {
     tables: [Table; DATABASES as usize],
     /// No database with this or a greater number was ever used.
     used: usize,
-    /// All tables hash with the same keys, so a key has the same location in each.
+    /// The source of the hash seeds. All tables use the same seeds, so a key has the same location in every database.
     hash_keys: Rng,
     track: Track,
 }

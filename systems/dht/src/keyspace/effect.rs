@@ -1,4 +1,4 @@
-//! Effects: the changes of the data, as the log and snapshots of format 3 store them.
+//! Effects, which describe changes to the data. In storage format 3, both the log and snapshots consist of effects.
 //!
 //! An effect describes a result and not a command, so applying it does not depend on the time or on random numbers. Its encoding is
 //! one byte for its kind, followed by its fields.
@@ -18,7 +18,7 @@ use sorted_sets::SortedSetEffect;
 use state::{Entry, Slot, SlotSet};
 use streams::StreamEffect;
 
-/// The length of a set of slots with one bit for each.
+/// The size in bytes of a bitmap with one bit for each slot.
 const BITMAP_BYTES: usize = Slot::COUNT / 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(crate) enum Effect<'a> {
     Trim(End, u64),
     SetElement(u64, &'a [u8]),
     InsertElement(u64, &'a [u8]),
-    /// This number of equal elements is removed, as seen from one end.
+    /// This number of elements that equal the given bytes is removed. The search starts at the given end.
     RemoveEqual(End, u64, &'a [u8]),
     OnSet(SetEffect<'a>),
     OnSortedSet(SortedSetEffect<'a>),

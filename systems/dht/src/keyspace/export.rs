@@ -1,7 +1,7 @@
 //! The output of a [snapshot](super::snapshot) that a client reads as an RDB file.
 //!
-//! Small keys are encoded when they are copied, and wait here until the client has room. The scan itself runs only when the client has
-//! room, so the backlog consists of keys that were changed before their turn.
+//! Small keys are encoded when they are copied, and wait here until the client has room. The scan runs only while the client has room. The
+//! backlog therefore consists of keys that had to be copied early, because a command changed them before the scan reached them.
 
 use crate::config::DATABASES;
 use crate::keyspace::snapshot::{Output, SharedValue};
@@ -17,7 +17,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// Identifies an export on all cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ExportId {
-    /// The core that has the client.
+    /// The core that owns the client's connection.
     pub(crate) home: CoreId,
     pub(crate) number: u64,
 }
@@ -72,7 +72,7 @@ impl Backlog {
         Self { id, encode, closed, open, bytes: 0, bytes_max, has_overflowed: false, large }
     }
 
-    /// Removes and returns chunks of about `bytes_max` bytes in all, or all chunks if there are fewer.
+    /// Removes and returns chunks of about `bytes_max` bytes in total, or all chunks if the backlog is smaller.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<Chunk> {
         (0..DATABASES).for_each(|database| self.close(database));
         let rest = self.bytes.saturating_sub(bytes_max);

@@ -1,4 +1,4 @@
-//! The hashes of one database that have fields with an expiry, in the order in which they are due.
+//! An index of the hashes in one database that have expiring fields, ordered by the time at which their next field is due to expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use state::Table;
 use state::table::{EntryLocation, PREFETCH_MAX};
 
-/// Each request is the location of a key, the key, and a field.
+/// Prefetches the field that each request names. A request is given as the location of its key, the key, and the field name.
 #[inline(never)]
 pub(crate) fn prefetch_fields<'r>(
     table: &Table,

@@ -1,7 +1,8 @@
 //! Collects this core's effects until they are sent to the log, and tracks which effects are durable.
 //!
-//! Effects leave in numbered batches. Under `sync` the journal remembers the last batch that changed each slot, so a reply waits
-//! for the disk only if its command wrote, or used a slot with a write that is not durable yet.
+//! Effects are sent to the log in numbered batches. With `sync` durability, the journal remembers the last batch that changed each slot. A
+//! reply therefore waits for the disk in only two cases: its command wrote data, or its command used a slot whose last write is not durable
+//! yet.
 
 use crate::config::Durability;
 use crate::keyspace::effect::{self, Effect};
@@ -11,19 +12,19 @@ use state::{Entry, Slot};
 pub(crate) struct Journal {
     is_enabled: bool,
     effects: Vec<u8>,
-    /// The number of changes since the start, whether or not they are logged.
+    /// The number of changes since start-up, whether or not they are logged.
     pub(crate) changes: u64,
     /// The number of the last batch that was taken.
     taken: u64,
     /// The number of the last durable batch.
     durable: u64,
-    /// Under `sync`, the last batch that each slot depends on. It is empty otherwise.
+    /// With `sync` durability, the last batch that each slot depends on. With any other durability, the slice is empty.
     batch_of_slot: Box<[u64]>,
     /// The last batch that all slots depend on.
     batch_of_all: u64,
     /// The next batch must be sent even if it is empty.
     is_barrier: bool,
-    /// Something that is not durable was used since the last [`take_must_wait`](Self::take_must_wait).
+    /// Whether a command has used data that is not yet durable since the last [`take_must_wait`](Self::take_must_wait).
     must_wait: bool,
 }
 
@@ -50,7 +51,7 @@ impl Journal {
         self.must_wait |= !self.batch_of_slot.is_empty() && self.last_batch() > self.durable;
     }
 
-    /// Makes a slot, or with `None` all slots, depend on effects that another core has already sent to the log.
+    /// Makes a slot depend on effects that another core has already sent to the log. If `slot` is `None`, all slots depend on them.
     ///
     /// The next batch of this core follows those effects in the log, so it is enough to wait for that batch.
     pub(crate) fn add_barrier(&mut self, slot: Option<Slot>) {
@@ -70,7 +71,8 @@ impl Journal {
         self.must_wait = true;
     }
 
-    /// Returns whether the reply to the commands since the last call must wait until [`last_batch`](Self::last_batch) is durable.
+    /// Returns whether the commands executed since the last call must delay their replies until [`last_batch`](Self::last_batch) is
+    /// durable.
     #[inline]
     pub(crate) fn take_must_wait(&mut self) -> bool {
         core::mem::take(&mut self.must_wait)
@@ -88,7 +90,7 @@ impl Journal {
         }
     }
 
-    /// Adds an effect on the key that was begun last.
+    /// Adds an effect on the key of the last `begin_key` call.
     #[inline(always)]
     pub(super) fn record(&mut self, effect: &Effect<'_>) {
         self.changes += 1;
@@ -97,7 +99,7 @@ impl Journal {
         }
     }
 
-    /// Adds a whole value for the key that was begun last.
+    /// Adds a whole value for the key of the last `begin_key` call.
     pub(super) fn record_value(&mut self, entry: &Entry<'_>) {
         if self.is_enabled {
             effect::write_value(entry, &mut self.effects);

@@ -51,14 +51,14 @@ impl ListEditor<'_, '_> {
         is_in_range
     }
 
-    /// Inserts an element, at the end if the index is out of range.
+    /// Inserts an element at `index`. If the index is out of range, the element is appended.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
         let index = index.min(self.len());
         self.journal.record(&Effect::InsertElement(index as u64, element));
         self.list.insert(index, element);
     }
 
-    /// Removes the first `count_max` elements that equal `element`, as seen from one end. Returns their number.
+    /// Removes up to `count_max` elements that equal `element`, searching from `end`. Returns the number of removed elements.
     pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
         let count = self.list.remove_equal(end, count_max, element);
         if count > 0 {

@@ -1,7 +1,7 @@
-//! Keys that travel to the core which executes a command, and back.
+//! Loans of keys. A key's owner lends the key to the core that executes a command, and gets it back afterwards.
 //!
-//! A loan has the key's entries in all databases, because MOVE, COPY and a SELECT inside MULTI can use any of them. The executing
-//! core stores them as guests in its own tables, so a command function cannot tell them from local keys.
+//! A loan has the key's entries in all databases, because MOVE, COPY and a SELECT inside MULTI can use any of them. The executing core
+//! stores the entries temporarily in its own tables, where they are called guests, so a command function cannot tell them from local keys.
 
 use crate::keyspace::store::Store;
 use crate::keyspace::watches::KeyWatch;
@@ -51,8 +51,9 @@ impl Store {
         }
     }
 
-    /// Moves the contents of a loan into this store, as guests or back home. A snapshot in progress ignores guests. It must also skip a
-    /// key that was created while it was on loan.
+    /// Moves the contents of a loan into this store, which either borrows the key or gets it back. A snapshot in progress ignores borrowed
+    /// keys. The snapshot must also skip a returned key that was created during the loan, so `preserve` is called before the key is
+    /// attached.
     pub(crate) fn accept(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for (database, entry) in loan.entries.drain(..) {

@@ -7,9 +7,9 @@ use crate::keyspace::store::Store;
 use machine::WallTime;
 use state::{Slot, Table};
 
-/// The entries of a table that one step of expiry looks at, which takes some tens of microseconds.
+/// The number of table entries that one step of active expiry examines. Such a step takes some tens of microseconds.
 const EXPIRY_ENTRIES: usize = 1024;
-/// The segments of hashes, each with at most 128 fields, that one step looks at in a database.
+/// The number of hash segments that one step examines in each database. A segment has at most 64 fields.
 const EXPIRY_SEGMENTS: usize = 32;
 /// The maximum number of attempts, per eviction, to pick a victim that is not locked.
 const DRAWS_MAX: usize = 16;
@@ -72,7 +72,8 @@ impl Keyspace<'_> {
             let Some((_, name)) = first.filter(|(due, _)| *due <= self.now.millis()).cloned() else { return };
             let key = self.key(&name).in_database(database);
             if self.remove_expired_fields(key, 1).is_err() {
-                // A recovered flush leaves its keys in the index, and one of them now has another type.
+                // Replaying a flush during recovery does not clear the index of field expiries. This entry is such a leftover, and its key
+                // now holds another type.
                 self.stores[0].field_expiries[usize::from(database)].set(&name, None);
             }
         }
@@ -95,7 +96,7 @@ impl Keyspace<'_> {
                 store.databases.iter().find(is_chosen).expect("the draw is below the sum");
             let victim = table.evict_candidate(policy.of_table(), &mut store.random, self.now, SAMPLES);
             if let Some((slot, name)) = victim.filter(|(slot, _)| !is_locked(*slot)) {
-                // A victim that had expired counts as expired.
+                // A victim that had already expired is counted as expired, not as evicted.
                 let existed = self.remove(self.key_in_slot(&name, slot).in_database(database));
                 self.stores[0].counters.evicted += u64::from(existed);
                 return true;

@@ -1,4 +1,4 @@
-//! Commands' access to all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and the keys of a slot.
+//! The methods for commands that look at all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and the keys of a slot.
 
 use super::Keyspace;
 use state::{Entry, Slot};
@@ -8,8 +8,9 @@ const DRAWS_MAX: usize = 1024;
 
 /// A position in the keys of a node.
 ///
-/// As a number it has 32 bits for the slot's own cursor, 14 for the slot, and then the core, so no core has to remember a scan.
-/// With up to 128 cores it stays below 2^53, beyond which the numbers of some clients are not exact.
+/// The client receives the cursor as one number, so no core has to remember a scan. The low 32 bits are the position within the slot, the
+/// next 14 bits are the slot, and the remaining bits are the core. With up to 128 cores the number stays below 2^53, so clients that store
+/// it as a double represent it exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub(crate) core: u64,
@@ -59,7 +60,8 @@ impl Keyspace<'_> {
         (core < self.scan_end.into()).then_some(Cursor { core, ..Cursor::default() })
     }
 
-    /// The number of keys in the selected database. Expired keys are removed first, but that work is bounded, so some may be counted.
+    /// The number of keys in the selected database. Expired keys are removed first, but that work is bounded, so the result may include
+    /// some expired keys.
     pub(crate) fn count_keys(&mut self) -> usize {
         (0..self.stores.len()).for_each(|store| self.expire_keys(store, self.database));
         self.stores.iter().map(|store| store.databases.table(self.database).len()).sum()

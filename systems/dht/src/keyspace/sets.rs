@@ -37,7 +37,8 @@ impl SetEditor<'_, '_> {
         is_new
     }
 
-    /// The same as [`insert`](Self::insert), but a set that this call creates keeps the insertion order even of integers.
+    /// The same as [`insert`](Self::insert), but a set that this call creates keeps its members in insertion order, even if they are all
+    /// integers.
     pub(crate) fn append(&mut self, member: &[u8]) -> bool {
         if !self.set.is_empty() {
             return self.insert(member);
@@ -107,7 +108,7 @@ impl Keyspace<'_> {
         self.stores[0].hash_seed
     }
 
-    /// Replaces a key of any type, and its expiry, with a set. An empty set removes the key.
+    /// Stores a set under a key, and discards the key's previous value and expiry. An empty set removes the key.
     pub(crate) fn store_set(&mut self, key: Key<'_>, new: Set) -> Result {
         self.remove(key);
         self.edit(key, |set: &mut Set, journal| {

@@ -1,8 +1,9 @@
-//! A copy of a core's tables as they were at one moment, made in steps while they go on changing.
+//! A point-in-time copy of a core's tables. The copy is made in steps, while commands continue to change the tables.
 //!
-//! The copy proceeds by database, slot and hash. A key that is about to change before its turn is copied first. Such keys are
-//! remembered only by database, slot and hash, so all keys with that hash are copied together and skipped later. A large
-//! collection is duplicated, which shares its chunks, and is then written in steps too. A flushed table is handed over as a whole.
+//! A scan copies the keys in the order of database, slot and hash. If a key is about to change before the scan has reached it, the key is
+//! copied early. The snapshot remembers only the database, slot and hash of such a key. It therefore copies all keys with that hash
+//! together, and the scan later skips them all. A large collection is first duplicated, which is cheap because the duplicate shares its
+//! chunks, and is then written in steps too. When a database is flushed, the snapshot takes over its whole table.
 //!
 //! The [`Output`] decides the format: [`Effects`] for the server's own snapshots, or an [export](super::export).
 
@@ -18,7 +19,7 @@ use state::{Entry, Slot, Table, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A value of this many bytes is written in steps.
+/// A value of at least this many bytes is written in steps.
 const LARGE_MIN: usize = 64 * 1024;
 
 /// A copy of a large value, which shares the memory of the stored value.
@@ -65,7 +66,7 @@ pub(crate) struct Snapshot<O> {
     sources: [Source; DATABASES as usize],
     /// The [position](position_of) from which nothing has been copied yet.
     next: u64,
-    /// The positions that were copied ahead of their turn.
+    /// The positions that were copied early, before the scan reached them.
     ahead: BTreeSet<u64>,
     pub(crate) output: O,
     pub(crate) keys_ahead: u64,
@@ -73,13 +74,13 @@ pub(crate) struct Snapshot<O> {
 
 #[derive(Debug)]
 enum Source {
-    /// The table is in use, under this number.
+    /// The table is still in use, and now has this database number.
     Live(u8),
-    /// All snapshots that need the table share it.
+    /// The table was flushed. All snapshots that still need it share it.
     Flushed(Arc<Table>),
 }
 
-/// The part of a snapshot that was copied and not yet taken, as effects.
+/// The keys that a snapshot has copied, encoded as effects, until the caller takes them.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     pub(crate) effects: Vec<u8>,
@@ -119,7 +120,7 @@ impl<O: Output> Snapshot<O> {
         self.sources.iter().position(is_it).map(|origin| origin as u8)
     }
 
-    /// Copies the keys at a location of `table`, which is now `database`, unless they have been copied.
+    /// Copies the keys at a location of `table`, unless they have already been copied. `database` is the table's current number.
     pub(super) fn preserve(&mut self, database: u8, table: &Table, location: EntryLocation) {
         let Some(origin) = self.origin_of(database) else { return };
         let position = position_of(origin, location.slot(), location.hash());
@@ -164,7 +165,7 @@ impl<O: Output> Snapshot<O> {
         }
     }
 
-    /// Returns the number of entries that it looked at.
+    /// Copies the next segment, and returns the number of entries that it examined.
     fn copy_segment(&mut self, databases: &Databases) -> usize {
         let database = (self.next >> DATABASE_AT) as u8;
         let table = match &self.sources[usize::from(database)] {
@@ -198,8 +199,9 @@ impl Snapshot<Effects> {
         self.has_scanned_all() && self.output.large.is_empty()
     }
 
-    /// Writes a part of a large collection, or else [scans](Self::scan_some). Returns the copy of a collection that is now complete. Its
-    /// key may have been deleted meanwhile, so the caller must free it in steps.
+    /// Writes a part of a large collection, or else [scans](Self::scan_some). If this call finishes a collection, it returns the snapshot's
+    /// copy of that collection. The caller must free the copy in steps, because the key may have been deleted, which leaves the copy as the
+    /// only owner of the elements.
     pub(crate) fn copy_some(
         &mut self,
         databases: &Databases,
@@ -268,7 +270,7 @@ impl LargeValue {
     }
 }
 
-/// Writes a string from its end to its start, so that recovery allocates it only once. `written` counts its bytes.
+/// Writes a string from its end to its start, so that recovery allocates it only once. `written` is the number of bytes written so far.
 fn write_bytes(string: &[u8], written: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
     let end = string.len() - *written as usize;
     let start = end.saturating_sub(length_max.saturating_sub(into.len()).max(1));
@@ -293,7 +295,8 @@ fn write_elements(list: &mut List, length_max: usize, into: &mut Vec<u8>) -> boo
             break;
         }
     }
-    // Removing the written elements frees shared chunks early, and keeps the next step from searching.
+    // Removing the written elements frees shared chunks early, and lets the next step start at the front instead of searching for its
+    // position.
     list.trim(End::Front, count);
     list.len() == 0
 }

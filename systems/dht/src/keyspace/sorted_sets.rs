@@ -124,7 +124,8 @@ impl Keyspace<'_> {
         SortedSetBuilder { set: SortedSet::default(), seed: self.stores[0].hash_seed }
     }
 
-    /// Replaces a value of any type, and its expiry. An empty set removes the key. Returns the number of elements.
+    /// Stores a sorted set under a key, and discards the key's previous value and expiry. An empty set removes the key. Returns the number
+    /// of elements.
     pub(crate) fn store_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder) -> usize {
         self.remove(key);
         self.edit(key, |set: &mut SortedSet, journal| {

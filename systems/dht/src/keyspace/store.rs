@@ -13,15 +13,15 @@ use state::table::{Detached, EntryLocation, Object, Place};
 use state::{Slot, SlotSet, Table};
 use std::sync::Arc;
 
-/// A removed object of this many bytes is freed in steps.
+/// A removed object of at least this many bytes is freed in steps.
 const FREE_LATER_MIN: usize = 256 * 1024;
-/// The most objects that wait to be freed. Commands can remove objects faster than the steps free them, so beyond this number each
-/// removal frees the smallest object at once.
+/// The maximum number of objects that wait to be freed. Commands can remove objects faster than the steps free them, so beyond this number
+/// each removal frees the smallest object at once.
 const FREE_LATER_MAX: usize = 16;
-/// The segments of a removed table that one step frees. Each has at most 64 entries.
+/// The number of segments of a removed table that one step frees. Each segment has at most 64 entries.
 const FREE_SEGMENTS: usize = 128;
 
-/// Counts since the start.
+/// Event counts since start-up.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) hits: u64,
@@ -157,7 +157,7 @@ impl Store {
         self.databases.table_mut(database).detach(place)
     }
 
-    /// Stores an entry under a key that has none.
+    /// Stores an entry under a key that does not exist yet.
     pub(super) fn attach(
         &mut self,
         database: u8,

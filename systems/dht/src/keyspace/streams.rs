@@ -8,7 +8,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
 use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Stream};
 
-/// A stream whose changes are recorded. A method that returns `None` has found that its arguments do not fit, and has changed nothing.
+/// A stream whose changes are recorded. A method returns `None`, and changes nothing, if its arguments are not valid for the stream.
 #[derive(Debug)]
 pub(crate) struct StreamEditor<'a, 'j> {
     stream: &'a mut Stream,
@@ -91,7 +91,7 @@ impl StreamEditor<'_, '_> {
         Some(count)
     }
 
-    /// Always succeeds. As in Redis, WATCH notices only changes of the entries.
+    /// Logs an effect, and always returns `Some`. As in Redis, WATCH notices only changes of the entries.
     #[inline]
     fn record(&mut self, effect: StreamEffect<'_>) -> Option<()> {
         match effect {

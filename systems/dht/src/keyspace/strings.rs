@@ -96,8 +96,8 @@ impl Keyspace<'_> {
         let expiry = old.and_then(|old| old.expiry);
         let mut value = match old.map(|old| old.value) {
             Some(View::Blob(blob)) => {
-                // Once the table's reference is dropped, this is usually the only reference to the blob. The blob then grows like a
-                // vector, so a value can be appended to a million times.
+                // Once the table's reference is dropped, this is usually the only reference to the blob. The blob then grows like a vector,
+                // so a million appends to one value do not each copy it.
                 let blob = blob.clone();
                 self.put_string(key, place, Value::Bytes(b""), expiry);
                 blob.into_vec()

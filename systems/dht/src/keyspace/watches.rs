@@ -1,4 +1,4 @@
-//! The keys that clients watch, and whether each has changed since.
+//! The keys that clients watch, and whether each key has changed since its watch began.
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use crate::protocol::continuation::Continuation;
 use machine::{Blob, Piece};
 
-/// Bytes with blobs between them.
+/// A sequence of copied bytes and of blobs, which are inserted between the bytes by reference.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     pub(crate) bytes: Vec<u8>,
@@ -12,11 +12,12 @@ pub(crate) struct Buffer {
     blob_bytes: usize,
     /// The unwritten parts of replies, each with the index of the blob that marks its place. They are ordered by that index.
     continuations: Vec<(usize, Continuation)>,
-    /// The sum of their charges.
+    /// The sum of the [charges](Continuation::charge) of all continuations.
     charges: usize,
 }
 
-/// A continuation that has left its buffer. The marker is a blob that takes its place in the queues of replies, which know only bytes.
+/// A continuation outside its buffer, together with its marker. Reply queues can hold only bytes and blobs, so a one-byte blob, the marker,
+/// is queued in place of the continuation.
 #[derive(Debug)]
 pub(crate) struct Marked {
     marker: Blob,
@@ -47,7 +48,7 @@ impl Buffer {
         self.bytes.len() + self.blob_bytes
     }
 
-    /// The length, plus the bytes that count for the unwritten parts of replies.
+    /// The length in bytes, plus the charges of the continuations, which account for the unwritten parts of replies.
     #[inline]
     pub(crate) fn charged_len(&self) -> usize {
         self.len() + self.charges
@@ -81,7 +82,8 @@ impl Buffer {
         self.push(Piece::Blob(vec![0].into()));
     }
 
-    /// Returns copies of the continuations between two marks. Whoever passes the [`pieces`](Self::pieces) to a client needs them.
+    /// Returns copies of the continuations between two marks. A caller that sends the [`pieces`](Self::pieces) to a client needs the
+    /// continuations too, because the pieces contain only their markers.
     #[inline]
     pub(crate) fn continuations(&self, from: Mark, to: Mark) -> impl Iterator<Item = Marked> {
         self.continuations_between(from, to).iter().map(|(index, continuation)| Marked {

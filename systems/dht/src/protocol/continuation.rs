@@ -11,8 +11,8 @@ use wire::resp::{Version, Writer};
 
 /// One step writes about this many bytes.
 pub(crate) const STEP_BYTES: usize = 64 * 1024;
-/// The most bytes that a continuation counts towards the limits on unread replies. Its copy shares the memory of the stored collection
-/// until that changes, so the full size would be far too much.
+/// The maximum number of bytes that one continuation counts towards the limits on unread replies. Counting the full size would greatly
+/// overstate its memory, because its copy shares memory with the stored collection until the collection changes.
 const CHARGE_MAX: usize = 16 * 1024 * 1024;
 
 /// The output of one step.
@@ -58,13 +58,13 @@ impl<'a> Output<'a> {
     }
 }
 
-/// The bounds that the service needs of the data that it keeps.
+/// The trait bounds that the service requires of any data that it stores.
 pub(crate) trait Portable: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
 
 impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Portable for T {}
 
-/// A closure that writes the next elements of a value, and returns whether the reply is complete. It may free the written
-/// elements, because the value is its own copy.
+/// A closure that writes the next elements of a value, and returns whether the reply is complete. It may free the written elements, because
+/// the value is a copy that belongs to the continuation.
 pub(crate) trait Step: FnMut(&mut dyn Object, &mut Output<'_>) -> bool + Portable {
     fn duplicate(&self) -> Box<dyn Step>;
 }
@@ -104,7 +104,8 @@ impl Continuation {
         (bytes, is_complete)
     }
 
-    /// Returns the copy. The key may have been deleted meanwhile, so the caller must free it in steps.
+    /// Returns the copy of the collection. The caller must free the copy in steps, because the key may have been deleted, which leaves the
+    /// copy as the only owner of the elements.
     pub(crate) fn into_value(self) -> Box<dyn Object> {
         self.value
     }

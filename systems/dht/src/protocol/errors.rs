@@ -41,7 +41,7 @@ impl Error {
         format!("ERR invalid expire time in '{command}' command").into()
     }
 
-    /// The error of an EXEC that is refused for this reason.
+    /// Returns the EXECABORT error that gives `self` as the reason for refusing an EXEC.
     pub(crate) fn aborts_exec(&self) -> Self {
         let reason = self.text();
         format!(
@@ -102,7 +102,7 @@ impl From<StorageError> for Error {
     }
 }
 
-/// The bytes of a client's argument that an error quotes, as in Redis.
+/// The maximum number of bytes of a client's argument that an error message quotes, as in Redis.
 pub(crate) const SHOWN_MAX: usize = 128;
 
 /// Returns the beginning of an argument, for an error message.
@@ -110,7 +110,7 @@ pub(crate) fn shown(word: &[u8]) -> String {
     shown_up_to(SHOWN_MAX, word)
 }
 
-/// Returns at most `length` bytes of an argument and, as in Redis, none after a zero byte.
+/// Returns at most `length` bytes of an argument. As in Redis, the text ends at the first zero byte.
 pub(crate) fn shown_up_to(length: usize, word: &[u8]) -> String {
     let text = word[..word.len().min(length)].split(|byte| *byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(text).into_owned()

@@ -36,7 +36,7 @@ impl ReplyFormat {
     }
 }
 
-/// The place of a reply that comes later, on the core that has the client.
+/// The destination of a reply that is produced later: a reserved place among the replies of a client's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReplyTo {
     pub(crate) conn: ConnId,
@@ -178,7 +178,8 @@ impl<'a> Reply<'a> {
         Output::new(&mut self.buffer.bytes, self.format.version())
     }
 
-    /// Lets `step` write the elements that the first step has left, when the client is ready for them. They have about `bytes` bytes.
+    /// Arranges for `step` to write the elements that did not fit into the first step, once the client is ready for them. `bytes` is an
+    /// estimate of their size.
     pub(crate) fn continue_with(&mut self, value: Box<dyn Object>, step: Box<dyn Step>, bytes: usize) {
         self.buffer.push_continuation(Continuation::new(value, step, self.version(), bytes));
     }

@@ -1,4 +1,4 @@
-//! The typical size of a collection's heap blocks, which compaction uses to notice that the sizes have changed.
+//! Tracks the typical size of a collection's heap blocks. Compaction uses it to detect that the block sizes have changed.
 
 /// The mean size of some blocks, in bytes. It ignores changes of less than a quarter, because a mean that hovers between two size
 /// classes would start one pass of compaction after another.

@@ -6,7 +6,8 @@
 //! integer                   1wwwaaaa, w bytes, 1wwwbbbb: the zigzag number, with `aaaa` as its lowest bits and `bbbb` next
 //! ```
 //!
-//! An integer can be read from either end. So can text, if its prefix is repeated in reverse after it.
+//! An encoded integer can be read from either end. Text can be read from either end only if it is *mirrored*, which means that its prefix
+//! is repeated after it in reverse order.
 
 use crate::values::varint;
 
@@ -37,7 +38,8 @@ impl Prefix {
 }
 
 impl<'a> Element<'a> {
-    /// Returns the canonical element, which is an integer if formatting that integer gives the same bytes.
+    /// Returns the canonical element for `bytes`. It is an integer if `bytes` is exactly the decimal form of that integer, and text
+    /// otherwise.
     #[inline]
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         wire::resp::integer(bytes).map_or(Self::Text(bytes), Self::Integer)
@@ -118,7 +120,8 @@ impl<'a> Element<'a> {
     }
 }
 
-/// Returns the length of a text and of its prefix, which consists of `first` and perhaps some of `more`.
+/// Decodes the prefix of a text element, and returns the lengths of the text and of the prefix. `first` is the first byte of the prefix,
+/// and any further bytes are read from `more`.
 #[inline(always)]
 fn text_length<'a>(first: u8, more: impl IntoIterator<Item = &'a u8>) -> (usize, usize) {
     if first < LONG {

@@ -7,7 +7,8 @@
 //! name, value
 //! ```
 //!
-//! A large hash knows the length of each field, so it stores a *record*, which omits the length of the value.
+//! A large hash stores the total length of each field separately. It therefore uses a shorter encoding, called a *record*, which omits the
+//! length of the value.
 
 use crate::values::varint;
 
@@ -18,7 +19,7 @@ const VALID: &str = "a stored field is valid";
 pub(crate) struct Field<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// The Unix time in milliseconds from which the field is gone.
+    /// The Unix time in milliseconds at which the field expires.
     pub(crate) expiry: Option<u64>,
 }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// A segment with this many fields, or with this many bytes of records in its block, must be split.
 pub(super) const FIELDS_MAX: usize = 64;
 const RECORD_BYTES_MAX: usize = 3 * 1024;
-/// A longer record has an allocation of its own, which copies of the segment share.
+/// The maximum length of a record in the block. A longer record has an allocation of its own, which copies of the segment share.
 const INLINE_MAX: usize = u8::MAX as usize;
 /// The number of slots is a multiple of this.
 const GROUP: usize = 8;
@@ -159,7 +159,7 @@ impl Segment {
         })
     }
 
-    /// Iterates over the names that are also in `other`, whose tags must come from the same hash.
+    /// Iterates over the names that are also in `other`. Both segments must have computed their tags with the same hash seed.
     #[inline]
     pub(super) fn common_names<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a [u8]> {
         let mut has_tag = [false; 256];
@@ -220,7 +220,8 @@ impl Segment {
         self.push_long(tag, record);
     }
 
-    /// Returns a record for a change that keeps its length, unless it is long and shared.
+    /// Returns the bytes of a record, for a change that keeps its length. Returns `None` for a long record that a copy of the segment
+    /// shares.
     #[inline]
     pub(super) fn record_mut(&mut self, slot: Slot) -> Option<&mut [u8]> {
         if slot.length > 0 {

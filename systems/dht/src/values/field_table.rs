@@ -1,12 +1,13 @@
-//! The fields of a large hash, or the members of a large set, divided by a keyed hash of their names into copy-on-write [`Segment`]s.
+//! The fields of a large hash, or the members of a large set. A keyed hash function of the names divides them into copy-on-write
+//! [`Segment`]s.
 //!
-//! Each segment covers a range of hashes. The table grows by splitting one segment at its median, so it never rehashes as a whole, and
+//! Each segment covers a range of hash values. The table grows by splitting one segment at its median, so it never rehashes as a whole, and
 //! it stays balanced even if fields are added or removed in the order of a scan. The directory has two levels, a root and copy-on-write
 //! pages. With 10 million short fields, the first write after a copy duplicates about 1,300 entries of the root, one page and one segment.
 //!
-//! A scan proceeds in the order of hashes, so a hash is a valid cursor whatever happens between calls. The cursor also contains a
-//! fingerprint of the hash seed. If RENAME or a restart has replaced the table with one in another order, the fingerprint differs and
-//! the scan starts again.
+//! A scan proceeds in the order of hash values, so a hash value stays valid as a cursor however the table changes between calls. The cursor
+//! also contains a fingerprint of the hash seed. If RENAME or a restart has replaced the table with a table that has another seed and thus
+//! another order, the fingerprint differs and the scan starts again.
 
 use crate::values::block_size::BlockSize;
 use crate::values::field::Field;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 const PAGE_MAX: usize = 256;
 /// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
 const FINGERPRINT_BITS: u32 = 20;
-/// The allocations that one call of [`FieldTable::free_some`] frees.
+/// The number of allocations that one call of [`FieldTable::free_some`] frees.
 const FREE_BLOCKS: usize = 1024;
 
 type Page = HashRanges<Segment>;
@@ -34,7 +35,7 @@ pub(crate) struct FieldTable {
     seed: u64,
     hasher: RandomState,
     root: Root,
-    /// The earliest due time in the root.
+    /// A time before which no field expires. It is the minimum of the due times in the root.
     due: u64,
     totals: Totals,
     block: BlockSize,
@@ -71,7 +72,7 @@ struct Position {
     segment: usize,
 }
 
-/// A look-up whose memory is being prefetched. Each step reads only what the one before has fetched.
+/// A look-up whose memory is being prefetched. Each step reads only memory that the previous step has prefetched.
 #[derive(Debug)]
 pub(crate) struct FieldSearch<'a> {
     segment: &'a Segment,
@@ -79,7 +80,8 @@ pub(crate) struct FieldSearch<'a> {
 }
 
 impl FieldSearch<'_> {
-    /// Does the remaining steps, each for all searches before the next, so that their cache misses overlap.
+    /// Runs the remaining prefetch steps. Each step is done for all searches before the next step begins, so that their cache misses
+    /// overlap.
     #[inline]
     pub(crate) fn prefetch_all(searches: &[Self]) {
         searches.iter().for_each(|search| search.segment.prefetch_index());
@@ -276,8 +278,8 @@ impl FieldTable {
         0
     }
 
-    /// Visits the next fields of a copy that has no other use, until `visit` returns false, and frees the pages that are done.
-    /// `cursor` is 0 in the first call. Returns whether all fields have been visited.
+    /// Visits the next fields until `visit` returns false, and frees each page once it has been visited. This destroys the table, so call
+    /// it only on a copy. `cursor` is 0 in the first call. Returns whether all fields have been visited.
     pub(super) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(Field<'_>) -> bool) -> bool {
         while let Some(page) = self.root.items.last() {
             while let Some(segment) = page.items.get((*cursor >> u32::BITS) as usize) {
@@ -298,7 +300,7 @@ impl FieldTable {
     /// Returns a uniformly random field. The table must not be empty.
     pub(super) fn random(&self, random: &mut Rng) -> Field<'_> {
         assert!(self.len() > 0, "an empty collection is not stored");
-        // Every place that a field could have is equally likely, and a draw that finds its place empty is repeated.
+        // Rejection sampling: pick a page, a segment and a slot uniformly at random, and retry if there is no field at that place.
         let pages = &self.root.items;
         let segments_max = if let [only] = &pages[..] { only.len() } else { PAGE_MAX };
         let mut below = |bound: usize| random.below(bound as u64) as usize;
@@ -425,7 +427,8 @@ impl FieldTable {
         }
     }
 
-    /// Merges a segment that has shrunk, and then its page, with their neighbours. That keeps scans and random draws fast.
+    /// Tries to merge a segment that has shrunk with its neighbours. If that succeeds, it also tries to merge the segment's page with
+    /// neighbouring pages. That keeps scans and random draws fast.
     fn merge_around(&mut self, position: Position) {
         let with_next = self.merge_segments(position);
         let with_previous =

@@ -1,8 +1,8 @@
 //! Positions on the earth, and their encoding as scores of a sorted set.
 //!
-//! A grid divides each axis into 2^26 cells. A score interleaves the bits of a cell's two numbers, so each cell of a coarser grid is
-//! a range of scores. A search reads a cell that is about as large as its area, and up to eight neighbours. The constants and the
-//! order of the floating-point operations are those of Redis, because clients see every digit.
+//! A grid divides each axis into 2^26 cells. A score interleaves the bits of a cell's column and row numbers, so each cell of a coarser
+//! grid is a range of scores. A search reads a cell that is about as large as the search area, and up to eight neighbours. The constants
+//! and the order of the floating-point operations are those of Redis, because clients see every digit.
 
 use core::f64::consts::PI;
 use core::ops::Range;
@@ -170,7 +170,7 @@ impl Area {
         }
     }
 
-    /// Returns the ranges of scores that cover the area. Their order is the order of unsorted results.
+    /// Returns the ranges of scores that cover the area. A search without sorting returns its results in the order of these ranges.
     pub(crate) fn score_ranges(&self) -> impl Iterator<Item = Range<f64>> + use<> {
         const MOVES: [(i32, i32); 9] =
             [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];

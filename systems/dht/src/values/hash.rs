@@ -11,7 +11,8 @@ use machine::Rng;
 use state::table::{Object, Relocator};
 use std::sync::Arc;
 
-/// The most fields and bytes of a packed hash. A look-up reads all of them, and a change copies them.
+/// The maximum number of fields and of bytes in a packed hash. The limits are low because a look-up searches the fields linearly, and a
+/// change copies them all.
 const PACKED_FIELDS_MAX: usize = 128;
 const PACKED_BYTES_MAX: usize = 8 * 1024;
 
@@ -182,8 +183,8 @@ impl Hash {
         true
     }
 
-    /// Visits the next fields of a copy that has no other use, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
-    /// the first call. Returns whether all fields have been visited. A packed hash is visited in one call.
+    /// Visits the next fields until `visit` returns false, and frees the visited parts. This destroys the hash, so call it only on a copy.
+    /// `cursor` is 0 in the first call. Returns whether all fields have been visited. A packed hash is visited in one call.
     pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(Field<'_>) -> bool) -> bool {
         if let Self::Table(table) = self {
             return Arc::make_mut(table).drain_some(cursor, visit);
@@ -192,7 +193,7 @@ impl Hash {
         true
     }
 
-    /// Removes expired fields, at most those of `segments_max` segments, and passes their names to `gone`.
+    /// Removes the expired fields of at most `segments_max` segments, and passes their names to `gone`.
     pub(crate) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
         if let Self::Table(table) = self {
             return Arc::make_mut(table).remove_expired(now_ms, segments_max, gone);
@@ -208,7 +209,7 @@ impl Collection for Hash {
     const TYPE: Type = Type::Hash;
 
     fn unpack(bytes: &[u8]) -> Self {
-        // There is room for one more short field.
+        // Reserve room for one more short field.
         let mut copy = Vec::with_capacity(bytes.len() + 128);
         copy.extend_from_slice(bytes);
         Self::Packed(copy)

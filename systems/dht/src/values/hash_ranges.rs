@@ -5,7 +5,8 @@ use state::table::Relocator;
 /// The due time of an item in which nothing expires.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// Items that cover consecutive ranges of hashes. The vectors have no spare capacity, so their lengths give their size.
+/// Items that cover consecutive ranges of hashes. The vectors have no spare capacity, so their memory use can be computed from their
+/// lengths.
 #[derive(Clone, Debug)]
 pub(super) struct HashRanges<T> {
     /// The least hash that belongs to each item.
@@ -43,7 +44,7 @@ impl<T> HashRanges<T> {
         self.dues.iter().position(|due| *due <= now_ms)
     }
 
-    /// Gives the hashes from `start` on, which belong to the item at `index`, to a new item with the same due time.
+    /// Splits the range of the item at `index`. The new `item` covers the hashes from `start` on, and gets the same due time.
     pub(super) fn insert_after(&mut self, index: usize, start: u32, item: T) {
         self.reserve(1);
         self.starts.insert(index + 1, start);

@@ -28,7 +28,7 @@ const DENSE_LENGTH: usize = HEADER + REGISTERS * 6 / 8;
 pub(crate) const EMPTY: HyperLogLogRef<'_> = HyperLogLogRef(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff");
 const CORRUPTED: Error = Error::new("INVALIDOBJ Corrupted HLL object detected");
 
-/// A lower bound for one register.
+/// An update that raises the register at `index` to at least `rank`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Update {
     index: usize,
@@ -78,12 +78,12 @@ impl<'a> HyperLogLogRef<'a> {
         Ok(estimate(&histogram))
     }
 
-    /// Returns the offset and the byte that mark the cache as stale, unless it already is.
+    /// Returns a patch (an offset and a byte) that marks the cache as stale, or `None` if the cache is already stale.
     pub(crate) fn stale_patch(self) -> Option<(usize, [u8; 1])> {
         self.cached_count().map(|_| (HEADER - 1, [self.0[HEADER - 1] | STALE]))
     }
 
-    /// Returns the offset and the bytes that apply an update to a dense HyperLogLog, unless it changes nothing.
+    /// Returns a patch (an offset and bytes) that applies an update to a dense HyperLogLog, or `None` if the update changes nothing.
     pub(crate) fn dense_patch(self, Update { index, rank }: Update) -> Option<(usize, [u8; 3])> {
         let offset = HEADER + index / 4 * 3;
         let shift = index % 4 * 6;
@@ -92,7 +92,7 @@ impl<'a> HyperLogLogRef<'a> {
         ((group >> shift) & 63 < rank.into()).then_some((offset, bytes))
     }
 
-    /// Calls `visit` with the first index, the number and the value of equal registers, until it has covered all registers.
+    /// Calls `visit` for each run of equal registers, with the index of its first register, its length and its value.
     #[inline]
     fn for_each_run(self, mut visit: impl FnMut(usize, usize, u8)) -> Result {
         if self.is_dense() {

@@ -15,7 +15,8 @@ const PACKED_BYTES_MAX: usize = 1024;
 const CHUNK_BYTES_MAX: usize = 4096;
 /// The size of the smallest buffer of a chunk, in bytes.
 const CAPACITY_MIN: usize = 256;
-/// The chunks of a shorter list grow in small steps. In a longer list the unused bytes hardly matter, so a new chunk has its full size.
+/// In a list with fewer chunks than this, a chunk's buffer grows in small steps. In a longer list the unused bytes hardly matter, so a new
+/// chunk is allocated at its full size.
 const GROWING_CHUNKS_MAX: usize = 8;
 /// The bytes that a chunk costs besides its buffer.
 const CHUNK_OVERHEAD: usize = 72;
@@ -102,14 +103,15 @@ impl Chunk {
         };
         let place = &mut self.buffer[start..start + length];
         let (prefix, text) = element.encode();
-        // The mirrored prefix is written first. An integer has none, so the prefix itself overwrites it.
+        // Write the reversed prefix at the end first. An integer has no reversed prefix, but its own prefix fills the whole place and
+        // overwrites these bytes.
         place.iter_mut().rev().zip(prefix.as_bytes()).for_each(|(place, byte)| *place = *byte);
         place.iter_mut().zip(prefix.as_bytes()).for_each(|(place, byte)| *place = *byte);
         place[prefix.as_bytes().len()..][..text.len()].copy_from_slice(text);
         self.len += 1;
     }
 
-    /// Moves the elements to the other end of a buffer that has at least `length` free bytes.
+    /// Moves the elements to a new buffer that has at least `length` free bytes at `end`.
     fn make_room(&mut self, end: End, length: usize) {
         let needed = self.end - self.start + length;
         let capacity = if needed > CHUNK_BYTES_MAX { needed } else { size_class(needed.max(CAPACITY_MIN)) };
@@ -282,7 +284,7 @@ impl List {
         if index == self.len { self.push(End::Back, element) } else { self.splice(index, 0, element) }
     }
 
-    /// Removes the first `count_max` elements that equal `element`, as seen from one end. Returns their number.
+    /// Removes up to `count_max` elements that equal `element`, searching from `end`. Returns the number of removed elements.
     pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
         let element = Element::new(element);
         let mut left = count_max;
@@ -311,7 +313,7 @@ impl List {
                 break;
             }
         }
-        // Removing one chunk near an end is cheap, but `retain` reads them all.
+        // Removing one chunk near an end is cheap, whereas `retain` reads every chunk.
         match emptied[..] {
             [] => {}
             [number] => _ = chunks.remove(number),

@@ -1,4 +1,4 @@
-//! Sets. The members of a small set have the same order as in Redis, on which applications come to rely.
+//! Sets. The members of a small set have the same order as in Redis, because applications come to rely on that order.
 //!
 //! A small set of integers is packed as [`SortedIntegers`]. Any other small set is packed as a sequence in insertion order: a zero byte,
 //! one byte for the number of members, and then the members as [`Element`]s. A large set is a [`FieldTable`] with empty values.
@@ -14,11 +14,12 @@ use smallvec::SmallVec;
 use state::table::{Object, Relocator};
 use std::sync::Arc;
 
-/// The most members of a packed set of integers.
+/// The maximum number of members in a packed set of integers.
 const INTEGERS_MAX: usize = 512;
-/// The most members of a sequence. A look-up reads all of them, and a change copies them.
+/// The maximum number of members in a sequence. The limit is low because a look-up searches the members linearly, and a change copies them
+/// all.
 const SEQUENCE_MAX: usize = 128;
-/// The longest member with which Redis keeps the insertion order.
+/// Redis keeps the insertion order of a set only while no member is longer than this many bytes.
 const LISTPACK_MEMBER_MAX: usize = 64;
 const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LISTPACK_MEMBER_MAX);
 
@@ -98,7 +99,7 @@ impl<'a> SetRef<'a> {
 
     /// Removes the candidates that are not members.
     pub(crate) fn retain_members(self, candidates: &mut Batch<'_>) {
-        /// A smaller table is probably in the cache.
+        /// A table below this size is not prefetched, because it is probably in the CPU cache.
         const PREFETCH_BYTES_MIN: usize = 1024 * 1024;
         if let Self::Table(table) = self
             && table.bytes() >= PREFETCH_BYTES_MIN
@@ -167,7 +168,7 @@ fn find(members: &[u8], wanted: Element<'_>) -> Option<Range<usize>> {
     loop {
         let (member, after) = Element::decode::<false>(rest)?;
         let is_equal = match (member, wanted) {
-            // Members often share their length and a prefix, so the last byte saves most calls of `memcmp`.
+            // Members often share their length and a prefix, so comparing the last byte first avoids most calls of `memcmp`.
             (Element::Text(one), Element::Text(other)) => one.last() == other.last() && one == other,
             _ => member == wanted,
         };
@@ -211,7 +212,7 @@ impl Default for Set {
 }
 
 impl Set {
-    /// Returns an empty set that keeps the insertion order even of integers.
+    /// Returns an empty set that keeps its members in insertion order, even if they are all integers.
     pub(crate) fn sequence() -> Self {
         Self::unpack(EMPTY_SEQUENCE)
     }
@@ -259,8 +260,8 @@ impl Set {
         true
     }
 
-    /// Visits the next members of a copy that has no other use, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
-    /// the first call. Returns whether all members have been visited. A packed set is visited in one call.
+    /// Visits the next members until `visit` returns false, and frees the visited parts. This destroys the set, so call it only on a copy.
+    /// `cursor` is 0 in the first call. Returns whether all members have been visited. A packed set is visited in one call.
     pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(&[u8]) -> bool) -> bool {
         if let Self::Table(table) = self {
             return Arc::make_mut(table).drain_some(cursor, |field| visit(field.name));
@@ -294,7 +295,7 @@ impl Collection for Set {
     const TYPE: Type = Type::Set;
 
     fn unpack(bytes: &[u8]) -> Self {
-        // There is room for one more short member.
+        // Reserve room for one more short member.
         let mut copy = Vec::with_capacity(bytes.len() + 128);
         copy.extend_from_slice(bytes);
         Self::Packed(copy)

@@ -6,7 +6,7 @@ use crate::values::element::Element;
 use crate::values::set::{BATCH_MAX, Batch, Set, SetRef};
 use core::ops::ControlFlow;
 
-/// Visits the members that all sets have, a few at a time, in the order of the smallest set if that is packed.
+/// Visits the members that all sets have, a few at a time. If the smallest set is packed, the members are visited in its order.
 pub(crate) fn intersect<'a>(sets: &mut [SetRef<'a>], visit: impl FnMut(&[Element<'a>]) -> ControlFlow<()>) {
     sets.sort_by_key(|set| set.len());
     if let [SetRef::Table(first), SetRef::Table(second), ref others @ ..] = *sets
@@ -60,7 +60,7 @@ pub(crate) fn union(sets: &mut [SetRef<'_>], seed: u64) -> Set {
 pub(crate) fn difference(sets: &mut [SetRef<'_>], seed: u64) -> Set {
     let first = sets[0];
     let others: Vec<SetRef<'_>> = sets[1..].iter().copied().filter(|set| set.len() > 0).collect();
-    // Looking each member up in all other sets is quadratic if there are many, so the cheaper of two methods is used.
+    // Looking each member up in all other sets takes quadratic time if there are many sets, so the cheaper of two methods is used.
     let look_ups = first.len().saturating_mul(1 + others.len());
     if look_ups / 2 <= sets.iter().map(|set| set.len()).sum() {
         let kept = first.iter().filter(|member| !others.iter().any(|other| other.contains_element(*member)));

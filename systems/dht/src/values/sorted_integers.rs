@@ -1,6 +1,7 @@
 //! The packed form of a set of integers: one byte for their width, and then the integers in ascending order.
 //!
-//! All integers have the width, from 1 to 8 bytes, of the widest that was ever added. They are little-endian and signed.
+//! All integers are stored with the same width of 1 to 8 bytes, which is the width of the widest integer ever added. They are little-endian
+//! and signed.
 
 /// The packed form without integers.
 pub(super) const EMPTY: &[u8] = &[1];
@@ -25,7 +26,8 @@ impl<'a> SortedIntegers<'a> {
 
     #[inline]
     pub(super) fn at(self, index: usize) -> i64 {
-        // One load reads the integer with some bytes before it, which the shift discards while it extends the sign.
+        // One 8-byte load reads the integer together with the bytes before it. The arithmetic shift then discards those bytes and extends
+        // the sign.
         let bytes = &self.numbers[..(index + 1) * self.width];
         let word = match bytes.last_chunk() {
             Some(word) => u64::from_le_bytes(*word),

@@ -19,7 +19,8 @@ use score::EncodedScore;
 use state::table::{Object, Relocator};
 use std::sync::Arc;
 
-/// The most elements and bytes of a packed set. A look-up by member reads all of them, and a change copies them.
+/// The maximum number of elements and of bytes in a packed set. The limits are low because a look-up by member searches the elements
+/// linearly, and a change copies them all.
 const PACKED_LEN_MAX: usize = 128;
 const PACKED_BYTES_MAX: usize = 8 * 1024;
 
@@ -274,7 +275,7 @@ impl Collection for SortedSet {
     const TYPE: Type = Type::SortedSet;
 
     fn unpack(bytes: &[u8]) -> Self {
-        // There is room for one more short member.
+        // Reserve room for one more short member.
         let mut copy = Vec::with_capacity(bytes.len() + 128);
         copy.extend_from_slice(bytes);
         Self::Packed(copy)

@@ -23,17 +23,17 @@ use tree::Tree;
 /// The number of items that one step frees.
 const FREE_ITEMS: usize = 1024;
 
-/// The history of a stream, which outlives its entries.
+/// The counters that record the history of a stream. They are kept even when entries are removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
-    /// New entries must have a greater ID. No entry has a greater one.
+    /// An upper bound on the IDs of all existing entries. A new entry must have a greater ID.
     pub(crate) last_id: Id,
     /// The greatest ID that XDEL has removed. Trimming does not change it.
     pub(crate) max_deleted_id: Id,
     pub(crate) entries_added: u64,
 }
 
-/// A method that returns `None` has found that its arguments do not fit the stream, and has changed nothing.
+/// A stream. A method that changes it returns `None`, and changes nothing, if its arguments are not valid for the stream.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     entries: Entries,
@@ -110,7 +110,8 @@ impl Stream {
         self.groups.edit(name, edit)
     }
 
-    /// Moves a group to a stream of its own, which the caller can free in steps.
+    /// Removes a group. The group is returned inside an otherwise empty stream, so that the caller can free it in steps like any
+    /// collection.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Self> {
         let mut removed = Self::default();
         removed.groups.insert(self.groups.remove(name)?);

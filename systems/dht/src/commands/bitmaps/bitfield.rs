@@ -34,7 +34,7 @@ enum Action {
 
 type Operations = SmallVec<[(Field, Action); 8]>;
 
-/// Accepts the offset of a bit that lies within the longest allowed string.
+/// Validates a bit offset. The bit must lie within a string of the maximum allowed length.
 pub(super) fn checked_offset(offset: Option<i64>, limits: &Limits) -> Result<usize> {
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
     let offset = offset.filter(|offset| offset / 8 < limits.value_max);

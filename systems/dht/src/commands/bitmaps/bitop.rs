@@ -50,7 +50,7 @@ pub(super) fn bitop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     let mut result = Vec::new();
     // For ONE, the bits that were found in more than one source.
     let mut repeated = Vec::new();
-    // The first source comes last, so that DIFF, DIFF1 and ANDOR can combine it with the union of the others.
+    // The first source is processed last, so that DIFF, DIFF1 and ANDOR can combine it with the union of the others.
     for index in (3..args.len()).rev() {
         let source = keyspace.string(args.key(index, keyspace))?.unwrap_or(View::Bytes(b""));
         let source = source.as_bytes();
@@ -87,7 +87,7 @@ pub(super) fn bitop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     Ok(())
 }
 
-/// Replaces each byte of `result` by a function of it and the byte of `source`. The shorter of the two is padded with zeros.
+/// Combines each byte of `result` with the corresponding byte of `source`. The shorter of the two slices is padded with zeros.
 fn combine(result: &mut Vec<u8>, source: &[u8], function: impl Fn(u8, u8) -> u8) {
     result.resize(result.len().max(source.len()), 0);
     let (common, rest) = result.split_at_mut(source.len());

@@ -33,7 +33,7 @@ const fn radius_keys<const FIRST: u8>() -> [KeySpec; 3] {
     ]
 }
 
-/// Finds the key of the last STORE or STOREDIST option, whichever `keyword` names.
+/// Returns the position of the key that follows the last `keyword` option. `keyword` is STORE or STOREDIST.
 fn last_argument(words: &[&[u8]], first: u8, keyword: &str) -> Range<usize> {
     let mut found = 0..0;
     let mut index = usize::from(first);
@@ -83,7 +83,7 @@ impl Options {
     }
 }
 
-/// Parses a request on `set`, which is empty if its key does not exist. The area is meaningless in that case.
+/// Parses a request that searches `set`. If the key does not exist, `set` is empty and the returned area is meaningless.
 pub(super) fn parse(args: &Args<'_>, syntax: Syntax, set: SortedSetRef<'_>) -> Result<(Area, Options)> {
     let position_of = |index: usize| match set.score(args.at(index)) {
         Some(score) => Ok(Position::of_score(score)),
@@ -110,7 +110,7 @@ pub(super) fn parse(args: &Args<'_>, syntax: Syntax, set: SortedSetRef<'_>) -> R
     while index < args.len() {
         let name = index;
         index += 1;
-        // Matches an option that has this many arguments, and skips them.
+        // Tests whether the current word is `option` and has enough arguments. If so, it advances `index` past the arguments.
         let mut is = |option: &str, arguments: usize| {
             let is_match = args.is(name, option) && name + arguments < args.len();
             index += if is_match { arguments } else { 0 };

@@ -49,7 +49,7 @@ fn fixed_point(units: u64, places: u32) -> Text {
     let mut digits = itoa::Buffer::new();
     let mut text = Text::from_slice(digits.format(units / scale).as_bytes());
     text.push(b'.');
-    // The added 1 keeps the leading zeros of the fraction.
+    // Adding `scale` puts a 1 before the fraction, which preserves its leading zeros. The 1 itself is not copied.
     text.extend_from_slice(&digits.format(scale + units % scale).as_bytes()[1..]);
     text
 }

@@ -28,7 +28,7 @@ impl<'r> Pattern<'r> {
         }
     }
 
-    /// Whether every key that the pattern can name is in a slot. That takes a complete hash tag before the `*`.
+    /// Whether every key that the pattern can name is in `slot`. This requires a complete hash tag before the `*`.
     fn stays_in(self, slot: Slot) -> bool {
         let Self::Key { prefix, .. } = self else { return true };
         state::slot::hash_tag(prefix).len() < prefix.len() && Slot::of(prefix) == slot
@@ -87,7 +87,8 @@ impl<'r> Options<'r> {
     }
 }
 
-/// Returns the index of each option, and its arguments. An option whose arguments are incomplete has none.
+/// Returns the index of each option, and its arguments. If some of an option's arguments are missing, the option is returned without
+/// arguments.
 fn split<'r>(words: &'r [&'r [u8]]) -> impl Iterator<Item = (usize, &'r [&'r [u8]])> {
     const ARITIES: [(&[u8], usize); 4] = [(b"LIMIT", 2), (b"BY", 1), (b"GET", 1), (b"STORE", 1)];
     let mut next = 2;

@@ -1,4 +1,4 @@
-//! Unions, intersections and differences. A plain set is an operand too, in which every member has the score 1.
+//! Unions, intersections and differences. An operand may also be a plain set, whose members all have the score 1.
 
 use super::elements::Layout;
 use super::score::parse_score;
@@ -205,7 +205,8 @@ impl<'a> Job<'a> {
         })
     }
 
-    /// Inputs that are much smaller than the first are merged into one table, so the work is linear however many there are.
+    /// Returns the elements of the first input that are in no other input. Inputs that are much smaller than the first are merged into one
+    /// hash set, so the work stays linear regardless of their number.
     fn difference(&self) -> Vec<Scored<'a>> {
         let first = self.inputs[0];
         let (small, large): (Vec<Input<'a>>, _) =

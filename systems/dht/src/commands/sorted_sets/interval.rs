@@ -20,7 +20,8 @@ pub(super) enum Order {
     Descending,
 }
 
-/// An end of an interval, which lies between values. An inclusive minimum is before its value, and an inclusive maximum is after it.
+/// One boundary of an interval. A boundary lies just before or just after a value, never on it. An inclusive minimum lies before its value,
+/// and an inclusive maximum lies after its value.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(super) enum Cut<T> {
     Start,
@@ -48,7 +49,7 @@ impl Side {
     }
 }
 
-/// `inclusive` is the side of the cut if it includes its value.
+/// Parses one boundary of a score interval. An inclusive boundary gets the side `inclusive`, and an exclusive one gets the opposite side.
 fn parse_score_cut(word: &[u8], inclusive: Side) -> Option<Cut<f64>> {
     match word {
         [b'(', score @ ..] => Some(Cut::At(parse_limit(score)?, inclusive.opposite())),
@@ -67,7 +68,8 @@ fn parse_member_cut(word: &[u8], inclusive: Side) -> Option<Cut<&[u8]>> {
 }
 
 impl<'r> Interval<'r> {
-    /// Parses the words at `index` and `index + 1`. In descending order, the maximum of scores or members comes first.
+    /// Parses the words at `index` and `index + 1`. For an interval of scores or members in descending order, the first word is the
+    /// maximum.
     pub(super) fn parse(args: &Args<'r>, index: usize, by: By, order: Order) -> Result<Self> {
         let (first, second) = (args.at(index), args.at(index + 1));
         let (min, max) = if order == Order::Ascending { (first, second) } else { (second, first) };

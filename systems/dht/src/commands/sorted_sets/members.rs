@@ -78,7 +78,7 @@ pub(super) fn zscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     // As in Redis, the options are not checked if the key does not exist.
     let options = if set.len() > 0 { ScanOptions::parse(args, 3)? } else { ScanOptions::default() };
     let mut page = Vec::new();
-    // The scores of a scan are bulk strings in RESP3 too.
+    // Use the RESP2 writer, because ZSCAN returns scores as bulk strings even in RESP3.
     let mut writer = Writer::new(&mut page, Version::Two);
     let mut count = 0;
     let next = set.scan(cursor, options.count, |element| {

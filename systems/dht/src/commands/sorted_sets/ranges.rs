@@ -23,7 +23,8 @@ struct Query<'r> {
 }
 
 impl<'r> Query<'r> {
-    /// Parses the words from `first` on. The name of an older command implies `by` and `order`, so it has no options for them.
+    /// Parses the words from `first` on. Older commands such as ZRANGEBYSCORE pass fixed values for `by` and `order`, and then BYSCORE,
+    /// BYLEX and REV are not accepted.
     fn parse(args: &Args<'r>, first: usize, mut by: Option<By>, mut order: Option<Order>) -> Result<Self> {
         let mut with_scores = false;
         let (mut offset, mut count) = (0, -1);
@@ -60,7 +61,7 @@ impl<'r> Query<'r> {
         Ok(Self {
             interval: Interval::parse(args, first, by, order)?,
             order,
-            // A negative offset selects nothing, and a negative count is no limit.
+            // A negative offset selects nothing, and a negative count means that there is no limit.
             offset: if by == By::Rank { 0 } else { usize::try_from(offset).unwrap_or(usize::MAX) },
             count_max: usize::try_from(count).unwrap_or(usize::MAX),
             with_scores,
@@ -74,7 +75,8 @@ impl<'r> Query<'r> {
     }
 }
 
-/// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, or an older command that implies `form`.
+/// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, or an older command such as ZRANGEBYSCORE, for which
+/// `form` gives the kind of interval and the order.
 pub(super) fn zrange(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -138,7 +140,7 @@ pub(super) fn remove(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         is_whole
     })?;
     if is_whole {
-        // A removed key is freed in steps.
+        // Remove the whole key instead of its elements, so that its memory is freed in steps.
         keyspace.remove(key);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Parses scores as Redis does, which uses `strtod`: decimal and hexadecimal numbers and infinities, but not NaN.
+//! Parses scores as Redis does with `strtod`. Decimal numbers, hexadecimal numbers and infinities are accepted, but NaN is not.
 
 /// Parses a score, an increment or a weight. Returns `None` for white space, and for a number that overflows or underflows to zero.
 #[inline]
@@ -44,7 +44,7 @@ fn parse_number(text: &[u8]) -> Option<Number> {
     Some(Number { value, is_in_range })
 }
 
-/// Parses a binary exponent. Its magnitude is clamped to one that no number of digits can compensate.
+/// Parses a binary exponent. Its magnitude is clamped to a limit at which any nonzero number is out of range, however many digits it has.
 fn parse_exponent(text: &str) -> Option<i64> {
     const MAGNITUDE_MAX: i64 = 1 << 40;
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -67,7 +67,8 @@ fn hexadecimal(digits: &str, mut exponent: i64) -> Option<f64> {
         if mantissa >> 60 == 0 {
             mantissa = mantissa << 4 | digit;
         } else {
-            // The lowest bit lies below the rounding position, so it can stand for all further digits.
+            // The mantissa is full. Its lowest bit lies below the rounding position, so that bit can record whether any further digit is
+            // nonzero.
             mantissa |= u64::from(digit != 0);
             exponent += 4;
         }

@@ -54,9 +54,9 @@ impl Rules {
 struct ClaimRequest {
     rules: Rules,
     ids: Vec<Id>,
-    /// An entry that is not pending is claimed too.
+    /// FORCE: an entry is claimed even if it is not pending.
     is_forced: bool,
-    /// The group advances to this ID.
+    /// LASTID: the group's last delivered ID is raised to this ID if it is lower.
     last_id: Id,
 }
 
@@ -72,7 +72,7 @@ impl ClaimRequest {
         Ok(claim)
     }
 
-    /// Returns the number of words that the option has.
+    /// Parses the option at `index`, and returns the number of words that it occupies.
     fn parse_option(&mut self, args: &Args<'_>, index: usize) -> Result<usize> {
         let now_ms = self.rules.now_ms;
         let number = |name| {
@@ -125,7 +125,8 @@ pub(super) fn xclaim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         let stream = editor.stream();
         let group = existing_group(args, stream)?;
         let ClaimRequest { rules, ids, is_forced, last_id } = ClaimRequest::parse(args, now_ms)?;
-        // An ID that is repeated is claimed again, starting from its new delivery.
+        // If the request repeats an ID, the entry is claimed again. The second claim sees the delivery time and count that the first claim
+        // has set.
         let mut claimed = BTreeMap::new();
         let (mut entries, mut deleted) = (Vec::new(), Vec::new());
         for id in ids {

@@ -1,4 +1,4 @@
-//! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID, XLEN and the ranges.
+//! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID and XLEN.
 
 use super::parse::{self, NewId, is_option};
 use super::replies::write_id;
@@ -9,7 +9,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::stream::{Counters, Id, Stream, Threshold};
 
-/// The most bytes that the words of an entry may have. Redis cannot load a longer entry.
+/// The maximum total size of an entry's field names and values, in bytes. Redis cannot load a longer entry.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 
 const ID_TOO_SMALL: Error =
@@ -83,7 +83,7 @@ impl Trimming {
     }
 }
 
-/// The most entries that approximate trimming removes if the request has no LIMIT: those of 100 full chunks.
+/// The maximum number of entries that approximate trimming removes if the request has no LIMIT. It corresponds to 100 full chunks.
 fn default_limit(chunk_max: usize) -> usize {
     if chunk_max == 0 { 10_000 } else { chunk_max.min(10_000) * 100 }
 }

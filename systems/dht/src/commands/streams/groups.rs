@@ -64,7 +64,7 @@ impl Options {
     }
 }
 
-/// Changes the stream of a subcommand, which must exist unless `makes_stream` is true.
+/// Calls `edit` on the stream that an XGROUP subcommand names. The stream must exist unless `makes_stream` is true.
 fn edit(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

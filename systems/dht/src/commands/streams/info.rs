@@ -22,7 +22,7 @@ pub(super) const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// The most items in each list of XINFO STREAM FULL if the request has no COUNT.
+/// The maximum number of items in each list of XINFO STREAM FULL if the request has no COUNT.
 const DEFAULT_COUNT: usize = 10;
 
 /// Writes the name of a field of a map, and returns the writer for its value.
@@ -38,7 +38,8 @@ fn write_optional(number: Option<u64>, into: &mut Writer<'_>) {
     }
 }
 
-/// Fails if the names of the owners alone exceed `reply_max`. A name is stored once, but the reply repeats it for each entry.
+/// Fails if the consumer names of these pending entries would by themselves exceed `reply_max` bytes. A name is stored once, but the reply
+/// repeats it for each entry.
 fn check_owners<'a>(pending: impl Iterator<Item = &'a Pending>, args: &Args<'_>) -> Result {
     let bytes: usize = pending.map(|pending| pending.owner.len()).sum();
     if bytes > args.limits.reply_max { Err(Error::REPLY_TOO_LONG) } else { Ok(()) }
@@ -75,7 +76,7 @@ pub(super) fn groups(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     Ok(())
 }
 
-/// Writes three fields of a map.
+/// Writes the three map fields that describe how far a group has read.
 fn write_progress(position: Position, extent: &Extent, into: &mut Writer<'_>) {
     write_id(position.last_id, field("last-delivered-id", into));
     write_optional(position.entries_read, field("entries-read", into));
@@ -98,7 +99,7 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     into.map(if full_count.is_some() { 9 } else { 10 });
     field("length", into).integer(stream.len() as i64);
     field("radix-tree-keys", into).integer(entries.chunk_count() as i64);
-    // There is no radix tree. This is the size of a root with one leaf for each chunk.
+    // Unlike Redis, this server has no radix tree. It reports the node count of a root with one leaf for each chunk.
     field("radix-tree-nodes", into).integer(entries.chunk_count() as i64 + 1);
     write_id(counters.last_id, field("last-generated-id", into));
     write_id(counters.max_deleted_id, field("max-deleted-entry-id", into));
@@ -149,7 +150,7 @@ fn write_full_group(group: &Group, extent: &Extent, count: usize, into: &mut Wri
     });
 }
 
-/// Writes a pending entry with `milliseconds`, which is its delivery time or its idle time.
+/// Writes a pending entry. `milliseconds` is either the entry's delivery time or its idle time.
 fn write_pending(pending: &Pending, milliseconds: u64, into: &mut Writer<'_>) {
     into.array(4);
     write_id(pending.delivery.id, into);

@@ -1,7 +1,7 @@
 //! How many entries a group has read, and how many it has yet to read.
 //!
-//! Both follow from the counters of the stream, without counting entries. They are unknown if XDEL may have left a gap in the part of the
-//! stream that matters. The rules are those of Redis, including its results for counters that a client has set inconsistently.
+//! Both numbers are computed from the counters of the stream, without counting entries. They are unknown if XDEL may have left a gap in the
+//! part of the stream that matters. The rules are those of Redis, including its results for counters that a client has set inconsistently.
 
 use crate::values::stream::{Counters, Id, Position, Stream};
 
@@ -22,7 +22,7 @@ impl Extent {
 
     /// Returns the position of a group after it has read the next entry, which has this ID.
     pub(super) fn advance(&self, position: Position, id: Id) -> Position {
-        // The entries between the position and the first entry may have been trimmed.
+        // If the group's position is before the first entry, unread entries may have been trimmed. The group's own count is then not used.
         let entries_read = match self.reliable_count(position).filter(|_| position.last_id >= self.first_id) {
             Some(count) => Some(count.wrapping_add(1)),
             None if self.counters.entries_added == 0 => position.entries_read,
@@ -44,13 +44,13 @@ impl Extent {
         Some(entries_added.wrapping_sub(entries_read))
     }
 
-    /// The group's own count of read entries, unless an entry from its position on was deleted.
+    /// Returns the group's own count of read entries, or `None` if XDEL has deleted an entry at or after the group's position.
     fn reliable_count(&self, position: Position) -> Option<u64> {
         let deleted = self.counters.max_deleted_id;
         position.entries_read.filter(|_| deleted == Id::MIN || deleted < position.last_id)
     }
 
-    /// The number of entries that were ever added up to an ID, for a stream that is not empty.
+    /// Returns how many entries with an ID of at most `id` were ever added, or `None` if that is unknown. The stream must not be empty.
     fn added_up_to(&self, id: Id) -> Option<u64> {
         let Counters { last_id, max_deleted_id, entries_added } = self.counters;
         if id != Id::MIN && id < max_deleted_id {

@@ -76,7 +76,7 @@ pub(super) fn new_id(word: &[u8]) -> Result<NewId> {
     }
 }
 
-/// Parses an integer, of which a negative one counts as 0.
+/// Parses an integer. A negative value is treated as 0.
 pub(super) fn clamped_count(args: &Args<'_>, index: usize) -> Result<usize> {
     Ok(args.integer(index)?.try_into().unwrap_or(0))
 }

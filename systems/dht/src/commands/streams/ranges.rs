@@ -33,7 +33,7 @@ impl Selection {
         };
         self.count = stream.entries().count(self.start, self.end, self.count);
         reply.array(self.count);
-        // XREAD lists many streams in one reply. Once that is long, the further streams are written entirely in later steps.
+        // XREAD lists many streams in one reply. Once the reply is long, the remaining streams are written entirely in later steps.
         if reply.check_length(STEP_BYTES).is_ok() {
             self.write_some(stream, &mut reply.first_step());
         }

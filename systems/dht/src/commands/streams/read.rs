@@ -1,7 +1,7 @@
 //! XREAD and XREADGROUP.
 //!
-//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only serving changes anything, so a request that
-//! finds no entries could wait with its resolved [`Source`]s.
+//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only the last phase changes data. Blocking is not
+//! supported, but this design would allow a request that finds no entries to keep its resolved [`Source`]s and wait.
 
 use super::groups::note_attempt;
 use super::lag::Extent;
@@ -45,7 +45,7 @@ pub(super) fn key_positions(words: &[&[u8]]) -> Range<usize> {
 /// The options of a request.
 #[derive(Debug)]
 struct Read<'r> {
-    /// The most entries to return for each stream.
+    /// The maximum number of entries to return for each stream.
     count: usize,
     may_block: bool,
     /// The names of the group and the consumer.
@@ -57,7 +57,8 @@ struct Read<'r> {
 #[derive(Clone, Copy, Debug)]
 struct Source<'r> {
     key: Key<'r>,
-    /// The entries after this ID are read. For a consumer, those are its pending entries, and [`NEW`] selects undelivered entries.
+    /// The entries after this ID are read. XREADGROUP reads only the consumer's pending entries after the ID, unless the ID is [`NEW`],
+    /// which selects undelivered entries.
     after: Id,
     has_reply: bool,
 }
@@ -123,7 +124,7 @@ impl<'r> Read<'r> {
         if must_wait { Err(CANNOT_WAIT) } else { Ok(sources) }
     }
 
-    /// Returns the ID that a word stands for, and whether the stream has a reply.
+    /// Returns the ID that a word stands for, and whether the stream will appear in the reply.
     fn resolve(&self, key: &[u8], stream: Option<&Stream>, word: &[u8]) -> Result<(Id, bool)> {
         let has_entries_after = |id| stream.is_some_and(|stream| entries_after(stream, id).next().is_some());
         let Some([group, _]) = self.member else {
@@ -145,7 +146,7 @@ impl<'r> Read<'r> {
         Ok((after, after != NEW || has_entries_after(group.position.last_id)))
     }
 
-    /// Writes the key and the entries of one stream. Returns false, having written nothing, if the stream has no reply.
+    /// Writes the key and the entries of one stream. Returns false, and writes nothing, if the stream is left out of the reply.
     fn deliver(
         &self,
         source: Source<'_>,
@@ -251,7 +252,7 @@ fn write_key(key: Key<'_>, into: &mut Writer<'_>) {
     into.bulk(key.name);
 }
 
-/// Writes a key with its entries, if there are any. Returns whether there are.
+/// Writes a key with its entries, if there are any. Returns whether it wrote anything.
 fn write_entries<'a>(
     key: Key<'_>,
     entries: impl Iterator<Item = Entry<'a>> + Clone,
@@ -287,7 +288,7 @@ pub(super) fn xreadgroup(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
     let mut count = 0;
     for source in read.sources(args, keyspace)? {
         if body.len() > args.limits.reply_max {
-            // The entries so far have been delivered, so the request must not fail. The other streams are left unread.
+            // The entries in `body` are already recorded as delivered, so the request must not fail. The other streams are left unread.
             break;
         }
         count += usize::from(read.deliver(

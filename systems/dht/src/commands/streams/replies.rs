@@ -42,7 +42,7 @@ pub(super) fn write_array<T>(
     items.for_each(|item| write(item, into));
 }
 
-/// Returns a whole argument for an error message.
+/// Returns an argument in quotes, without a length limit, for an error message.
 pub(super) fn quoted(word: &[u8]) -> String {
     format!("'{}'", shown_up_to(usize::MAX, word))
 }
@@ -51,7 +51,7 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8], suffix: &str) -> Error {
     format!("NOGROUP No such key {} or consumer group {}{suffix}", quoted(key), quoted(group)).into()
 }
 
-/// The error of a subcommand whose words 1 and 2 are a key that exists and a group that does not.
+/// Returns the error for a subcommand whose key (word 1) exists but whose group (word 2) does not.
 pub(super) fn no_group(args: &Args<'_>) -> Error {
     format!("NOGROUP No such consumer group {} for key name {}", quoted(args.at(2)), quoted(args.at(1)))
         .into()

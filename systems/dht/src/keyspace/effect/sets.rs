@@ -7,7 +7,7 @@ use crate::values::set::{Set, SetRef};
 pub(crate) enum SetEffect<'a> {
     Add(&'a [u8]),
     Remove(&'a [u8]),
-    /// The first member of a new set that keeps the insertion order even of integers.
+    /// Creates a set with this first member. The set keeps its members in insertion order, even if they are all integers.
     BeginSequence(&'a [u8]),
 }
 

@@ -17,7 +17,7 @@ const INSERT_FLOAT: u8 = 21;
 const REMOVE: u8 = 22;
 const REMOVE_RANGE: u8 = 23;
 
-/// The cursor of a snapshot's copy whose elements have all been written.
+/// The cursor value which indicates that a snapshot has written all elements of its copy.
 const WRITTEN: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -31,7 +31,7 @@ pub(crate) enum SortedSetEffect<'a> {
     },
 }
 
-/// A score is never NaN.
+/// `Eq` is valid because a score is never NaN.
 impl Eq for SortedSetEffect<'_> {}
 
 impl<'a> SortedSetEffect<'a> {

@@ -12,10 +12,10 @@ use std::sync::Arc;
 /// The number of entries, or of pending entries, that a snapshot writes between two checks of its length.
 const BATCH: usize = 128;
 
-/// `Add`, `Counters` and `Group` create a stream that does not exist.
+/// A change to a stream. `Add`, `Counters` and `Group` create the stream if it does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamEffect<'a> {
-    /// An entry with alternating names and values is appended. It sets the last ID and counts as added.
+    /// An entry with alternating names and values is appended. Its ID becomes the stream's last ID, and `entries_added` is incremented.
     Add {
         id: Id,
         words: List<'a, &'a [u8]>,
@@ -48,7 +48,7 @@ pub(crate) enum StreamEffect<'a> {
         consumer: &'a [u8],
         deliveries: List<'a, Delivery>,
     },
-    /// These entries are not pending.
+    /// These entries are no longer pending.
     Acknowledge {
         group: &'a [u8],
         ids: List<'a, Id>,
@@ -67,7 +67,7 @@ const REMOVE_CONSUMER: u8 = 39;
 const ASSIGN: u8 = 40;
 const ACKNOWLEDGE: u8 = 41;
 
-/// The items of an effect, as a command has them or as the log has them.
+/// A list within an effect. A command supplies a slice of items, whereas a list that is read from the log stays encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum List<'a, T> {
     Items(&'a [T]),
@@ -245,7 +245,7 @@ pub(super) fn write_all(stream: &Stream, into: &mut Vec<u8>) {
 }
 
 /// Writes the next effects of a snapshot's own copy of a value, until `into` has about `length_max` bytes. Returns whether the value is
-/// complete. It needs no cursor, because it removes from the copy what it has written.
+/// complete. It needs no cursor, because it removes the written entries and groups from the copy.
 pub(crate) fn write_some(
     copy: &mut Stream,
     _cursor: &mut u64,
@@ -280,8 +280,8 @@ fn write_entry(entry: Entry<'_>, into: &mut Vec<u8>) {
     fields.flatten().for_each(|word| word.as_bytes(&mut itoa::Buffer::new()).write(into));
 }
 
-/// Writes the first group and a batch of its first consumer's pending entries, and removes what is complete. Returns `None` if there is no
-/// group.
+/// Writes the first group and a batch of its first consumer's pending entries, and removes the written entries from the copy. A consumer or
+/// group is removed once it has been written completely. Returns `None` if there is no group.
 fn move_from_first_group(copy: &mut Stream, into: &mut Vec<u8>) -> Option<()> {
     let first = copy.groups().next()?;
     let group = &Arc::clone(&first.name);

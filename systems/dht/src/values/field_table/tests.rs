@@ -1,10 +1,10 @@
-//! Tests tables with several pages. The tests of hashes and sets compare smaller ones with a model.
+//! Tests tables with several pages. The tests of hashes and sets compare smaller tables with a model.
 
 use super::*;
 use machine::Seed;
 use std::collections::BTreeSet;
 
-/// Few fields with values of this length fill a segment, so a small test has several pages.
+/// With values of this length, a segment is full after only a few fields, so even a small table has several pages.
 const WIDE: usize = 240;
 
 fn filled(count: u32, value_length: usize) -> FieldTable {

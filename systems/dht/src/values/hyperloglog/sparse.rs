@@ -6,7 +6,8 @@
 //! | `01nnnnnn nnnnnnnn` | n + 1 zeros |
 //! | `1vvvvvnn` | n + 1 registers with the value v + 1 |
 //!
-//! The same registers have many encodings. [`raise`] splits and joins runs exactly where Redis does, so both produce the same bytes.
+//! The same register values can be encoded in many ways. [`raise`] splits and joins runs exactly where Redis does, so both produce the same
+//! bytes.
 
 use smallvec::SmallVec;
 

@@ -8,7 +8,8 @@ use crate::values::field_table::FieldSearch;
 use core::ops::Range;
 use state::table::Relocator;
 
-/// Marks a position of relocation as a rank in the tree. Other positions belong to the map.
+/// A flag in the position at which relocation resumes. If the flag is set, the other bits are a rank in the tree. Otherwise they are a
+/// position in the map.
 const IN_TREE: u64 = 1 << 63;
 
 #[derive(Clone, Debug)]

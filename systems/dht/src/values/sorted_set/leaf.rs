@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 /// The reference counts at the front of each allocation.
 pub(super) const ARC_HEADER: usize = 2 * size_of::<usize>();
-/// A leaf with more bytes is split. It fits in 1 KiB even with the element that causes the split. An element takes
-/// at least four bytes, so their number fits in a byte.
+/// A leaf with more bytes than this is split. A leaf fits in 1 KiB even with the element that causes the split. An element takes at least
+/// four bytes, so the number of elements in a leaf fits in one byte.
 pub(super) const LEAF_BYTES_MAX: usize = 1024 - ARC_HEADER - 64;
 /// The allocation of a leaf is a multiple of this size, which matches the allocator's size classes.
 const LEAF_STEP: usize = 128;

@@ -1,8 +1,9 @@
 //! The map from member to score of a large sorted set.
 //!
-//! Each member has an *alias*, which is its name in the map and stands for it in the leaves of the tree. A short member is its own
-//! alias, so ranges read only the leaves. The alias of a long member is a *handle*: the byte `HANDLE_MARK` and a keyed hash. The map
-//! stores such a member after its score, and that is the only copy. A member that begins with `HANDLE_MARK` is treated as long.
+//! Each member has an *alias*, which is used instead of the member both as the name in the map and in the leaves of the tree. A short
+//! member is its own alias, so reading a range of short members needs only the leaves. The alias of a long member is a *handle*: the byte
+//! `HANDLE_MARK` and a keyed hash. The only copy of a long member is in the map, where it follows the score. A member that begins with
+//! `HANDLE_MARK` is treated as long.
 
 use super::packed_run::Element;
 use super::score::{self, EncodedScore};
@@ -14,7 +15,7 @@ use ahash::RandomState;
 const SHORT_MAX: usize = 40;
 /// No UTF-8 text contains this byte.
 const HANDLE_MARK: u8 = 0xff;
-/// Unit tests use fewer bits, so that handles collide.
+/// The number of hash bits in a handle. Unit tests use fewer bits, so that handles collide.
 const HASH_BITS: u32 = if cfg!(test) { 14 } else { 56 };
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +38,8 @@ impl Alias<'_> {
 pub(super) struct Members {
     pub(super) table: FieldTable,
     hasher: RandomState,
-    /// A member whose handle is taken gets the next free one. This is the greatest distance so far, which is almost always 0.
+    /// If a member's handle is already in use, the member gets the next free handle. This field is the greatest distance so far between
+    /// those two handles. It is almost always 0.
     displacement_max: u64,
 }
 

@@ -74,7 +74,7 @@ impl<'a> Run<'a> {
             let end = usize::from(u16::from_le_bytes(*end));
             let other = &self.elements[start + score::length(self.elements[start])..end];
             start = end;
-            // Members often share a prefix, so the last byte saves most calls of memcmp.
+            // Members often share a prefix, so comparing the last byte first avoids most calls of memcmp.
             other.last() == member.last() && other == member
         })
     }

@@ -1,7 +1,8 @@
 //! The encoding of a score in memory: one tag byte and up to eight more bytes.
 //!
-//! A tag below `INTEGER` is the score itself. In any other tag, the low three bits are the number of following bytes minus one. These
-//! bytes are a little-endian signed integer, and the other bits of the tag select its meaning. Negative zero is stored as zero.
+//! A tag below `INTEGER` is the score itself. In any other tag, the low three bits are the number of following bytes minus one. These bytes
+//! are a little-endian signed integer, and the other bits of the tag select its meaning: the score itself, the score in thousandths, or the
+//! bits of an `f64`. Negative zero is stored as zero.
 
 const INTEGER: u8 = 0xe8;
 const THOUSANDTHS: u8 = 0xf0;

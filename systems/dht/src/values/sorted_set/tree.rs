@@ -1,7 +1,8 @@
 //! The order of a large sorted set: a copy-on-write B+ tree with subtree counts.
 //!
-//! A leaf is a [run](super::run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the
-//! number of elements for each child, so one descent finds a rank. Leaves are not linked, because a copy could not share them then.
+//! A leaf is a [run](super::run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the number
+//! of elements for each child, so one descent finds a rank. Leaves are not linked, because linked leaves could not be shared between copies
+//! of the tree.
 
 use super::leaf::{ARC_HEADER, LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
@@ -16,7 +17,7 @@ const CHILDREN_MAX: usize = 32;
 /// A node that is less full than this is merged with a neighbour, unless the result would be fuller than `MERGED_PERCENT_MAX`.
 const SPARSE_PERCENT: usize = 35;
 const MERGED_PERCENT_MAX: usize = 90;
-/// The branches, each with its leaves, that one call of `free_some` frees.
+/// The number of branches that one call of `free_some` frees, together with their leaves.
 const FREE_BRANCHES: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -37,7 +38,7 @@ struct Subtree {
 #[derive(Clone, Debug, Default)]
 struct Bound {
     score: f64,
-    /// The shortest prefix of a member that separates the subtrees, if their scores do not.
+    /// If the elements on both sides of the bound have equal scores, this is the shortest prefix of the upper member that separates them.
     prefix: Option<Arc<[u8]>>,
 }
 
@@ -235,7 +236,8 @@ impl Subtree {
         }
     }
 
-    /// Frees the last branch above the leaves, unless that is this node. Returns false if only dropping this node is left to do.
+    /// Frees the last lowest-level branch below this node, together with its leaves. Returns false if no such branch can be freed, in which
+    /// case the caller drops this node.
     fn free_last(&mut self) -> bool {
         let Node::Branch(children) = &mut self.node else { return false };
         let Some(children) = Arc::get_mut(children) else { return false };
@@ -268,7 +270,7 @@ impl Subtree {
     }
 }
 
-/// Returns the index of the child that has a rank, and the rank within that child.
+/// Returns the index of the child that contains the element at `rank`, and the rank within that child.
 #[inline]
 fn child_at(children: &[Subtree], mut rank: usize) -> (usize, usize) {
     let mut index = 0;
@@ -327,7 +329,7 @@ impl Tree {
         }
     }
 
-    /// Returns the leaf that has a rank, and the rank of the leaf's first element.
+    /// Returns the leaf that contains the element at `rank`, and the rank of the leaf's first element.
     pub(super) fn leaf_at(&self, rank: usize) -> (Run<'_>, usize) {
         let (mut node, mut within) = (&self.root.node, rank);
         loop {

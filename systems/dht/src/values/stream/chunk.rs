@@ -1,11 +1,13 @@
 //! Some consecutive entries of a stream in one buffer.
 //!
-//! The buffer begins with the field names of the first entry. Each entry has three varints and then its [words](super::word): only
-//! the values if it has those names, or else the number of fields and then names and values. The varints are twice the length of the
-//! rest, plus 1 if that includes names, and the two parts of the ID as differences from the chunk's first ID.
+//! The buffer begins with the field names of the first entry. Each entry consists of three varints followed by its [words](super::word). If
+//! the entry has the same field names as the first entry, its words are only the values. Otherwise it stores the number of fields, and then
+//! names and values. The first varint is twice the length of the data after the varints, plus 1 if that data includes names. The second is
+//! the time of the entry's ID, relative to the chunk's first ID. The third is the sequence number, which is relative only if both IDs have
+//! the same time.
 //!
-//! Approximate trimming removes whole chunks. So that it removes the same entries as in Redis, a chunk is full exactly when a node of
-//! Redis with the same entries would be.
+//! Approximate trimming removes whole chunks. It should remove the same entries as in Redis, so a chunk counts as full exactly when a Redis
+//! stream node with the same entries would be full.
 
 use super::id::Id;
 use super::tree::{ARC_BYTES, Item};
@@ -18,14 +20,14 @@ use std::sync::Arc;
 
 /// The default of `stream-node-max-bytes` in Redis.
 const LISTPACK_BYTES_MAX: usize = 4096;
-/// The bytes of a node of Redis before it has field names or entries.
+/// The size in bytes of a Redis stream node without field names or entries.
 const LISTPACK_OVERHEAD: usize = 13;
 
 /// An entry that is borrowed for reading.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
     pub(crate) id: Id,
-    /// The chunk's buffer, if the entry has the field names with which that begins.
+    /// If the entry uses the chunk's shared field names, this is the chunk's buffer, which begins with those names.
     names: Option<&'a [u8]>,
     body: &'a [u8],
 }
@@ -52,7 +54,8 @@ pub(super) struct Chunk {
     len: u16,
     /// The number of entries, including removed ones.
     added: u16,
-    /// The size of the node in Redis, which keeps the bytes of removed entries. It saturates.
+    /// The size that a Redis stream node with these entries would have. It includes removed entries, because Redis keeps their bytes. The
+    /// value saturates at `u16::MAX`.
     listpack_bytes: u16,
 }
 
@@ -66,7 +69,8 @@ fn capacity_for(needed: usize) -> usize {
 }
 
 impl Chunk {
-    /// Creates a chunk with one entry. It reserves as many bytes as the `previous` chunk has, because it will probably fill them too.
+    /// Creates a chunk with one entry. It reserves as many bytes as the `previous` chunk has, because the new chunk will probably grow to
+    /// the same size.
     pub(super) fn new(id: Id, words: &[Word<'_>], previous: Option<&Self>) -> Self {
         let expected = previous.map_or(0, |previous| previous.buffer.len().min(LISTPACK_BYTES_MAX));
         let mut buffer = Vec::with_capacity(capacity_for(expected));
@@ -94,7 +98,7 @@ impl Chunk {
         self.len.into()
     }
 
-    /// Whether the chunk takes another entry whose words have this many bytes. An `entries_max` of 0 is no limit.
+    /// Whether the chunk takes another entry whose words have this many bytes. An `entries_max` of 0 means that there is no limit.
     #[inline]
     pub(super) fn has_room(&self, bytes: usize, entries_max: usize) -> bool {
         (entries_max == 0 || usize::from(self.added) < entries_max)
@@ -107,7 +111,7 @@ impl Chunk {
         let mut names = &self.buffer[..];
         let has_own_names = take_number(&mut names) != count
             || words.chunks_exact(2).any(|field| field[0] != Word::take(&mut names));
-        // `stored` counts the words that are stored, and `listpack_bytes` begins with the flags.
+        // `stored` counts the words that are stored, and `listpack_bytes` starts at 2 for the flags that Redis stores with each entry.
         let (mut length, mut listpack_bytes, mut stored) = (0, 2, 0);
         if has_own_names {
             length += number_length(count);
@@ -124,7 +128,8 @@ impl Chunk {
         let seq = id.seq.wrapping_sub(self.base.seq);
         listpack_bytes += listpack_integer(ms) + listpack_integer(seq) + listpack_integer(stored + 3);
 
-        // In a later millisecond, the sequence number has restarted, so it is shorter than the difference.
+        // Sequence numbers restart in each millisecond. For an entry in a later millisecond than the base, the sequence number itself is
+        // therefore stored, because its varint is shorter than that of the difference.
         let header =
             [(length as u64) << 1 | u64::from(has_own_names), ms, if ms == 0 { seq } else { id.seq }];
         let buffer = Arc::make_mut(&mut self.buffer);
@@ -171,7 +176,7 @@ impl Chunk {
 
     /// Iterates from the last entry to the first.
     pub(super) fn iter_back(&self) -> impl Iterator<Item = Entry<'_>> + Clone {
-        // An entry that does not fit a node is the last of its chunk, so the offsets of all entries are small.
+        // The offsets fit in 16 bits, because an entry that exceeds the size of a Redis node is always the last entry of its chunk.
         let offsets: SmallVec<[u16; 128]> =
             self.spans().map(|(_, span)| (span.start - self.start) as u16).collect();
         offsets

@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) last_id: Id,
-    /// The number of entries that were ever added up to `last_id`, if it is known.
+    /// The number of entries ever added whose ID is at most `last_id`, if that number is known.
     pub(crate) entries_read: Option<u64>,
 }
 

@@ -78,7 +78,7 @@ impl<T: Item> Tree<T> {
         self.iter_from(|_| false)
     }
 
-    /// Iterates over the items for which `is_before` is false. It must be true exactly for the keys below some bound.
+    /// Iterates over the items for which `is_before` is false. `is_before` must be true exactly for the keys below some bound.
     pub(super) fn iter_from<'a, F: Fn(&T::Key) -> bool>(
         &'a self,
         is_before: F,
@@ -162,7 +162,8 @@ impl<T: Item> Tree<T> {
         Some(item)
     }
 
-    /// Drops up to `budget` items of a tree that is no longer used, and subtracts their number. Returns whether the tree is now empty.
+    /// Drops up to `budget` items of a tree that is no longer used, and subtracts their number from `budget`. Returns whether the tree is
+    /// now empty.
     pub(super) fn free(&mut self, budget: &mut usize) -> bool {
         self.root.take_if(|root| free(root, budget));
         self.root.is_none()
@@ -334,7 +335,7 @@ fn insert_or_split<E>(
         elements.insert(index, element);
         return None;
     }
-    // Appending to the tree leaves full nodes behind.
+    // When an item is appended at the end of the tree, the old node stays full instead of being split in half.
     let middle = if is_last && index == WIDTH { WIDTH } else { WIDTH / 2 };
     let mut right = Vec::with_capacity(WIDTH);
     right.extend(elements.drain(middle..));

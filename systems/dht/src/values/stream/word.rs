@@ -1,7 +1,7 @@
 //! The encoding of a field name or value in a chunk.
 //!
-//! A word begins with a varint. If that is even, half of it is the length of the bytes that follow. If it is odd, half of it is a
-//! zigzag-encoded integer, and the word is that integer in decimal.
+//! A word begins with a varint. If the varint's lowest bit is 0, its other bits are the number of bytes that follow. If the lowest bit is
+//! 1, the other bits are a zigzag-encoded integer, and the word is that integer in decimal.
 
 use crate::values::varint;
 
@@ -78,7 +78,8 @@ impl<'a> Word<'a> {
         number_length(head) + bytes.len()
     }
 
-    /// The bytes that the word takes in a listpack of Redis. The result is too low for a word that exceeds a whole node anyway.
+    /// The size of the word in a Redis listpack, in bytes. The result can be too low for a very long word. That is harmless, because such a
+    /// word exceeds the size of a whole node anyway.
     #[inline]
     pub(super) fn listpack_length(self) -> usize {
         match self {
