@@ -12,14 +12,18 @@ use machine::WallTime;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"], commands: &[
-    on_keys("hexpire", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, SECONDS), "Lets fields expire after some seconds."),
-    on_keys("hexpireat", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, UNIX_SECONDS), "Lets fields expire at a Unix time in seconds."),
+    on_keys("hexpire", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, SECONDS),
+        "Sets the time to live of fields in seconds."),
+    on_keys("hexpireat", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, UNIX_SECONDS),
+        "Sets the expiry of fields to a Unix time in seconds."),
     on_keys("hexpiretime", -5, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, UNIX_SECONDS), "Returns the expiry of fields as a Unix time in seconds."),
     on_keys("hgetdel", -5, WRITE | FAST, READS_AND_DELETES, hgetdel, "Returns the values of fields and deletes the fields."),
     on_keys("hgetex", -5, WRITE | FAST | COPIES, READS_AND_UPDATES, hgetex, "Returns the values of fields and changes their expiry."),
     on_keys("hpersist", -5, WRITE | FAST, UPDATES, hpersist, "Removes the expiry of fields."),
-    on_keys("hpexpire", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, MILLIS), "Lets fields expire after some milliseconds."),
-    on_keys("hpexpireat", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, UNIX_MILLIS), "Lets fields expire at a Unix time in milliseconds."),
+    on_keys("hpexpire", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, MILLIS),
+        "Sets the time to live of fields in milliseconds."),
+    on_keys("hpexpireat", -6, WRITE | DENYOOM | FAST, UPDATES, |a, k, r| expire(a, k, r, UNIX_MILLIS),
+        "Sets the expiry of fields to a Unix time in milliseconds."),
     on_keys("hpexpiretime", -5, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, UNIX_MILLIS), "Returns the expiry of fields as a Unix time in milliseconds."),
     on_keys("hpttl", -5, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, MILLIS), "Returns the milliseconds until fields expire."),
     on_keys("hsetex", -6, WRITE | DENYOOM | FAST, UPDATES, hsetex, "Sets fields together with their expiry."),

@@ -24,7 +24,7 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_keys("exists", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.inspect(key).is_some()), "Counts the given keys that exist."),
     on_keys("move", 3, WRITE | FAST, READS_AND_UPDATES, move_key, "Moves a key to another database."),
     container("object", "Inspects a value."),
-    on_keys("object|encoding", 3, READONLY, INSPECTS_SECOND, encoding, "Returns the name that Redis has for a value's representation."),
+    on_keys("object|encoding", 3, READONLY, INSPECTS_SECOND, encoding, "Returns the Redis name of a value's encoding."),
     on_keys("object|freq", 3, READONLY, INSPECTS_SECOND, frequency, "Returns the logarithmic access counter of a key."),
     on_server("object|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::OBJECT)), "Lists the subcommands."),
     on_keys("object|idletime", 3, READONLY, INSPECTS_SECOND, idle_time, "Returns the seconds since a key was last used."),
