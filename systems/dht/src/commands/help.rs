@@ -173,7 +173,7 @@ pub(super) const CLUSTER: &[&str] = &[
 pub(super) const OBJECT: &[&str] = &[
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "ENCODING <key>",
-    "    How the value would be kept by Redis: int, embstr or raw.",
+    "    Returns the name that Redis has for the value's representation.",
     "FREQ <key>",
     "    Returns the access frequency of a key under an LFU policy.",
     "IDLETIME <key>",

@@ -1,4 +1,4 @@
-//! Sorted sets. A small set is packed into one [run]. A large set is a [tree] for the order and a [map](members) for the scores.
+//! Sorted sets. A small set is packed into one [run](packed_run). A large set is a [tree] for the order and a [map](members) for the scores.
 //!
 //! Every range, whether of scores or of members, is first converted to a range of ranks. Scores are never NaN, and negative zero is
 //! stored as zero.

@@ -12,22 +12,18 @@ use smallvec::SmallVec;
 
 pub(super) const HELP: &[&str] = &[
     "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CREATE <key> <groupname> <id|$> [option]",
-    "    Create a new consumer group. Options are:",
-    "    * MKSTREAM",
-    "      Create the empty stream if it does not exist.",
-    "    * ENTRIESREAD entries_read",
-    "      Set the group's entries_read counter (internal use).",
-    "CREATECONSUMER <key> <groupname> <consumer>",
-    "    Create a new consumer in the specified group.",
-    "DELCONSUMER <key> <groupname> <consumer>",
-    "    Remove the specified consumer.",
-    "DESTROY <key> <groupname>",
-    "    Remove the specified group.",
-    "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-    "    Set the current group ID and entries_read counter.",
+    "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
+    "    Creates a group that reads the entries after the ID. MKSTREAM also creates a missing stream.",
+    "CREATECONSUMER <key> <group> <consumer>",
+    "    Adds a consumer to a group.",
+    "DELCONSUMER <key> <group> <consumer>",
+    "    Removes a consumer and forgets its pending entries.",
+    "DESTROY <key> <group>",
+    "    Removes a group with all its consumers.",
+    "SETID <key> <group> <id|$> [ENTRIESREAD <count>]",
+    "    Makes a group continue after the ID. The count is used to compute its lag.",
     "HELP",
-    "    Print this help.",
+    "    Returns this list.",
 ];
 
 const KEY_REQUIRED: Error = Error::new(

@@ -12,14 +12,14 @@ use wire::resp::Writer;
 
 pub(super) const HELP: &[&str] = &[
     "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CONSUMERS <key> <groupname>",
-    "    Show consumers of <groupname>.",
+    "CONSUMERS <key> <group>",
+    "    Lists the consumers of a group, with their pending entries and idle times.",
     "GROUPS <key>",
-    "    Show the stream consumer groups.",
-    "STREAM <key> [FULL [COUNT <count>]",
-    "    Show information about the stream.",
+    "    Lists the groups of a stream, with their positions and lags.",
+    "STREAM <key> [FULL [COUNT <count>]]",
+    "    Describes a stream. FULL includes its entries, groups and consumers.",
     "HELP",
-    "    Print this help.",
+    "    Returns this list.",
 ];
 
 /// The maximum number of items in each list of XINFO STREAM FULL if the request has no COUNT.

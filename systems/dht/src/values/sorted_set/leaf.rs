@@ -1,4 +1,4 @@
-//! The allocations of the tree's leaves. A leaf is a [run] with a little spare capacity, directly after its reference counts.
+//! The allocations of the tree's leaves. A leaf is a [run](super::packed_run) with a little spare capacity, directly after its reference counts.
 
 use super::packed_run::{self, Run};
 use core::ops::Range;
