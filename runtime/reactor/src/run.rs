@@ -1,5 +1,5 @@
-//! Runs a configuration. It starts a thread for each core, handles signals and reports on the main thread, and finally
-//! returns every core's service.
+//! Runs a configuration. It starts a thread for each core, and returns every core's service when the threads have ended. In the
+//! meantime, the main thread handles signals and the cores' reports.
 
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};

@@ -26,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of uncommitted assignments. This many assignments are enough to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// How many jobs one pass over the queue may skip because no worker can take them. Skipping all jobs of one size counts
-/// as one skip. Skipping keeps a large job from blocking small ones.
+/// The maximum number of jobs that the leader skips in one pass over the queue. A job is skipped if no worker can take it.
+/// Skipping all jobs of one size counts as one skip. Skipping keeps a large job from blocking small ones.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.

@@ -13,7 +13,7 @@ pub(super) struct Sessions {
     waiting_bytes: usize,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
-    /// The copies of collections from which long replies were written, which have yet to be freed.
+    /// A long reply is written from a copy of its collection. These copies are no longer needed and are waiting to be freed.
     pub(super) unused_copies: Vec<Box<dyn Object>>,
 }
 

@@ -194,7 +194,7 @@ fn msetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-/// Stores the keys and values in a range of words if all keys meet the condition. Returns whether it did.
+/// Stores the key-value pairs in the arguments at the indexes `pairs`, if all keys meet the condition. Returns whether it did.
 fn set_pairs(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
 
 impl Engine {
-    /// Forwards a single-key request to the core that owns the key, or queues it if its slot is locked on this core. A place for its
-    /// reply has been reserved.
+    /// Forwards a single-key request to the core that owns the key, or queues it if its slot is locked on this core. If the client is
+    /// still connected, the caller must already have reserved a place for the reply.
     #[inline]
     pub(crate) fn forward(&mut self, request: &Request<'_>) {
         let owner = self.cluster.core_of(request.slot);
@@ -67,7 +67,7 @@ impl Engine {
         self.outbox.add_replies(from, replies);
     }
 
-    /// Executes a request on one key of this core for a client of core `home`, or lets it wait for its lock.
+    /// Executes a single-key request whose key this core owns, or queues it if its slot is locked. `home` is the client's core.
     #[inline]
     fn execute_for(
         &mut self,

@@ -191,7 +191,7 @@ fn check_task_counts(sim: &Simulation<Waves>) {
     }
 }
 
-/// Without tasks, waves and connections no timer fires and no message is sent.
+/// When there are no tasks, waves or connections, no timer fires and no message is sent.
 #[test]
 fn idle_network_fires_no_timers_and_sends_no_messages() {
     for_seeds(SEEDS / 10, |seed| {

@@ -5,7 +5,7 @@ use crate::rdb::format::{crc64, opcode};
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
 
-/// The RDB version of Redis 7.0, which is the first to have all counters of streams. Valkey reads it too.
+/// The RDB version of Redis 7.0, which is the first to store all of a stream's counters, such as `entries_added`. Valkey reads it too.
 pub(super) const STREAM_VERSION: u16 = 10;
 /// The RDB version of Redis 7.4, which is the first to have fields that expire. Valkey has another format for them.
 pub(super) const FIELD_EXPIRY_VERSION: u16 = 12;

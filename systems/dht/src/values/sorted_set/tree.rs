@@ -248,7 +248,8 @@ impl Subtree {
         true
     }
 
-    /// Relocates the nodes from the rank `from` on, except those that a copy shares. Returns the rank at which to continue.
+    /// Relocates nodes, starting at rank `from`. Nodes that are shared with a copy of the tree are skipped. Returns the rank at which to
+    /// continue.
     fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
         match &mut self.node {
             Node::Leaf(leaf) => relocator.counted(leaf),
