@@ -1,8 +1,7 @@
 """Tests migration from Redis 6 and 7 to dht, and back.
 
-The source is a snapshot, an append-only file or a running server. Strings, hashes and lists in all databases must
-arrive unchanged, and keys of other types must be counted and reported. A key that changes during an export must be
-exported in a state that it actually had.
+The source is a snapshot, an append-only file or a running server. Keys of all types in all databases must arrive
+unchanged. A key that changes during an export must be exported in a state that it actually had.
 """
 
 import multiprocessing

@@ -156,7 +156,7 @@ mod tests {
             let error = parse(json.as_bytes()).expect_err(&json);
             assert!(error.contains(expected), "{json}: {error:?}");
         }
-        check(r#""memory":512"#, "there is no \"memory\": did you mean \"memory_mb\"?");
+        check(r#""memory":512"#, "there is no field \"memory\": did you mean \"memory_mb\"?");
         check(r#""timeout":5"#, "did you mean \"timeout_s\"?");
         check(r#""retry":5"#, "did you mean \"retries\"?");
         check(r#""environment":{}"#, "did you mean \"env\"?");
