@@ -163,7 +163,7 @@ mod tests {
         check(r#""Interpreter":"sh""#, "did you mean \"interpreter\"?");
         check(r#""porgram":"""#, "did you mean \"program\"?");
         check(r#""=name":"x""#, "did you mean \"name\"?");
-        check(r#""colour":"red""#, "there is no \"colour\"; a job has program, interpreter, ");
+        check(r#""colour":"red""#, "there is no field \"colour\"; a job has program, interpreter, ");
         check(r#""memory_mb":"1g""#, "\"memory_mb\" has to be a number");
         check(r#""stdin":null"#, "\"stdin\" has to be a string");
         check(r#""args":"one""#, "\"args\" has to be a list of strings");
