@@ -227,7 +227,7 @@ def info_sections(theirs, ours, asked):
     return heads[0] & INFO_SECTIONS <= heads[1]
 
 
-def command_entries(theirs, ours, _):
+def command_entries(theirs, ours, asked):
     """Of each command that both describe: name, arity, first key, last key, step."""
     if not isinstance(theirs, list) or not isinstance(ours, list):
         return False
@@ -240,7 +240,8 @@ def command_entries(theirs, ours, _):
     return all(
         [known[name][index] for index in at] == [entry[index] for index in at]
         for name, entry in mine.items()
-        if name in known
+        # Redis 7.2 gave these two commands an option.
+        if name in known and (asked.version >= (7, 2) or name not in (b"zrank", b"zrevrank"))
     )
 
 

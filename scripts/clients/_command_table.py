@@ -4,6 +4,7 @@ from _resp import decoded, elements
 
 PARTS = ["name", "arity", "flags", "first key", "last key", "key step", "ACL categories", "tips", "key specifications"]
 CHANGED_AFTER_7_0 = {"cluster|shards", "cluster|slots", "command|getkeys", "command|getkeysandflags", "wait"}
+CHANGED_AFTER_7_0 |= {"sinterstore", "zrank", "zrevrank"}
 
 
 def listed(wire):

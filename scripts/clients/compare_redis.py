@@ -306,6 +306,7 @@ class Names:
         self.random = random.Random(f"{seed}/names")
         self.available, self.compared = available, compared
         self.left = {False: [], True: []}
+        self.has_drawn_all = False
 
     def next(self, is_standalone):
         left = self.left[is_standalone]
@@ -313,6 +314,7 @@ class Names:
             left += [name for name in self.compared if is_standalone or not name.startswith(CLUSTER_COMMANDS)]
             left += [name for name in self.compared if name in DATA]
             self.random.shuffle(left)
+        self.has_drawn_all |= is_standalone and len(left) == 1
         return left.pop()
 
 
@@ -330,7 +332,8 @@ def compare(reference, dhts, seeds, report, covered):
         requests = requests if len(new) > FEW_COMMANDS else requests // 3
         for seed in seeds if compared else []:
             names, number, end = Names(seed, available, compared), 0, report.made + requests
-            while report.made < end:
+            # The first seed goes on until it has drawn every command, so that no run leaves one out.
+            while report.made < end or (seed == seeds[0] and not ONLY_FAMILY and not names.has_drawn_all):
                 episode = Episode(seed, number, names, reference)
                 episode.run(redis, dhts[episode.is_standalone], report)
                 number += 1

@@ -119,7 +119,7 @@ impl Serve {
         let limit = first.shutdown_timeout();
         let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
             format!(
-                "the new drain-timeout and stop-timeout apply to individual replicas, but a full shutdown stays limited to \
+                "drain-timeout and stop-timeout have changed for individual replicas, but a full shutdown stays limited to \
                  {limit:?} until a restart or SIGUSR2"
             )
             .into()
