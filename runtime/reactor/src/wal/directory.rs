@@ -16,6 +16,7 @@ use super::disk_format::{FileKind, HEADER, Header};
 use super::file_names::{segment_name, segment_names, serial_of, snapshot_name, unusable};
 use super::operation::{DiskError, file_error};
 use super::recovery::Source;
+use crate::cores::pinning::unpin_this_thread;
 use crate::files::{create_private_folder, private_file, retry_lock};
 use crate::lifecycle::fatal::ExitError;
 use std::cell::{Cell, RefCell};
@@ -176,7 +177,8 @@ impl LogDirectory {
 
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         self.note(&Call::Remove(name));
-        fs::remove_file(self.source.path.join(name))
+        let path = self.source.path.join(name);
+        free_in_background(&path, || fs::remove_file(&path))
     }
 
     pub(super) fn create_snapshot(&self) -> io::Result<File> {
@@ -197,8 +199,30 @@ impl LogDirectory {
     pub(super) fn publish_snapshot(&self) -> io::Result<()> {
         let (path, to) = (&self.source.path, snapshot_name(self.source.shard.core.0, false));
         self.note(&Call::Rename(&self.new_snapshot, &to));
-        fs::rename(path.join(&self.new_snapshot), path.join(to))
+        let to = path.join(to);
+        free_in_background(&to, || fs::rename(path.join(&self.new_snapshot), &to))
     }
+}
+
+/// Calls `unlink`, which removes or replaces the file at `path`, and lets another thread free the file's space.
+///
+/// The kernel frees a file's blocks and cached pages when its last reference is dropped. For 150 MB that took 30 to 90 ms, during which
+/// the core would serve no request.
+fn free_in_background(path: &Path, unlink: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    /// A smaller file is freed at once.
+    const BYTES_MIN: u64 = 2 * 1024 * 1024;
+    let file =
+        File::open(path).ok().filter(|file| file.metadata().is_ok_and(|found| found.len() >= BYTES_MIN));
+    unlink()?;
+    if let Some(file) = file {
+        let close = move || {
+            unpin_this_thread();
+            drop(file);
+        };
+        // If the thread cannot be started, the file is closed here.
+        let _ = std::thread::Builder::new().name("free-file".to_owned()).spawn(close);
+    }
+    Ok(())
 }
 
 /// Evicts a directory's logs from the page cache, so that recovery reads what is really on the disk. After a failed
