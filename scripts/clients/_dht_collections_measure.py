@@ -79,10 +79,6 @@ def load(port: int, requests: Iterable[str]) -> None:
                 raise SystemExit(f"a request failed: {replies[:200]!r}")
 
 
-def cli(port: int, request: str) -> list[str]:
-    return [*pinned(CPUS[-1], True), "redis-cli", "-p", str(port), *request.split()]
-
-
 def rate(pid: int, port: int, row: str, depth: int) -> float:
     request, numbers, count = ROWS[row]
     count = count if depth > 1 else min(count, UNPIPELINED_REQUESTS_MAX)
@@ -147,7 +143,11 @@ def latencies(port: int, request: str, seconds: float) -> Iterator[float]:
 
 
 def report_pauses(name: str, port: int, action: str, request: str, seconds: float) -> None:
-    with subprocess.Popen(["nice", *cli(port, action)], stdout=subprocess.DEVNULL):
+    # The action's client starts first and with a low priority, because it shares the CPU with the measuring client.
+    command = ["nice", "-n", "19", "redis-cli", "-p", str(port)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True, bufsize=1) as client:
+        time.sleep(0.5)
+        print(action, file=client.stdin)
         found = sorted(latencies(port, request, seconds))
     print(f"| {name} | {found[len(found) * 99 // 100] * 1000:.2f} | {found[-1] * 1000:.2f} |", flush=True)
 
