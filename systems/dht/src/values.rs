@@ -140,7 +140,7 @@ pub(crate) trait Collection: Object + Default {
     /// entries.
     fn is_empty(&self) -> bool;
 
-    /// Frees about a thousand allocations of a collection that was removed. Returns whether more are left.
+    /// Frees a bounded part of a collection that was removed. Returns whether more are left.
     fn free_some(&mut self) -> bool;
 
     /// A time, in Unix milliseconds, before which no element expires. `None` if none has an expiry.

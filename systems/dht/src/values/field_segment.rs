@@ -131,6 +131,10 @@ impl Segment {
         ARC_HEADER + self.block.len() + long
     }
 
+    pub(super) fn address(&self) -> usize {
+        self.block.as_ptr().addr()
+    }
+
     /// The number of allocations that contain records.
     #[inline]
     pub(super) fn blocks(&self) -> usize {

@@ -18,14 +18,20 @@ use machine::Rng;
 use prefetch_index::prefetch_index;
 use smallvec::SmallVec;
 use state::table::Relocator;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A page with this many segments is split. Neighbouring pages are merged if together they have at most half as many.
 const PAGE_MAX: usize = 256;
 /// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
 const FINGERPRINT_BITS: u32 = 20;
-/// The number of allocations that one call of [`FieldTable::free_some`] frees.
-const FREE_BLOCKS: usize = 1024;
+/// The most bytes that one call of [`FieldTable::free_some`] frees. The allocator returns all pages of the last 100 ms to the operating system
+/// at once. For 150 MB, that stops the core for 10 ms.
+const FREE_BYTES: usize = 256 * 1024;
+/// The pages of the directory that one call of [`FieldTable::free_some`] takes apart.
+const PAGES_GROUPED_MAX: usize = 8;
+/// Segments are freed together if their addresses differ only in this many low bits.
+const REGION_BITS: u32 = 21;
 
 type Page = HashRanges<Segment>;
 type Root = HashRanges<Arc<Page>>;
@@ -39,6 +45,8 @@ pub(crate) struct FieldTable {
     due: u64,
     totals: Totals,
     block: BlockSize,
+    /// The segments that wait to be freed, by the region of their address. It is empty while the table is in use.
+    by_region: BTreeMap<usize, Vec<Segment>>,
 }
 
 /// Sums over all segments.
@@ -102,6 +110,7 @@ impl FieldTable {
             due: NEVER,
             totals,
             block: BlockSize::default(),
+            by_region: BTreeMap::new(),
         }
     }
 
@@ -314,19 +323,27 @@ impl FieldTable {
     }
 
     /// Frees some segments of a table that is no longer used. Returns whether more are left.
+    ///
+    /// In the order of their hashes, the segments lie all over the heap, so nearly all memory pages would become empty in the last few
+    /// steps. The first steps therefore only group the segments by address. The number of steps does not depend on any address.
     pub(super) fn free_some(&mut self) -> bool {
-        let mut freed = 0;
-        while freed < FREE_BLOCKS {
-            let Some(page) = self.root.items.last_mut() else { return false };
-            match Arc::get_mut(page).and_then(|page| page.items.pop()) {
-                Some(segment) => freed += segment.blocks(),
-                None => {
-                    self.root.items.pop();
-                    freed += 1;
+        for _ in 0..PAGES_GROUPED_MAX {
+            let Some(page) = self.root.items.pop() else { break };
+            for segment in Arc::into_inner(page).into_iter().flat_map(|page| page.items) {
+                self.by_region.entry(segment.address() >> REGION_BITS).or_default().push(segment);
+            }
+        }
+        if self.root.items.is_empty() {
+            let segment_bytes = 1 + self.totals.bytes / self.len().max(1) * FIELDS_MAX;
+            for _ in 0..FREE_BYTES.div_ceil(segment_bytes) {
+                let Some(mut region) = self.by_region.last_entry() else { break };
+                region.get_mut().pop();
+                if region.get().is_empty() {
+                    region.remove();
                 }
             }
         }
-        true
+        !self.root.items.is_empty() || !self.by_region.is_empty()
     }
 
     pub(super) fn block_bytes(&self) -> usize {

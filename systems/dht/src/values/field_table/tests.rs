@@ -68,7 +68,12 @@ fn a_copy_is_drained_and_freed_in_steps() {
     while !copy.drain_some(&mut cursor, &mut visit) {}
     found.sort();
     assert!(found.iter().eq(&names(&table)));
-    assert!(table.free_some() && !table.free_some());
+    let bytes = table.bytes();
+    let steps = 1 + core::iter::from_fn(|| table.free_some().then_some(())).count();
+    assert!(
+        (bytes / (2 * FREE_BYTES)..=bytes / (FREE_BYTES / 4)).contains(&steps) && steps > 1,
+        "{steps} steps for {bytes} bytes"
+    );
 }
 
 #[test]
