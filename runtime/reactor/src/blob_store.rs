@@ -4,8 +4,8 @@
 mod files;
 
 use crate::cores::channels::CoreHandles;
-use crate::cores::pinning::unpin_this_thread;
 use crate::lifecycle::commands::CoreCommand;
+use crate::unpin::unpin_this_thread;
 use files::{BlobFiles, io_error};
 use machine::{BlobError, BlobEvent, BlobRequest, CoreId};
 use std::io;

@@ -28,6 +28,7 @@ pub mod supervisor;
 mod syscall;
 mod timers;
 mod turn;
+mod unpin;
 pub mod wal;
 
 pub use cluster::ClusterConfig;

@@ -33,19 +33,6 @@ pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
     is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
 }
 
-/// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns would otherwise share the
-/// core's CPU, and still does if this call fails.
-pub(crate) fn unpin_this_thread() {
-    let size = size_of::<libc::cpu_set_t>();
-    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and both calls are given its size.
-    unsafe {
-        let mut allowed: libc::cpu_set_t = std::mem::zeroed();
-        if libc::sched_getaffinity(libc::getpid(), size, &raw mut allowed) == 0 {
-            libc::sched_setaffinity(0, size, &raw const allowed);
-        }
-    }
-}
-
 /// Switches this thread, and threads that it spawns later, to `SCHED_BATCH`. A thread with this policy does not preempt
 /// a running thread when it wakes, but still gets its usual share of CPU time. Does nothing if the kernel refuses.
 pub fn wake_without_preempting() {

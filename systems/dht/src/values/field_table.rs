@@ -25,9 +25,9 @@ use std::sync::Arc;
 const PAGE_MAX: usize = 256;
 /// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
 const FINGERPRINT_BITS: u32 = 20;
-/// The most bytes that one call of [`FieldTable::free_some`] frees. The allocator returns all pages of the last 100 ms to the operating system
+/// The approximate bytes that one call of [`FieldTable::free_some`] frees. The allocator returns all pages of the last 100 ms to the operating system
 /// at once. For 150 MB, that stops the core for 10 ms.
-const FREE_BYTES: usize = 256 * 1024;
+const FREE_BYTES: usize = 192 * 1024;
 /// The pages of the directory that one call of [`FieldTable::free_some`] takes apart.
 const PAGES_GROUPED_MAX: usize = 8;
 /// Segments are freed together if their addresses differ only in this many low bits.
@@ -55,6 +55,7 @@ struct Totals {
     len: usize,
     bytes: usize,
     blocks: usize,
+    segments: usize,
 }
 
 impl Totals {
@@ -63,6 +64,7 @@ impl Totals {
         self.len += segment.len();
         self.bytes += Page::ENTRY_BYTES + segment.bytes();
         self.blocks += segment.blocks();
+        self.segments += 1;
     }
 
     #[inline]
@@ -70,6 +72,7 @@ impl Totals {
         self.len -= segment.len();
         self.bytes -= Page::ENTRY_BYTES + segment.bytes();
         self.blocks -= segment.blocks();
+        self.segments -= 1;
     }
 }
 
@@ -334,7 +337,7 @@ impl FieldTable {
             }
         }
         if self.root.items.is_empty() {
-            let segment_bytes = 1 + self.totals.bytes / self.len().max(1) * FIELDS_MAX;
+            let segment_bytes = self.totals.bytes / self.totals.segments;
             for _ in 0..FREE_BYTES.div_ceil(segment_bytes) {
                 let Some(mut region) = self.by_region.last_entry() else { break };
                 region.get_mut().pop();
