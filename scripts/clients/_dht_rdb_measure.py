@@ -4,7 +4,7 @@
     _dht_rdb_measure.py target/release/dht REDIS KEYS
 
 REDIS is the path of a redis-server or valkey-server. The script fails if the contents differ after the round trip. The
-files are written to TMPDIR. A server's peak is measured anew for each step. A command's peak is sampled, so it is too low
+files are written to TMPDIR. A server's peak is reset before each step. A command's peak is sampled, so it is too low
 for a command that takes only a few milliseconds.
 """
 

@@ -24,7 +24,7 @@ fn main() {
 /// unpacked inside an unrelated repository.
 fn head_commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Git writes the reflog at each commit and checkout, so Cargo is told to rerun this script when the reflog changes. The
+    // Git writes the reflog at each commit and checkout, so this script asks Cargo to rerun it when the reflog changes. The
     // file must exist, because Cargo would otherwise rerun the script at every build.
     let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if std::path::Path::new(&reflog).exists() {

@@ -51,7 +51,7 @@ pub const CHILDREN_MAX: usize = 16 * 1024;
 pub const CLEANUP_MAX: Duration = Duration::from_secs(30);
 
 /// How long to wait for an inherited supervisor to exit. The previous process may still be serving its clients, which
-/// keeps the supervisor alive. Usually both processes are told to shut down at the same time, and the supervisor then
+/// keeps the supervisor alive. Usually both processes get a stop signal at the same time, and the supervisor then
 /// exits within this limit.
 const SHARED_END_MAX_MS: libc::c_int = 30_000;
 

@@ -1,7 +1,7 @@
 //! Finds the user who owns the other end of a local connection. The kernel records the owner of every socket.
 //!
 //! A client may send a request and close its socket before the lookup. The kernel reports a closed socket as owned by
-//! root. It can be told apart from a socket that root really owns, because a closed socket has no inode.
+//! root. Unlike a socket that root really owns, a closed socket has no inode.
 
 use machine::User;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};

@@ -18,7 +18,7 @@ const NAME_MAX: usize = 128;
 const STEP_ENTRIES: usize = 1024;
 /// The number of key accesses in the sample. A key that gets 1 % of a core's accesses appears in the sample about ten times.
 const SAMPLE_MAX: usize = 1024;
-/// A key that is in a full sample fewer times than this is probably there by chance.
+/// A key must occur this often in a full sample to be listed. Lower counts are mostly sampling noise.
 const OCCURRENCES_MIN: usize = 4;
 /// A survey lasts at least this long, so that the sample covers enough requests.
 pub(crate) const DURATION_MIN_MS: u64 = 1000;

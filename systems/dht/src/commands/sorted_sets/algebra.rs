@@ -20,7 +20,7 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// What a command does with its result, which determines its options.
+/// The use of a command's result. It determines which options the command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Output {
     Reply,
