@@ -10,6 +10,7 @@ use crate::parcel::Parcel;
 use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
 use crate::time::{Instant, Now, WallTime};
+use crate::work::Work;
 use core::borrow::Borrow;
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -253,6 +254,21 @@ pub trait Context {
     /// next blob only when the previous one is durable.
     fn blob_store(&mut self, request: BlobRequest) {
         let _ = request;
+    }
+
+    /// Runs `work` on a thread of the process's pool, so that it may block or compute for a long time. `on_work_done`
+    /// receives the result on this core, together with `ticket`, which the service chooses.
+    ///
+    /// At most [`WORK_THREADS_MAX`](crate::WORK_THREADS_MAX) closures run at once. Further work waits, and starts in the
+    /// order of the requests. Results may arrive in any order. The runtime cannot cancel work, so give the closure an
+    /// atomic flag to check if it must stop early. A panic in the closure terminates the program, and the program exits
+    /// without waiting for unfinished work.
+    ///
+    /// # Panics
+    /// Panics if the context does not implement this method. The reactor and the simulator implement it.
+    fn run_blocking(&mut self, ticket: Ticket, work: Work) {
+        let _ = work;
+        panic!("this context cannot run the blocking work of {ticket:?}");
     }
 
     /// Starts a child process in its own process group. `on_child` reports the result.

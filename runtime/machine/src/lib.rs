@@ -37,6 +37,7 @@ pub mod slab;
 pub mod time;
 pub mod timers;
 pub mod timing;
+pub mod work;
 
 pub use blob::Blob;
 pub use blob_store::{BlobError, BlobEvent, BlobKey, BlobRequest};
@@ -62,6 +63,7 @@ pub use slab::Slab;
 pub use time::{Instant, Now, WallTime};
 pub use timers::Timers;
 pub use timing::{Event, EventTiming};
+pub use work::{WORK_THREADS_MAX, Work};
 
 /// The maximum number of bytes that a service can still receive on a connection after [`Context::pause`].
 ///

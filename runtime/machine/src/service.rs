@@ -151,6 +151,16 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_blob_store", "it uses the blob store");
     }
 
+    /// Called with the result of the work that was passed to [`Context::run_blocking`] with this ticket.
+    fn on_work_done(
+        &mut self,
+        ticket: Ticket,
+        result: Parcel,
+        cx: &mut impl Context<Message = Self::Message>,
+    ) {
+        missing::<Self>("on_work_done", "it runs blocking work");
+    }
+
     /// Called when a child process has started, failed to start or exited. Its output arrives on its pipes, which are
     /// connections.
     fn on_child(

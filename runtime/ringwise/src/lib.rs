@@ -40,9 +40,9 @@ pub use log;
 pub use machine::{
     Address, Archived, Blob, BlobError, BlobEvent, BlobKey, BlobRequest, ChildEvent, ChildId, Command,
     ConnId, Context, CoreId, Dial, DisconnectReason, EventTiming, Identity, Input, Instant, Limit, LinkEvent,
-    ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened, Peer, Piece, PipeKind, Progress,
-    Recovered, Replies, ReplyQueue, Rng, Seed, Service, ShardInfo, Signal, Slab, StorageEvent, Ticket,
-    TimerId, Timers, Tls, User, WallTime,
+    ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened, Parcel, Peer, Piece, PipeKind,
+    Progress, Recovered, Replies, ReplyQueue, Rng, Seed, Service, ShardInfo, Signal, Slab, StorageEvent,
+    Ticket, TimerId, Timers, Tls, User, WallTime, Work,
 };
 #[doc(inline)]
 pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};

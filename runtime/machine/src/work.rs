@@ -1,0 +1,33 @@
+//! Blocking work, which a service hands to the runtime's thread pool so that its core stays responsive.
+
+use crate::parcel::Parcel;
+use core::fmt;
+
+/// The maximum number of threads that run [`Work`] in one process. Further work waits for a free thread.
+///
+/// The bound does not depend on the number of CPUs, because work may wait as well as compute.
+pub const WORK_THREADS_MAX: usize = 64;
+
+/// A closure for [`Context::run_blocking`](crate::Context::run_blocking). It owns the data that it needs, and returns
+/// them in its result if the service needs them again.
+pub struct Work(Box<dyn FnOnce() -> Parcel + Send>);
+
+impl Work {
+    /// Wraps a closure without running it.
+    #[must_use]
+    pub fn new(work: impl FnOnce() -> Parcel + Send + 'static) -> Self {
+        Self(Box::new(work))
+    }
+
+    /// Runs the closure on the calling thread. Only an implementation of [`Context`](crate::Context) needs this.
+    #[must_use]
+    pub fn run(self) -> Parcel {
+        self.0()
+    }
+}
+
+impl fmt::Debug for Work {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Work")
+    }
+}
