@@ -16,7 +16,7 @@ struct Row {
     in_tests: &'static [&'static str],
 }
 
-/// Every crate that is not a system. A crate missing here is an error.
+/// Every crate that is not a system, and the systems that have crates of their own. Any other crate is an error.
 const TABLE: &[Row] = &[
     Row { name: "machine", may: &[], in_tests: &[] },
     Row { name: "state", may: &["machine"], in_tests: &[] },
@@ -28,6 +28,12 @@ const TABLE: &[Row] = &[
     Row { name: "ringwise-macros", may: &[], in_tests: &[] },
     Row { name: "manual", may: &[], in_tests: &[] },
     Row { name: "ringwise", may: &["machine", "reactor", "ringwise-macros", "sim", "web"], in_tests: &[] },
+    Row { name: "scripting", may: &["wire"], in_tests: &[] },
+    Row {
+        name: "dht",
+        may: &["machine", "state", "wire", "web", "consensus", "scripting"],
+        in_tests: &["sim"],
+    },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
     Row { name: "measure", may: &["xtask"], in_tests: &[] },
@@ -51,7 +57,7 @@ const TABLE: &[Row] = &[
     },
 ];
 
-/// The row for every crate in systems/ except serve. A system depends neither on another system nor on I/O.
+/// The row for the other crates in systems/ except serve. A system depends neither on another system nor on I/O.
 const SYSTEM: Row =
     Row { name: "a system", may: &["machine", "state", "wire", "web", "consensus"], in_tests: &["sim"] };
 
@@ -118,13 +124,10 @@ fn violations(metadata: &Metadata) -> Vec<String> {
 }
 
 fn row_of(package: &Package) -> Option<&'static Row> {
-    if is_system(package) {
-        return Some(&SYSTEM);
-    }
     if package.name.as_str() == "serve" {
         return Some(&SERVE);
     }
-    TABLE.iter().find(|row| row.name == package.name.as_str())
+    TABLE.iter().find(|row| row.name == package.name.as_str()).or(is_system(package).then_some(&SYSTEM))
 }
 
 /// Returns whether the package is in systems/ and is not `serve`.

@@ -9,8 +9,15 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 600;
 
 /// Crates whose root file must forbid unsafe code. The rule also applies to every system.
-const PURE: &[&str] =
-    &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
+const PURE: &[&str] = &[
+    "runtime/machine",
+    "runtime/state",
+    "runtime/wire",
+    "runtime/sim",
+    "systems/dht/scripting",
+    "scripts/measure",
+    "scripts/xtask",
+];
 
 /// Directories that are not checked: build output, results, frozen release files and git's data.
 const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts", "released"];

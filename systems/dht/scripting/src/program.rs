@@ -1,0 +1,85 @@
+//! Scripts and libraries of functions. They are immutable and hold no Lua state, so all cores can share them.
+
+use sha1::{Digest, Sha1};
+use std::sync::Arc;
+
+/// The flags that a script declares in its shebang, or a function in `redis.register_function`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flags {
+    /// Whether the flags were declared at all. This is always true for a function.
+    pub has_shebang: bool,
+    /// `no-writes`: the program only reads.
+    pub no_writes: bool,
+    /// `allow-oom`: the program may run while the server is over its memory limit.
+    pub allow_oom: bool,
+    /// `allow-stale`: the program may run on a stale replica.
+    pub allow_stale: bool,
+    /// `no-cluster`: the program must not run in cluster mode.
+    pub no_cluster: bool,
+    /// `allow-cross-slot-keys`: the program may access keys of several slots.
+    pub allow_cross_slot_keys: bool,
+}
+
+/// A SHA-1 digest in lower-case hexadecimal digits.
+pub type Sha = [u8; 40];
+
+/// Returns the digest that identifies the script `body`.
+pub fn sha(body: &[u8]) -> Sha {
+    let mut digits = [0; 40];
+    data_encoding::HEXLOWER.encode_mut(&Sha1::digest(body), &mut digits);
+    digits
+}
+
+/// A script of `EVAL` that is known to compile.
+#[derive(Debug)]
+pub struct Script {
+    /// The digest of `body`.
+    pub sha: Sha,
+    /// The source code, including any shebang.
+    pub body: Box<[u8]>,
+    /// The flags of the shebang.
+    pub flags: Flags,
+}
+
+/// A library of `FUNCTION LOAD`.
+#[derive(Debug)]
+pub struct Library {
+    /// The name in the shebang.
+    pub name: Box<str>,
+    /// The source code, including the shebang.
+    pub code: Box<[u8]>,
+    /// The functions in the order of their registration. There is at least one.
+    pub functions: Vec<Function>,
+}
+
+/// A function that a library has registered.
+#[derive(Debug)]
+pub struct Function {
+    /// The name for `FCALL`.
+    pub name: Box<str>,
+    /// The description for `FUNCTION LIST`.
+    pub description: Option<Box<[u8]>>,
+    /// The declared flags.
+    pub flags: Flags,
+}
+
+/// The code that a run executes.
+#[derive(Clone, Copy, Debug)]
+pub enum Program<'a> {
+    /// A script.
+    Script(&'a Arc<Script>),
+    /// A library and an index into its functions.
+    Function(&'a Arc<Library>, usize),
+}
+
+/// The reason why a run has no regular reply.
+#[derive(Debug)]
+pub enum Failure {
+    /// The complete text of the error reply, such as `ERR user_script:1: boom script: <sha>, on @user_script:1.`.
+    Error(String),
+    /// The host has interrupted the script.
+    Interrupted {
+        /// The suffix that Redis appends to the error, such as `script: <sha>, on @user_script:1.`.
+        location: String,
+    },
+}
