@@ -35,8 +35,8 @@ const CLIENTS: usize = 10_000;
 const CONNECT_CHECK: &str = "a replica that accepts connections counts as healthy; to check an HTTP path instead, set \
     --health-path";
 
-/// The notice about the balancer's control paths. It is logged because clients cannot reach an application's page that has one
-/// of these paths.
+/// The notice about the balancer's control paths. It is logged because the balancer does not forward these paths, so clients
+/// cannot reach an application page at one of them.
 const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
                          --control-on-traffic-port off";
 
@@ -119,7 +119,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             }
             ready();
         };
-        // The error can be ignored. If this thread cannot be started, the threads of the cores cannot either, and the runtime
+        // The error can be ignored. If this thread cannot be started, the runtime cannot start its own threads either, and it
         // reports that failure.
         let _ = std::thread::Builder::new().name("ready".into()).spawn(wait);
     });

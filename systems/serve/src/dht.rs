@@ -109,7 +109,8 @@ impl Serve {
         Err(ExitError::misuse(conflict.to_owned()))
     }
 
-    /// Logs a difference from Redis that could otherwise lose data unnoticed.
+    /// Warns if the redis.conf results in nothing being stored on disk. Redis would write snapshots by default, so the user might
+    /// not expect to lose the data.
     fn warn_of_data_loss(&self) {
         if self.redis.redis_files.is_some() && self.common.data.is_none() && self.limits.durability.is_none()
         {
@@ -207,8 +208,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
-    // Load the files of Redis only after binding the ports. If a Redis were still running with the same redis.conf, binding would already
-    // have failed.
+    // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
+    // fails, so files that are still in use are not loaded.
     let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
     let temporary = redis_files.load(plan.node, &plan.config)?;
     plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));

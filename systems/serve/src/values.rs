@@ -24,8 +24,8 @@ pub fn one_of<T: Clone + Send + Sync + 'static>(
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cores(pub Vec<usize>);
 
-/// The highest core number that is accepted. It is above any kernel's limit. Its purpose is to keep `0-4000000000` from
-/// allocating a huge list.
+/// The highest core number that is accepted. It is above any kernel's limit. The bound prevents a range such as `0-4000000000`
+/// from allocating a huge list.
 const CORE_MAX: usize = 65_535;
 
 /// Reads a list of core numbers and ranges, such as `0,2-5`.

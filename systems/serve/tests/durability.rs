@@ -59,8 +59,8 @@ fn with_default_durability_data_survives_a_clean_stop() {
     assert_eq!(Connection::to(&start(scratch.path(), &[])).text("GET invoice"), "42");
 }
 
-/// Restarts the server with a different number of cores than wrote the data, and kills it at a random moment during that
-/// startup. `RINGWISE_KILLS` sets the number of kills.
+/// Writes data with one number of cores, restarts the server with another, and kills it at a random moment during that startup.
+/// `RINGWISE_KILLS` sets the number of kills.
 #[test]
 fn a_kill_during_startup_with_a_new_core_count_loses_no_data() {
     let scratch = scratch();

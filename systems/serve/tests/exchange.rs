@@ -73,7 +73,8 @@ fn keys_of(mut export: &[u8]) -> Vec<String> {
             (b"SADD", Some((_, members))) => {
                 members.extend(words[1..].iter().map(|word| (word.clone(), word.clone())))
             }
-            // Only dht has a consumer for the entries that were released with XNACK.
+            // dht assigns entries that were released with XNACK to a consumer with an empty name. The other servers have no such
+            // consumer, so it is skipped.
             (b"XGROUP", _) if words.last().is_some_and(String::is_empty) => {}
             ([b'X', ..], Some((line, _))) => {
                 *line += &format!("; {} {}", value[0].escape_ascii(), words.join(" "))

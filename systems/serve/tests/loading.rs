@@ -12,7 +12,7 @@ use std::process::{ChildStderr, Command, Stdio};
 
 const LOADING: &str = "-LOADING Redis is loading the dataset in memory";
 
-/// The data starts with this many keys, and doubles until loading outlasts a test.
+/// The initial number of keys. The number is doubled until loading takes long enough for a test to finish its checks.
 const KEYS_MIN: usize = 200_000;
 const KEYS_MAX: usize = 32 * KEYS_MIN;
 const KEYS_PER_REQUEST: usize = 1000;

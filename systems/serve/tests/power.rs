@@ -126,8 +126,8 @@ fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let recording = record(scratch.path(), "batch");
     let groups = groups(&recording.journal);
     // The log is flushed in groups of writes. When a write is acknowledged, one group may be in the middle of its flush, and a
-    // second may be waiting for that flush. The sequencer may close a third group before it receives the write's changes from
-    // the core that executed the write. The write is therefore durable at the latest when the fourth group is.
+    // second may be waiting for that flush. The sequencer may close a third group before it receives the write's changes from the
+    // core that executed the write. The write is therefore durable by the time that the fourth group has been flushed.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
         groups.get(next + 3).is_some_and(|end| *end <= moment)

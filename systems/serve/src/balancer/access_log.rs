@@ -20,8 +20,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::Builder;
 use std::time::Duration;
 
-/// The capacity of the queue, in bytes. It holds the lines of about half a second at 100,000 requests per second. Further lines
-/// are dropped.
+/// The capacity of the queue, in bytes. At 100,000 requests per second, the queue fills in about half a second. Lines that do not
+/// fit are dropped.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The interval between warnings about dropped lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ type Sink = dyn Fn(&[u8]) + Send + Sync;
 static WRITERS: Mutex<Writers> = Mutex::new(Writers { is_running: false, all: Vec::new() });
 
 struct Writers {
-    /// Whether writer threads may be started. They must wait until the runtime has blocked signals, because a thread that
+    /// Whether writer threads may be started. They must not start before the runtime has blocked signals, because a thread that
     /// started earlier would not inherit the signal mask, and a signal delivered to that thread would kill the process.
     is_running: bool,
     all: Vec<Writer>,

@@ -59,8 +59,8 @@ impl Sweep {
         Ok((containers?, networks?))
     }
 
-    /// Requests the API path `list` once per round, and deletes the objects that it returns during the first `open_rounds`
-    /// rounds. Returns the number of those objects.
+    /// Lists objects through the API path `list` once per round, and deletes them. Objects that first appear after the first
+    /// `open_rounds` rounds are left alone. Returns the number of deleted objects.
     ///
     /// The engine answers 409 while a container is already being removed, and refuses to remove a network that such a container
     /// is still attached to. A refused deletion is therefore retried, and is an error only if it is still refused in the last

@@ -88,7 +88,8 @@ impl Serve {
             [first, self].map(|each| each.replica.replica_command.as_deref().unwrap_or("balancer replica"));
         let ports =
             [first, self].map(|each| each.replica.replica_ports).map(|(from, to)| format!("{from}-{to}"));
-        // A container's stop signal is configured when the container is created, so only the Docker driver cannot change it.
+        // A container's stop signal is configured when the container is created, so with the Docker driver, changing the signal
+        // needs a restart. The other drivers can change it at any time.
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
         let values: [(&str, &dyn Debug, &dyn Debug); 19] = [

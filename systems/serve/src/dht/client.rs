@@ -1,9 +1,9 @@
 //! `dht client`: an interactive prompt that also reads commands from a pipe.
 //!
-//! The client has one thread and uses blocking sockets. It waits for each reply before it sends the next request, so
-//! its benchmark measures one request in flight. It connects to a single server, or routes each key to its node in a
-//! list. A piped command that gets no reply causes a message on standard error and a nonzero exit status, so that a
-//! missing reply cannot go unnoticed.
+//! The client has one thread and uses blocking sockets. It waits for each reply before it sends the next request, so its
+//! benchmark runs with one request in flight. It either connects to a single server, or uses a list of nodes to route each key to
+//! its owner. A piped command that gets no reply causes a message on standard error and a nonzero exit status, so that a missing
+//! reply cannot go unnoticed.
 
 mod benchmark;
 mod command;
@@ -76,9 +76,9 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     if is_pipe { prompt.exit_status() } else { Ok(()) }
 }
 
-/// Starts the server's own prompt (`--prompt`) on a new thread. The prompt addresses all nodes in the list, or only
-/// this server if there is no list. When the prompt ends, the server shuts down as on SIGTERM. Call this once the
-/// server is ready.
+/// Starts the server's own prompt (`--prompt`) on a new thread. The prompt sends each request to the static node that owns the
+/// key, or to this server if there is no list of nodes. When the prompt ends, the server shuts down as on SIGTERM. Call this once
+/// the server is ready.
 pub fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<Credentials>) {
     let run_prompt = move || {
         let servers = match this {

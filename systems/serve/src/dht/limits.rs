@@ -12,7 +12,8 @@ use std::time::Duration;
 /// The largest values of `--max-key` and `--max-value`.
 const KEY_MAX: u64 = 1 << 20;
 const VALUE_MAX: u64 = 512 << 20;
-/// The limits on a request and on a reply grow with `--max-value` up to this many bytes, which is Redis's limit on a request.
+/// The upper bound, in bytes, for the size limits on requests and replies, which grow with `--max-value`. It equals Redis's limit
+/// on the size of a request.
 const MESSAGE_MAX: usize = 1 << 30;
 
 /// Options for limits, durability and authentication.

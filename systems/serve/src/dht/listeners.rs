@@ -45,7 +45,7 @@ pub(super) struct PortOptions {
 
 /// The addresses that were bound. `Display` writes them as in the READY line.
 pub(super) struct Listeners {
-    /// Has port 0 if RESP is served only on the Unix socket.
+    /// The RESP address. Its port is 0 if RESP is served only on the Unix socket.
     pub(super) resp: SocketAddr,
     pub(super) cores: Vec<SocketAddr>,
     pub(super) frame: Option<SocketAddr>,

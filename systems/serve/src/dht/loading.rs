@@ -1,7 +1,7 @@
 //! Answers Redis clients and logs the progress while `dht serve` loads its data directory.
 //!
-//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and the others fail
-//! with `LOADING`. A connection's user, protocol version, database and transaction are not handed over to the server. A
+//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and all other commands
+//! fail with `LOADING`. A connection's user, protocol version, database and transaction are not handed over to the server. A
 //! connection that has set any of these is therefore closed when loading ends, and its client reconnects.
 
 use crate::logs::{self, Level};
@@ -21,7 +21,7 @@ const REQUEST_MAX: usize = 512 * 1024;
 /// The version that the server reports once it is ready.
 const REDIS_VERSION: &str = "7.4.0";
 
-/// Some libraries recognize this error by its whole text.
+/// The error reply during loading. It has Redis's exact wording, because some libraries compare the whole text.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 const NOAUTH: &str = "NOAUTH Authentication required.";
 

@@ -85,8 +85,9 @@ impl This {
         }
     }
 
-    /// Returns the cores to run on. With `md5-mod` these are the `chosen` cores, and an empty list means the default.
-    /// With `ring` their number must match the node's entry; if none were chosen, the first `allowed` cores are used.
+    /// Returns the cores to run on. With `md5-mod` placement, these are the `chosen` cores, and an empty list means the default.
+    /// With `ring` placement, the number of cores must match this node's entry in the list. If no cores were chosen, that many
+    /// cores are taken from the start of `allowed`.
     ///
     /// # Errors
     /// Status 2 if the wrong number of cores was chosen, or too few are allowed.

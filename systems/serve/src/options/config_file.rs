@@ -9,7 +9,7 @@ use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Options that cannot be repeated, and whose one value is a list with commas.
+/// Options that take a single comma-separated list instead of being repeated.
 const COMMA_LISTS: &[&str] = &["client-output-buffer-limit", "cores", "health-status"];
 
 /// Installs a file's values as the defaults of the subcommand `name`. Also returns a warning if settings were ignored.
@@ -86,7 +86,8 @@ fn read_text(file: &Path) -> Result<String, String> {
     Ok(config_text::decode(&bytes)?)
 }
 
-/// Runs the option's own parser on a value. Clap would find the same error later, but could not name the file.
+/// Runs the option's own parser on a value. Clap would find an invalid value later anyway, but its error message would not name
+/// the file.
 fn check_value(arg: &Arg, value: &str) -> Result<(), String> {
     // Clap wants a static name. Like the defaults, these few bytes are leaked.
     let long: &'static str = arg.get_long().unwrap_or_default().to_owned().leak();
@@ -190,7 +191,8 @@ pub(super) fn with_defaults(command: Command, name: &str, id: Id, values: Vec<St
     // Clap needs `'static` strings. They are few and small, so they are leaked.
     let values: Vec<&'static str> = values.into_iter().map(|value| &*value.leak()).collect();
     let with_values = |arg: Arg| {
-        // The file may supply a required option, but clap does not count a default as given.
+        // Clap does not accept a default as the value of a required option. If the file sets such an option, it is therefore made
+        // optional.
         let is_required = arg.is_required_set() && values.is_empty();
         arg.required(is_required).default_values(values)
     };

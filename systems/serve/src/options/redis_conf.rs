@@ -1,8 +1,8 @@
 //! Converts Redis's settings, from a redis.conf or a TOML file, into options of `dht`.
 //!
-//! A setting that affects access or persistence takes effect or is refused. Other settings without a matching option are
-//! ignored and logged, because every release of Redis and Valkey adds new ones. An unknown name is an error only in a TOML
-//! file.
+//! A setting that affects access or persistence is never ignored: it either takes effect or causes an error. Other settings
+//! without a matching option are ignored and logged, because every release of Redis and Valkey adds new ones. An unknown name is
+//! an error only in a TOML file.
 
 mod acl;
 mod file;
@@ -25,8 +25,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("proto-max-bulk-len", "max-value"),
 ];
 
-/// Settings of Redis that a TOML file may contain although they have no effect. Versions before 7 have `slave` for
-/// `replica` and `ziplist` for `listpack`.
+/// Settings of Redis that a TOML file may contain although they have no effect. In the names of these settings, versions before 7
+/// use `slave` instead of `replica`, and `ziplist` instead of `listpack`.
 const WITHOUT_OPTION: &str = "
     acl-pubsub-default acllog-max-len active-defrag-cycle-max active-defrag-cycle-min active-defrag-ignore-bytes
     active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort
@@ -76,7 +76,7 @@ const REDIS_FILES: &str = "redis-files";
 /// maximum.
 const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
 
-/// The settings that determine which of Redis's files the first start loads.
+/// The settings that determine which of Redis's data files are loaded when the server starts for the first time.
 const FILE_SETTINGS: [&str; 6] =
     ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated"];
 
@@ -272,8 +272,9 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
     }
 }
 
-/// Returns the address to listen on, and whether other required addresses of `bind` are ignored. Addresses with a leading
-/// `-` are optional and are skipped. Several required addresses are accepted only if all are loopback addresses.
+/// Parses the value of `bind`. Returns the address to listen on, and whether any other required address is ignored. An address is
+/// required unless it starts with `-`, and optional addresses are skipped. Several required addresses are accepted only if all
+/// are loopback addresses.
 fn address(value: &str) -> Result<(&str, bool), String> {
     let required = value.split([' ', ',']).filter(|one| !one.is_empty() && !one.starts_with('-'));
     let is_loopback =

@@ -110,8 +110,8 @@ impl Connection {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriterHistory {
     pub(crate) sent: usize,
-    /// Has one entry for each acknowledged request: the length, in bytes, that the journal of disk calls had when the reply
-    /// arrived.
+    /// One entry for each acknowledged request. The entry is the length of the journal of disk calls, in bytes, at the time when
+    /// the reply arrived.
     pub(crate) acknowledged: Vec<u64>,
 }
 

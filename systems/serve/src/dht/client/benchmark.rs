@@ -28,8 +28,8 @@ struct Replies {
     first_failure: Option<String>,
 }
 
-/// Sends one request for each key, formatted as six digits. If a server is unreachable, the benchmark stops and the
-/// error is returned with the report.
+/// Sends one request for each key. Keys are numbers that are formatted with six digits. If a server is unreachable, the benchmark
+/// stops and the error is returned with the report.
 pub(super) fn run(
     verb: Verb,
     keys: Range<u32>,

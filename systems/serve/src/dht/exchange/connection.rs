@@ -77,8 +77,8 @@ impl Connection {
         self.receive(convert)
     }
 
-    /// Queues the requests that `write` produces. The caller must bound the number of replies that it has not received,
-    /// because the server stops reading from a client that does not read.
+    /// Queues the requests that `write` produces. The caller must limit the number of outstanding replies, because the server
+    /// stops reading requests from a client that does not read its replies.
     pub(super) fn send<T>(
         &mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
@@ -157,7 +157,7 @@ pub(super) fn now() -> WallTime {
     WallTime::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Whether an address ends with a port. An IPv6 address without one has more than one colon and no brackets.
+/// Whether an address ends with a port. An IPv6 address without a port has more than one colon and no brackets.
 fn has_port(address: &str) -> bool {
     match address.rsplit_once(':') {
         Some((host, port)) => port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']')),

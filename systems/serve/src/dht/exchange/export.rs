@@ -1,5 +1,6 @@
-//! `dht export` writes all keys as the commands that set them, or as an RDB file. An export of a data directory has the keys
-//! that the server would recover at start-up. An export of a running server is a point-in-time snapshot only as an RDB file.
+//! `dht export` writes all keys as the commands that set them, or as an RDB file. An export of a data directory has the keys that
+//! the server would recover at start-up. An export of a running server is a point-in-time snapshot only if it is written with
+//! `--rdb`.
 
 mod key_commands;
 mod key_reader;
@@ -115,8 +116,8 @@ fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
     Ok(restored)
 }
 
-/// Writes the keys that have not expired. A collection's expiry comes in its last request, so all requests for a key are
-/// buffered before any is written.
+/// Writes the keys that have not expired. The expiry of a collection is known only from the last of the requests that recreate
+/// it, so all requests for a key are buffered before any is written.
 fn write_restored(restored: &Restored, output: &mut Output<impl Write>) -> Result<(), ExitError> {
     let now_ms = now().millis() as i64;
     let (mut database, mut commands) = (0, Vec::new());

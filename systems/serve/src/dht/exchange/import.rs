@@ -2,10 +2,10 @@
 //!
 //! Bad input must not leave the server half changed, so the whole input is verified before the first key is sent.
 //!
-//! The commands of an append-only file are never sent to the server. On the server, `INCR` would build on a key that is already
-//! present, `FLUSHALL` would remove unrelated keys, and a key would expire before the command that extends its life.
-//! Instead, the commands are replayed in this process, on an empty keyspace, and the server receives each resulting key.
-//! A snapshot or an export needs no replay, and is streamed.
+//! The commands of an append-only file are never sent to the server. If they were, `INCR` would add to a value that the server
+//! already has, `FLUSHALL` would remove unrelated keys, and a key could expire before a later command extends its expiry.
+//! Instead, the commands are replayed in this process, on an empty keyspace, and the server receives each resulting key. A
+//! snapshot or an export needs no replay, and is streamed.
 
 mod command;
 pub(in crate::dht) mod first_start;
@@ -49,9 +49,8 @@ pub struct Options {
 
 /// Imports the input, and writes a summary to standard error.
 ///
-/// # Errors
-/// Status 5 if the input is unreadable, truncated or damaged; no key has changed then. Also status 5 if the connection to
-/// the server is lost, or if anything was left out or refused.
+/// # Errors Status 5 if the input is unreadable, truncated or damaged. In that case, no key has been changed. The status is also
+/// 5 if the connection to the server is lost, or if anything was left out or refused.
 pub fn run(options: &Options) -> Result<(), ExitError> {
     let connect = || Connection::open(&options.to, options.auth_file.as_deref());
     if !options.check {

@@ -7,7 +7,7 @@ use super::{Setting, value_of};
 
 const DEFAULT: &str = "default";
 
-/// The users of all lines so far.
+/// The users defined by the `user` lines that have been read so far.
 #[derive(Default)]
 pub(super) struct Acl {
     /// The value of the hidden option `--acl-users`: lines of `NAME >PASSWORD`, `NAME #HASH` or `default nopass`.

@@ -12,7 +12,8 @@ const INCLUDE_DEPTH_MAX: usize = 8;
 /// Settings whose repeated lines are concatenated. For all other settings, the last line wins.
 const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 
-/// Settings with one argument, in which a trailing comment would change a password or a path.
+/// Settings that must have exactly one argument. Otherwise a comment at the end of the line would become part of a password or a
+/// path.
 const SINGLE_ARGUMENT: &[&str] = &["dir", "include", "requirepass", "unixsocket"];
 
 /// Returns whether a text consists of `name value` lines, judging by the first one.
@@ -95,7 +96,7 @@ impl File {
             self.set("unixsocket", self.path(socket).display().to_string());
         }
         if self.get("proto-max-bulk-len").or(self.get("max-value")).is_none() {
-            // This is the default of Redis, so its data may have such values.
+            // Use Redis's default limit, because data from Redis may contain values of up to this size.
             self.set("proto-max-bulk-len", "512mb".to_owned());
         }
         let stored = super::FILE_SETTINGS

@@ -78,8 +78,8 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }
-            // A node that is shutting down stops responding while its jobs finish, so the request for output fails. That does
-            // not count as a failure as long as the other nodes report the job as assigned or running.
+            // A node that is shutting down stops responding while its jobs finish, so the request for output fails. Such a
+            // request does not count towards `FAILURES_MAX` as long as the other nodes report the job as assigned or running.
             Err(why) => match server.get(&job_path) {
                 Ok(job) if matches!(job["state"].as_str(), Some("assigned" | "running")) => failures = 0,
                 Ok(_) | Err(_) if failures >= FAILURES_MAX => return Err(unreachable_error(id, why)),

@@ -16,20 +16,21 @@ pub(super) struct KeyCommands {
 }
 
 impl KeyCommands {
-    /// Begins with the command that deletes the key.
+    /// Creates a sequence of commands that starts with a `DEL` of `key`.
     pub(super) fn new(key: &[u8]) -> Self {
         let mut bytes = Vec::new();
         write_request(&mut bytes, &[b"DEL", key]);
         Self { bytes, count: 0 }
     }
 
-    /// The number of elements for the next page, if they are as large as those so far.
+    /// Returns the number of elements to request for the next page, based on the average size of the elements read so far.
     pub(super) fn page_size(&self) -> usize {
         let element_bytes = self.bytes.len().checked_div(self.count);
         element_bytes.map_or(FIRST_PAGE, |bytes| (PAGE_BYTES / bytes).min(PAGE_MAX))
     }
 
-    /// Appends as many commands as the elements in `words` need.
+    /// Appends commands that add the elements in `words` to `key`. The elements are split over several commands if they exceed
+    /// the size of a page.
     pub(super) fn add(&mut self, command: &[u8], key: &[u8], words: &[Vec<u8>], words_per_element: usize) {
         let (mut start, mut bytes) = (0, 0);
         for end in (words_per_element..=words.len()).step_by(words_per_element) {

@@ -1,9 +1,9 @@
 //! Reads one key of a running server, in steps that can be pipelined with the steps for other keys.
 //!
-//! The key can change between any two commands. So an expiry is read before and after the values that it belongs to, and
-//! the step is repeated if the two differ. The pages of a list shift when an element is pushed or popped, so a list of
-//! several pages is read under `WATCH`. A scan of a hash, a set or a sorted set returns every element that exists throughout,
-//! and the entries of a stream never move, so they need no such protection.
+//! The key can change between any two commands. Each step therefore reads the expiry both before and after it reads the values,
+//! and the step is repeated if the two expiries differ. The pages of a list shift when an element is pushed or popped, so a list
+//! of several pages is read under `WATCH`. The other types do not need `WATCH`: a scan of a hash, a set or a sorted set returns
+//! every element that exists for the whole scan, and the entries of a stream never move.
 
 use super::key_commands::{KeyCommands, write_with};
 use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
@@ -12,7 +12,7 @@ use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
 
-/// Field names are added to a request for their values until the names total this many bytes.
+/// The limit on the total size of the field names in one request for hash values. No more names are added once it is reached.
 const NAMES_BYTES_MAX: usize = 16 * 1024;
 
 /// If a list changes while its pages are read, it is read again with a single LRANGE, provided that it has at most this many bytes.
@@ -47,7 +47,7 @@ enum Step {
     Fields,
     ListStart,
     Watch,
-    /// Reads a page of a watched list that has this length.
+    /// Reads a page of a watched list. The value is the length of the whole list.
     ListPage(usize),
     /// Finds out whether the watched list has changed.
     Exec,
@@ -196,7 +196,7 @@ impl KeyReader {
             self.step,
             Step::Fields | Step::ListStart | Step::ListPage(_) | Step::StreamOutline | Step::StreamPage
         );
-        // After these errors, the key is no longer the one that was being read.
+        // These errors mean that the key was deleted or changed while it was being read.
         if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| error.starts_with(start)) {
             self.restart(TRIES_MAX)
         } else if error.starts_with("ERR") && is_paged && self.page_size() > 1 {

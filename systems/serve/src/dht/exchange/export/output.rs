@@ -10,7 +10,7 @@ pub(super) struct Output<W> {
     writer: W,
     has_begun: bool,
     keys: u64,
-    /// The database that the commands so far have selected.
+    /// The database that is selected at the current end of the output.
     database: u64,
     checksum: u64,
 }

@@ -14,7 +14,7 @@ const CHECKSUM_BYTES: usize = 8;
 /// How a server indicates the end of the file.
 enum Framing {
     Length(u64),
-    /// These bytes follow the file.
+    /// The server sends these bytes after the last byte of the file.
     EndMark(Vec<u8>),
 }
 
@@ -23,7 +23,8 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
     // An older server rejects these options, and sends the file all the same.
     server.call(&[b"REPLCONF", b"capa", b"eof"], |_| ())?;
     server.call(&[b"REPLCONF", b"rdb-only", b"1"], |_| ())?;
-    // Without a version, Valkey 9 uses an older format, and fails at the first hash whose fields expire.
+    // Unless the client announces a version, Valkey 9 writes an older RDB format, and then fails at the first hash that has
+    // expiring fields.
     server.call(&[b"REPLCONF", b"version", b"9.0.0"], |_| ())?;
     let mut request = Vec::new();
     write_request(&mut request, &[b"SYNC"]);

@@ -11,8 +11,9 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::path::Path;
 
-/// The number of keys per SCAN, and the number of request bytes that are sent before the replies are read.
+/// The number of keys to request with each SCAN.
 const KEYS: &[u8] = b"512";
+/// The number of request bytes that are sent before the replies are read.
 const AHEAD_BYTES: usize = 64 * 1024;
 
 /// Counts the keys that the export does not contain.
@@ -22,7 +23,7 @@ pub(super) struct LeftOut {
     pub(super) unreadable: u64,
 }
 
-/// Connects to a server, and warns if it has only a share of the keys.
+/// Connects to a server, and warns if it holds only part of the keys.
 pub(super) fn connect(address: &str, auth_file: Option<&Path>) -> Result<Connection, ExitError> {
     let mut server = Connection::open(address, auth_file)?;
     if server.call(&[b"INFO", b"server"], is_cluster_node)? {
@@ -75,7 +76,8 @@ impl<W: Write> Export<'_, W> {
         }
     }
 
-    /// Reads and writes keys. Returns those that turn out to be large.
+    /// Reads keys from the server and writes them to the output. Returns the unfinished readers of keys that turn out to be
+    /// large.
     fn read(&mut self, mut readers: VecDeque<KeyReader>) -> Result<Vec<KeyReader>, ExitError> {
         let mut large = Vec::new();
         while !readers.is_empty() {
@@ -104,7 +106,7 @@ impl<W: Write> Export<'_, W> {
     }
 }
 
-/// Counts a key, and reports it if it is the first of its kind.
+/// Increments `count` for a key that is left out of the export. Only the first key of each count is reported on standard error.
 fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
     *count += 1;
     if *count == 1 {

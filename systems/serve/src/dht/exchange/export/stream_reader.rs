@@ -1,6 +1,6 @@
 //! Reads a stream of a running server in pages: its counters and groups, then the pending entries, and then the entries.
 //!
-//! The first step fixes the last ID, so entries that are added meanwhile are not exported.
+//! The first step records the stream's last ID. Entries that are added after that step are not exported.
 
 use super::source::{Replied, describe, integer, strings, time};
 use crate::dht::exchange::connection::Connection;
@@ -14,7 +14,7 @@ type Id = (u64, u64);
 pub(super) struct StreamReader {
     requests: StreamRequests,
     last_id: Id,
-    /// The groups that may have more pending entries. The last is read next.
+    /// The groups that may have more pending entries. The last group in the list is read next.
     groups: Vec<UnreadGroup>,
     next_entry: Id,
 }
@@ -43,7 +43,7 @@ impl StreamReader {
         write_request(requests, &[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", count.to_string().as_bytes()]);
     }
 
-    /// Parses the reply of XINFO. Redis 6 lacks the counters that are optional here.
+    /// Parses the reply of XINFO. Some counters are optional, because Redis 6 does not report them.
     pub(super) fn begin(key: &[u8], outline: Reply<'_>) -> Replied<Self> {
         let last_id = id(field(outline, "last-generated-id")?)?;
         let max_deleted_id = field(outline, "max-deleted-entry-id").and_then(id).unwrap_or_default();
@@ -135,7 +135,8 @@ fn appender(commands: &mut Vec<u8>) -> impl FnMut(&[&[u8]]) -> bool {
     }
 }
 
-/// Returns the ID at which the next page begins, if there can be one.
+/// Adds a page of a group's pending entries to `requests`. Returns the ID at which the next page begins, or `None` if the page is
+/// empty or ends with the highest possible ID.
 fn add_pending(requests: &mut StreamRequests, group: usize, page: &[Pending]) -> Option<Id> {
     for Pending { id, consumer, time_ms, deliveries } in page {
         requests.add_pending(group, *id, consumer, *time_ms, *deliveries);

@@ -1,13 +1,15 @@
 //! Parses one RESP command of a file. Unlike the server's parser, it refuses inline commands, skips the annotations of Redis, and
-//! explains the ways in which files get damaged.
+//! has specific error messages for common kinds of file damage.
 
 use dht::import::ReadError;
 
-/// The longest line that holds a count or a length, and the longest annotation. A file with a longer one is refused.
+/// The maximum size of a line that holds a count or a length, in bytes. A file with a longer line is refused.
 const NUMBER_LINE_MAX: usize = 32;
+/// The maximum size of an annotation, in bytes. A file with a longer annotation is refused.
 const ANNOTATION_MAX: usize = 1024;
 
-/// Returns the words of the command at the start of `bytes`, and its length. An annotation such as `#TS:1700000000` has no words.
+/// Returns the words of the command at the start of `bytes`, and the command's length in bytes. An annotation such as
+/// `#TS:1700000000` has no words.
 pub(super) fn parse(bytes: &[u8], is_start_of_file: bool) -> Result<(Vec<&[u8]>, usize), ReadError> {
     let mut rest = bytes;
     let mut words = Vec::new();

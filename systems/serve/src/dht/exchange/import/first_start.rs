@@ -1,7 +1,7 @@
 //! When the server first starts with a redis.conf, it loads the files that Redis would load.
 //!
-//! Those files are converted into the first snapshot of the data directory before the server starts, so clients never see partial data. The
-//! files of Redis are only read. Once the server has run in the directory, they are never loaded again.
+//! Those files are converted into the first snapshot of the data directory before the server starts, so clients never see partial
+//! data. Redis's files are not modified. Once the server has run with this data directory, Redis's files are never loaded again.
 
 use super::input::{self, InputFile};
 use super::report::Report;
@@ -27,8 +27,10 @@ impl<'a> RedisFiles<'a> {
         Self { settings, data }
     }
 
-    /// Loads the files if this is the first start, and otherwise warns that they are not loaded. A server without a data directory
-    /// loads them at every start, as Redis does. It must then recover from the returned directory.
+    /// Loads Redis's files if the server is starting for the first time, and otherwise warns that they are not loaded.
+    ///
+    /// A server without a data directory loads the files at every start-up, as Redis does. In that case, this function returns a
+    /// temporary directory with the converted data, from which the server must recover.
     pub(in crate::dht) fn load(&self, node: NodeId, config: &Config) -> Result<Option<TempDir>, ExitError> {
         let Some(path) = self.current().filter(|_| self.settings.is_some() && config.nodes.is_empty()) else {
             self.warn(match self.settings {
@@ -104,7 +106,7 @@ impl<'a> RedisFiles<'a> {
             return input::read_manifest(path)?.iter().map(|part| input::open_file(part)).collect();
         }
         match input::open_file(path)? {
-            // An append-only file is empty until the first write.
+            // An empty snapshot is an error. An empty append-only file is valid, because it stays empty until the first write.
             file if file.length == 0 && !self.is("appendonly", "yes") => {
                 Err(ExitError::unreadable(format!("{} is empty", file.name)))
             }
@@ -127,7 +129,8 @@ impl<'a> RedisFiles<'a> {
         [snapshot.into(), directory.join(format!("{log}.manifest")), log.into(), directory.join(log)]
     }
 
-    /// Returns those of the files that exist. An option can override the `dir` of the redis.conf, so both directories are searched.
+    /// Returns the paths of the files in `names` that exist. A command-line option can override the `dir` of the redis.conf, so
+    /// both that `dir` and dht's data directory are searched.
     fn find<'s>(&'s self, names: &'s [PathBuf]) -> impl Iterator<Item = PathBuf> + 's {
         let configured = self.settings.map(|_| Path::new(self.get("dir").unwrap_or(".")));
         let paths = self

@@ -1,6 +1,6 @@
 //! Opens the input files of an import. The import reads them more than once.
 //!
-//! Each file is opened once and its length is fixed then, so all passes see the same bytes even if a running Redis
+//! Each file is opened once and its length is recorded at that time, so all passes see the same bytes even if a running Redis
 //! appends to the file or replaces it. A pipe is first copied to a temporary file.
 
 use super::manifest;
@@ -134,7 +134,7 @@ fn unreadable(path: &Path, error: &io::Error) -> ExitError {
     ExitError::unreadable(format!("cannot read {}: {error}", path.display()))
 }
 
-/// Adds the location of temporary files to an error, and how to change it.
+/// Extends an error message with the directory for temporary files and a hint on how to choose another directory.
 fn temporary_file_error(error: io::Error) -> io::Error {
     let directory = std::env::temp_dir();
     io::Error::other(format!(

@@ -1,10 +1,10 @@
 //! Reads the records of one file: an RDB snapshot, RESP commands, or a snapshot followed by commands.
 //!
-//! A file that ends between two commands can still be truncated: within a transaction, or before the end marker of an
-//! export. The reader tracks both, and fails at the end of the file if either is open.
+//! A file that ends between two commands can still be truncated: within a transaction, or before the end marker of an export. The
+//! reader therefore fails if the file ends inside a transaction or an export.
 //!
-//! In an export, a string is one `SET`, and a collection is a `DEL` followed by the commands that fill it. Nothing marks the end of a
-//! collection, so it is complete only when another key, a `SELECT` or the end marker follows.
+//! In an export, a string is one `SET`, and a collection is a `DEL` followed by the commands that fill it. Nothing marks the end
+//! of a collection, so a collection is known to be complete only when another key, a `SELECT` or the end marker follows.
 
 use super::command::{self, invalid};
 use super::input::InputFile;
@@ -29,7 +29,7 @@ pub(super) enum Record<'a> {
     },
     /// A library of functions, by its name.
     Library(Vec<u8>),
-    /// Something that the user should know, and that does not make the import fail.
+    /// A notice for the user. It does not make the import fail.
     Note(String),
 }
 
@@ -82,7 +82,7 @@ pub(super) fn read(
         State::Commands
     };
     visit(Record::Select(0)).map_err(stop)?;
-    // An export that was cut to its complete part needs no end marker.
+    // A truncated export that has been shortened to its complete prefix needs no end marker.
     while window.remaining() > 0 || !(input.is_cut || matches!(state, State::Commands | State::Delimiter)) {
         let error = match state.next(&window) {
             Ok((record, length)) => {
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_changed_byte_is_detected_at_every_offset() {
-        // A changed header can name one of the first versions, which have no checksum.
+        // Skip the header of a snapshot, because a changed header can name an early RDB version that has no checksum.
         for (file, start) in [(SNAPSHOTS[1], 9), (SNAPSHOTS[2], 9), (&*export(), 0)] {
             for offset in start..file.len() {
                 let mut changed = file.to_vec();

@@ -13,7 +13,7 @@ pub(super) struct Replay {
     loader: Loader,
     /// The names of the function libraries.
     libraries: BTreeSet<Vec<u8>>,
-    /// Word 1 of the previous command.
+    /// The first argument of the previous command, which is usually its key.
     previous_key: Vec<u8>,
 }
 
@@ -55,7 +55,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Reports the function libraries that are left, and returns the keys.
+    /// Reports the function libraries that still exist as not imported, and returns the loader that holds the keys.
     pub(super) fn finish(self, report: &mut Report) -> Loader {
         self.libraries.iter().for_each(|name| report.leave_out(name, "function libraries"));
         self.loader
@@ -79,7 +79,8 @@ impl Replay {
             report.leave_out(words[0], "commands of modules");
         }
         if let Some(key) = words.get(1) {
-            // Redis can log the deletion of a key that the previous command has emptied.
+            // Redis can log a deletion right after a command that has already emptied the same key. Such a deletion needs no
+            // note.
             let is_deletion =
                 role == Role::Logged && (is(0, "DEL") || is(0, "UNLINK")) && *key != self.previous_key;
             if is_deletion && !words[1..].iter().any(|key| self.loader.contains(key)) {

@@ -5,7 +5,7 @@ use dht::import::{Loaded, LoadedKey};
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many keys or commands of each kind of problem are named on standard error. The rest are only counted.
+/// The maximum number of keys or commands that are named on standard error for each kind of problem. The rest are only counted.
 const SHOWN_MAX: u64 = 5;
 
 /// The maximum number of bytes of a key that a message shows.
@@ -19,7 +19,7 @@ pub(super) struct Report {
     pub(super) evicted: u64,
     refused: u64,
     failed_commands: u64,
-    /// Counts by description, such as "arrays".
+    /// The number of items that were left out, keyed by a description such as "arrays".
     left_out: BTreeMap<String, u64>,
     notes: BTreeSet<String>,
     /// Messages go to the server's log instead of standard error.

@@ -17,8 +17,8 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// Reads all files. If the last file is truncated and `truncation_hint` is `None`, only its complete part is used. If there is a hint,
-    /// truncation is an error, and the hint is added to the message.
+    /// Reads all files. `truncation_hint` decides what happens if the last file is truncated. With `None`, the complete part of
+    /// that file is used. With a hint, truncation is an error, and the hint is added to the error message.
     pub(super) fn verify(
         mut files: Vec<InputFile>,
         truncation_hint: Option<&str>,
@@ -105,7 +105,7 @@ fn stream(
     mut visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
     let mut loader = Loader::new(now());
-    // The name of the key that is being loaded. Taking a key that the loader does not have does nothing.
+    // The name of the key that is being loaded. The name may be empty or stale, because `Loader::take` ignores a missing key.
     let mut current = Vec::new();
     for file in files {
         let read = reader::read(file, |record| {

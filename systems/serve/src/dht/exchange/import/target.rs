@@ -3,8 +3,8 @@
 //! Each collection is replaced within a transaction, so a key that the server refuses keeps its old value. A large collection
 //! takes several transactions. If the server refuses any transaction after the first, the incomplete key is deleted.
 //!
-//! No key may land in a database other than its own, so the keys of a database that the server refuses to select are
-//! left out.
+//! A key must never be stored in the wrong database. If the server refuses to select a database, the keys of that database are
+//! therefore left out.
 
 use super::report::{Report, shorten};
 use crate::dht::exchange::connection::{Connection, error_text};
@@ -15,7 +15,7 @@ use reactor::ExitError;
 /// The replies are read when this many are outstanding.
 const PIPELINE_MAX: usize = 1024;
 
-/// A transaction takes no further request once it has this many bytes.
+/// No more requests are added to a transaction once it has this many bytes.
 const BATCH_BYTES: usize = 512 * 1024;
 
 pub(super) struct Target {
@@ -24,7 +24,7 @@ pub(super) struct Target {
     /// The maximum length of a key or value, in bytes. The server closes the connection if it receives a longer one.
     length_max: u64,
     evicted_before: u64,
-    /// Whether the server accepts the RESTORE of a stream, once that has been tried.
+    /// Whether the server accepts RESTORE for a stream, or `None` if that is not known yet.
     can_restore: Option<bool>,
     /// The requests of the transaction that is being assembled, and their number.
     batch: Vec<u8>,
@@ -87,7 +87,8 @@ impl Target {
         }
     }
 
-    /// Sends a stream with consumer groups as one RESTORE, if the server can take that. Returns whether it did.
+    /// Sends a stream with consumer groups as one RESTORE, if the server supports that command and the payload is not too long.
+    /// Returns whether the stream was sent this way.
     fn restore(&mut self, key: &LoadedKey<'_>) -> Result<bool, ExitError> {
         let payload = key.payload();
         if payload.len() as u64 <= self.length_max && self.can_restore != Some(false) {
@@ -102,7 +103,8 @@ impl Target {
             }
             self.receive_replies()?;
             let error = self.server.call(&words, error_text)?;
-            // Other errors, such as MOVED, concern only this key.
+            // `ERR` and `NOPERM` show that the server does not accept RESTORE. Other errors, such as `MOVED`, concern only this
+            // key.
             if error.as_ref().is_none_or(|error| error.starts_with("ERR") || error.starts_with("NOPERM")) {
                 self.can_restore = Some(error.is_none());
             }
@@ -117,7 +119,8 @@ impl Target {
     }
 
     /// Sends the requests that rebuild a key. Each transaction is sent only after the previous one has succeeded, so a collection
-    /// never has a gap. The expiry comes last, because a later transaction would recreate a key that has expired.
+    /// never has a gap. The expiry is set last. Otherwise the key could expire between two transactions, and the second
+    /// transaction would recreate it with only some of its elements.
     fn rebuild(&mut self, key: &LoadedKey<'_>) -> Result<(), ExitError> {
         let mut parts_sent = 0;
         let mut outcome = Ok(true);

@@ -1,6 +1,7 @@
 //! Reads a file through a buffer that grows until it holds a whole record.
 //!
-//! A parser that runs out of bytes starts again after the buffer has doubled. The total work therefore stays linear.
+//! When a parser runs out of bytes, the buffer is doubled and the record is parsed again from its start. Doubling keeps the total
+//! work linear in the size of the record.
 
 use std::fs::File;
 use std::io;
@@ -11,7 +12,7 @@ const READ_MIN: u64 = 1024 * 1024;
 
 pub(super) struct Window<'f> {
     file: &'f File,
-    /// Bytes that the file has gained after this length are ignored.
+    /// The length of the file. Bytes that are appended beyond this length are ignored.
     length: u64,
     buffer: Vec<u8>,
     /// The index of the first unread byte in the buffer, and its position in the file.
