@@ -2,9 +2,9 @@
 
 from _request_family import Family
 
-# Around the sizes of a word and of a block, and above the size from which a string is stored as a blob.
+# String lengths around the size of a word and of a block, and one that is large enough to be stored as a blob.
 LENGTHS = [0, 1, 2, 7, 8, 9, 16, 17, 40, 300, 20_000]
-# The first bit beyond the largest value.
+# The offset of the first bit that lies beyond a string of the maximum size.
 BITS_MAX = 8 * 16 * 1024 * 1024
 SMALLEST = b"%d" % -(2**63)
 NEWER_OPERATIONS = [b"DIFF", b"DIFF1", b"ANDOR", b"ONE"]

@@ -1,7 +1,8 @@
 """Generators of arguments for hashes, lists, and the string commands that depend on a comparison of values.
 
-Each generator takes a `Maker` of _requests.py and returns the arguments after the command's name. A `str` is a keyword,
-whose case is varied. A name with a space is a form of a command that only newer servers have.
+Each generator takes a `Maker` of _requests.py and returns the arguments after the command's name. An argument of type
+`str` is a keyword, and is sent with varying case. A generator whose name contains a space, such as "set if", produces a
+form of a command that only newer servers support.
 """
 
 FIELDS = [b"f", b"g", b"n", b"7", b"", b"\x00\xff\r\n", b"field:1", b"field:99"]
@@ -10,7 +11,7 @@ COMMON = [b"x", b"hello", b"42", b""]
 # The digests of the values in COMMON, one digest in capitals, and malformed digests.
 DIGESTS = [b"eaf06c6480b2cd11", b"9555e8555c62dcfd", b"1217cb28c0ef2191", b"2d06800538d394c2"] * 2
 DIGESTS += [b"EAF06C6480B2CD11", b"eaf06c6480b2cd1", b"z" * 16, b""]
-# Both sides of the largest expiry time of a field, in milliseconds and in seconds.
+# Values just below and above the largest expiry time of a field, in milliseconds and in seconds.
 FIELD_EXPIRY_EDGES = [b"%d" % edge for edge in (2**46 - 1, 2**46, 2**46 // 1000, 2**46 // 1000 + 1, 2**48)]
 # Sizes around the limits of packed collections, and sizes that take several chunks.
 LARGE_SIZES = [60, 127, 128, 129, 300, 513, 1500]
@@ -81,7 +82,7 @@ def expire_fields(per_second, is_absolute):
 
 
 def scan_hash(m, *options):
-    """Returns arguments with which one call covers the whole hash, or fails."""
+    """Returns HSCAN arguments that either scan the whole hash in one call or cause an error."""
     cursor = m.one(b"abc", b"9" * 30) if m.chance(0.05) else b"0"
     wrong = m.one(["COUNT", b"0"], ["COUNT", b"abc"], ["MATCH"], ["TYPE", "string"], ["NOSUCH"])
     pattern = optional(m, "MATCH", m.one(b"*", b"?", b"field:1*", b"[f-g]", b""))
@@ -122,7 +123,7 @@ COMPARING_STRINGS = {
         m.key(),
         element(m),
         *m.some("GET", "KEEPTTL", m.time_option),
-        # Redis 8.8 detects a conflict with NX or XX only if they come first.
+        # Redis 8.8 detects a conflict with NX or XX only if NX or XX comes before the condition.
         *(m.one(["NX"], ["XX"], condition(m)) if m.chance(0.1) else []),
         *condition(m),
     ],

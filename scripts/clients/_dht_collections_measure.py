@@ -32,7 +32,7 @@ ADDITIONS = {
     "sorted set": "ZADD {key} {score} element:{n:012}",
     "stream": "XADD {key} * sensor {n} temperature 19.8",
 }
-# For each key of the speed rows: its type and the numbers of its elements.
+# The keys that the speed benchmark prepares. Each has a type and the range of element numbers that it contains.
 PREPARED = {
     "set": ("set", range(100_000)),
     "left": ("set", range(200)),
@@ -110,7 +110,7 @@ def resident_bytes(pid: int) -> int:
 
 def bytes_per_element(program: str, is_dht: bool, kind: str, size: int) -> float:
     with server(program, is_dht, True, False) as (pid, port):
-        # With these keys, the costs that do not grow with the data are paid before the measurement.
+        # Load padding keys first, so that the server's fixed memory costs are not counted in the measurement.
         load(port, (f"SET padding:{number} 1" for number in range(100_000)))
         time.sleep(0.2)
         before = resident_bytes(pid)
@@ -143,7 +143,8 @@ def latencies(port: int, request: str, seconds: float) -> Iterator[float]:
 
 
 def report_pauses(name: str, port: int, action: str, request: str, seconds: float) -> None:
-    # The action's client starts first and with a low priority, because it shares the CPU with the measuring client.
+    # The redis-cli that sends `action` shares a CPU with the client that measures latency. It is therefore started
+    # before the measurement, and with a low priority.
     command = ["nice", "-n", "19", "redis-cli", "-p", str(port)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True, bufsize=1) as client:
         time.sleep(0.5)
@@ -159,7 +160,7 @@ def pauses(programs: list[str]) -> None:
         with server(program, program == programs[0], True, True) as (_, port):
             starts = range(0, LARGE_SET, 100)
             load(port, ("SADD large " + " ".join(f"member:{start + n}" for n in range(100)) for start in starts))
-            time.sleep(10)  # The server finishes the snapshot that the loading may have caused.
+            time.sleep(10)  # Loading may have triggered a snapshot, so wait for it to finish.
             report_pauses("nothing", port, "PING", "SISMEMBER large member:{n}", 3)
             report_pauses("BGSAVE, with writes to the set", port, "BGSAVE", "SADD large new:{n}", 3)
             time.sleep(10)

@@ -4,8 +4,8 @@
     _dht_rdb_measure.py target/release/dht REDIS KEYS
 
 REDIS is the path of a redis-server or valkey-server. The script fails if the contents differ after the round trip. The
-files are written to TMPDIR. A server's peak is reset before each step. A command's peak is sampled, so it is too low
-for a command that takes only a few milliseconds.
+files are written to TMPDIR. A server's peak memory is reset before each step. The peak memory of a command-line tool
+is sampled, so it is underestimated if the tool runs for only a few milliseconds.
 """
 
 import argparse

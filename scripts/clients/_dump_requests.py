@@ -44,7 +44,8 @@ FAMILY = Family(
     {
         "dump": lambda maker: [maker.key()],
         "replconf": replconf,
-        # A valid request would begin a transfer. redis_exports.py tests those.
+        # Only invalid requests are generated, because a valid one would begin a transfer. Transfers are tested in
+        # redis_exports.py.
         "sync": lambda maker: [maker.key()],
         "psync": lambda maker: maker.one([], ["?"]),
     },

@@ -6,7 +6,8 @@ from _request_family import Family
 REGIONS = [(13.4, 38.1), (0, 0), (179.9, -20), (-179.9, 70), (100, 84), (-60, -84)]
 EDGES = [(b"180", b"85.05112878"), (b"-180", b"-85.05112878"), (b"180.001", b"0"), (b"0", b"-86"), (b"inf", b"0")]
 UNITS = {"M": 1, "KM": 1000, "FT": 0.3048, "MI": 1609.34}
-# With COUNT, Redis sorts members at equal distances in no defined order. The members of this key have random positions.
+# With COUNT, Redis sorts members at equal distances in no defined order. The members of this key therefore have random
+# positions, which avoids equal distances.
 PLACES = b"places"
 
 
@@ -89,7 +90,8 @@ def geosearch(m, with_share, *more):
 def is_comparable(request, version):
     names = [word.lower() for word in request.words[:3]]
     if request.name.startswith("command|getkeys") and names[2:] and names[2].startswith(b"georadius"):
-        # Redis finds the first STORE for COMMAND GETKEYS, even as the argument of another option. It stores to the last.
+        # For COMMAND GETKEYS, Redis reports the key after the first word STORE, even if that word is the argument of
+        # another option. The command itself writes to the key after the last STORE.
         return len([word for word in request.words if word.upper().startswith(b"STORE")]) < 2
     if not request.name.startswith("geo"):
         return True

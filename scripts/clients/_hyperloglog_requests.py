@@ -1,4 +1,7 @@
-"""Requests on HyperLogLogs for compare_redis.py. They are strings, so their bytes are compared after each episode."""
+"""Requests on HyperLogLogs for compare_redis.py.
+
+A HyperLogLog is stored as a string, so its bytes are compared after each episode.
+"""
 
 from _request_family import Family
 
@@ -12,7 +15,10 @@ def elements(m, count):
 
 
 def short_runs(m):
-    """Returns a sparse HyperLogLog in which nearly every addition splits or joins runs. It may lack registers."""
+    """Returns a sparse HyperLogLog in which nearly every addition splits or joins runs.
+
+    Some results are deliberately invalid, because their runs cover one register too few.
+    """
     runs, left = bytearray(), 16384 - m.one(0, 0, 0, 1)
     while left:
         length = min(left, m.one(1, 2, 3, 4, 4, 4))
@@ -32,7 +38,7 @@ def pfadd(m):
 
 
 def is_comparable(request, _):
-    # Redis reads the subcommand as a C string, and repeats all of an unknown one in its error.
+    # Redis reads the subcommand as a C string, and quotes an unknown subcommand in its error without truncating it.
     return request.name != "pfdebug" or all(word.isalpha() and len(word) < 100 for word in request.words[1:2])
 
 

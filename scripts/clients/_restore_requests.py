@@ -1,6 +1,7 @@
 """RESTORE for compare_redis.py, with payloads in the encodings that every reference server accepts.
 
-Redis does not check the inside of a packed block by default, and can crash later. So only plain encodings are inconsistent here.
+By default, Redis does not validate the contents of a packed block, and an invalid block can crash it later. Invalid
+contents are therefore generated only for plain encodings.
 """
 
 import functools
@@ -85,7 +86,7 @@ def payload(m):
 
 def restore(m):
     times = m.one([b"0"], [b"0"], [m.amount(1000)], [m.moment(1000), "ABSTTL"])
-    # Redis lets such a time overflow.
+    # Avoid times near the largest 64-bit integer, because they overflow in Redis.
     if times[0].startswith(b"92233720368547"):
         times[0] = b"0"
     # The idle time stays 0, because OBJECT IDLETIME is compared.
@@ -95,5 +96,6 @@ def restore(m):
     return [m.key(), times[0], payload(m), *times[1:], *options]
 
 
-# Without its ABSTTL, a time in the past would be a millisecond from now.
+# These requests are never corrupted. If ABSTTL were lost, a time in the past would be read as a relative time, and the
+# key would expire a millisecond later.
 FAMILY = Family({"restore": restore}, never_spoilt=["restore"])

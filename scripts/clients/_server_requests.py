@@ -8,7 +8,8 @@ WITHOUT_ARGUMENTS = """
 """.split()  # noqa: SIM905
 CONTAINERS = ["acl", "client", "cluster", "config", "function", "latency", "memory", "module", "object", "slowlog"]
 WITH_HELP = ["client", "cluster", "command", "config", "latency", "memory", "object", "slowlog"]
-# These requests are refused or change nothing. Any other arguments could pause the reference or make it a replica.
+# These requests are refused or change nothing. Any other arguments could pause the reference server or make it a
+# replica.
 EXACT = ["client|pause", "client|tracking", "replicaof", "slaveof"]
 
 ADMINISTRATION = {

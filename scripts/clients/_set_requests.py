@@ -1,4 +1,4 @@
-"""Requests of the family set for compare_redis.py."""
+"""Generates requests on sets for compare_redis.py."""
 
 from _data_requests import count, counted, only_key, optional
 from _request_family import Family
@@ -10,8 +10,9 @@ LARGE_SHARE = 0.25
 # The integers at the edges of each width, and words that only look like integers.
 EDGES = [b"%d" % (sign * 2**bits + step) for bits in (7, 15, 23, 31, 55, 63) for sign in (1, -1) for step in (0, -1)]
 TEXTS = [b"a", b"b", b"", b"\x00\xff\r\n", b"01", b"-0", b"+1", b"m" * 64, b"member:1", b"member:99"]
-# A stored result inherits the order of its sources, which is random if Redis keeps one as a hash table. So only these
-# keys are destinations, and the insertion order is compared for all others.
+# The result of a command such as SUNIONSTORE inherits the order of its source sets. That order is random if Redis
+# stores a source as a hash table. Results are therefore stored only in these keys, so that the order of members can be
+# compared for all other keys.
 DESTINATIONS = [b"n", b"{tag}b"]
 
 
@@ -40,7 +41,7 @@ def create(m, key):
 
 
 def scan(m):
-    """Returns arguments with which one call covers the whole set, or fails."""
+    """Returns SSCAN arguments that either scan the whole set in one call or cause an error."""
     cursor = m.one(b"abc", b"9" * 30) if m.chance(0.05) else b"0"
     wrong = m.one(["COUNT", b"0"], ["COUNT", b"abc"], ["MATCH"], ["TYPE", "set"], ["NOVALUES"])
     pattern = optional(m, "MATCH", m.one(b"*", b"?", b"member:1*", b"[1-3]*", b""))
@@ -57,7 +58,10 @@ def same_members(theirs, ours):
 
 
 def same_if_unordered(theirs, ours, asked):
-    """The order may differ only if Redis stores the set as a hash table, or may have copied it from one."""
+    """Returns whether the replies differ only in an order that Redis does not define.
+
+    The order is undefined if Redis stores the set as a hash table, or may have copied the set from a hash table.
+    """
     encoding = decoded(asked.previous)
     if encoding == b"intset" or (encoding == b"listpack" and asked.request.words[1] not in DESTINATIONS):
         return False
@@ -67,7 +71,11 @@ def same_if_unordered(theirs, ours, asked):
 
 
 def members_of_the_set(theirs, ours, asked):
-    """The reply has the same length, its members are in the set, and a positive count repeats none."""
+    """Returns whether our reply is a valid random selection from the set.
+
+    It must be as long as the reference's reply and contain only members of the set. If the requested count is positive,
+    no member may be repeated.
+    """
     content = set(decoded(asked.previous))
     if not isinstance(theirs, list) or not isinstance(ours, list):
         return type(theirs) is bytes and type(ours) is bytes and ours in content
@@ -76,7 +84,10 @@ def members_of_the_set(theirs, ours, asked):
 
 
 def is_comparable(request, version):
-    """Redis 7.0 has no NOVALUES, and reports the smallest count differently."""
+    """Returns false for requests that Redis 7.0 answers differently.
+
+    That version has no NOVALUES option, and gives another error for the most negative count of SRANDMEMBER.
+    """
     changed = {"sscan": b"NOVALUES", "srandmember": b"%d" % -(2**63)}.get(request.name)
     return version >= (7, 4) or changed not in map(bytes.upper, request.words)
 

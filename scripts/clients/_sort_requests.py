@@ -62,13 +62,16 @@ def is_comparable(request, version):
     if b"ALPHA" not in words:
         return True
     if patterns:
-        # Equal weights keep their order only in a list, and only without a limit. `*` can name values with zero bytes.
+        # Equal weights keep their order only in a list, and only without a limit. The pattern `*` is excluded, because
+        # it can select values that contain NUL bytes.
         return key == LIST and b"LIMIT" not in words and b"*" not in patterns
-    # Without STORE, Redis compares only up to the first zero byte, which other keys may contain.
+    # Without STORE, Redis compares strings only up to the first NUL byte. Only this family's own keys are known to
+    # contain no NUL bytes.
     return key in (LIST, SET, SORTED_SET) or b"STORE" in words[:-1]
 
 
-# After any number that was out of range, SORT in Redis fails until another command has reset `errno`, as this one does.
+# After Redis has parsed a number that is out of range, SORT fails until another command resets `errno`. This request
+# resets it.
 RESET_ERRNO = ["georadius_ro", b"missing", b"0", b"0", b"0", b"m"]
 
 FAMILY = Family(

@@ -1,4 +1,4 @@
-"""Requests of the family sorted_set for compare_redis.py."""
+"""Generates requests on sorted sets for compare_redis.py."""
 
 import itertools
 import math
@@ -13,13 +13,14 @@ SCORES = [b"0", b"1", b"1", b"2", b"3", b"-1", b"1.5", b"-2.25", b"0.1", b"232",
 RARE_SCORES = [b"-0", b"1e19", b"1e23", b"5e-324", b"1.7976931348623157e308", b"0x1.8p1", b".5", b"1.", b"Infinity"]
 RARE_SCORES += [b"4611686018427387905", b"12345.6789012", b"1e-7", b"1e309", b"1e-400", b"-nan", b"1\x002", b"\t1"]
 LARGE_SHARE = 0.3
-# A lexicographical range is defined only if all scores are equal, but Redis is also deterministic for a listpack. These
-# two keys stay that way, because no request adds members to them.
+# The result of a lexicographical range is defined only if all scores are equal. In practice, Redis's result is also
+# deterministic for a set that is stored as a listpack. Each of these keys meets one of the two conditions, and
+# continues to meet it because no request adds members to it.
 EQUAL_SCORES, LISTPACK = b"equal scores", b"listpack"
 
 
 def numbered(number):
-    """Every tenth member is long."""
+    """Returns the member with this number. Every tenth member is long."""
     return b"member:%d" % number + (b"." * 60 if number % 10 == 0 else b"")
 
 
@@ -123,7 +124,7 @@ def zrandmember(m):
 
 
 def zscan(m):
-    """One page has all elements, because the cursors are the server's own."""
+    """Returns ZSCAN arguments that scan the whole set in one call, because cursors differ between servers."""
     match = ["MATCH", m.one(b"*", b"a*", b"member:1?", b"?")]
     return [m.key(), m.one(*[b"0"] * 9, b"x"), "COUNT", b"100000", *m.one([], match, match, ["COUNT", b"0"], ["MATCH"])]
 
@@ -199,7 +200,12 @@ def is_comparable(request, version):
 
 
 def is_same_score(theirs, ours, is_exact):
-    """Redis keeps a negative zero in a skip list, but not in a listpack. Before 7.2, and in scans, it prints 17 digits."""
+    """Returns whether two scores are equal apart from their formatting.
+
+    Redis keeps the sign of a negative zero in a skip list, but not in a listpack. Redis also prints scores with 17
+    digits in scans, and in all replies before version 7.2. Scores are therefore compared as numbers unless `is_exact`
+    is set.
+    """
     return {theirs, ours} == {b"0", b"-0"} or (not is_exact and float(theirs) == float(ours))
 
 
@@ -225,7 +231,11 @@ def same_page(theirs, ours, asked):
 
 
 def elements_of_the_set(theirs, ours, asked):
-    """The reply has the same shape, its elements are in the set, and a positive count repeats none."""
+    """Returns whether our reply is a valid random selection from the sorted set.
+
+    It must have the same shape as the reference's reply and contain only elements of the set. If the requested count is
+    positive, no element may be repeated.
+    """
     content, words = dict(as_pairs(decoded(asked.previous))), asked.request.words
     if not isinstance(theirs, list) or not isinstance(ours, list):
         return type(theirs) is type(ours) is bytes and ours in content

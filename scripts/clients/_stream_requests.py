@@ -1,7 +1,8 @@
-"""Requests of the family stream for compare_redis.py.
+"""Generates requests on streams for compare_redis.py.
 
-Two servers never agree on the time. So IDs are explicit, unless the stream's last ID is in the future, and a minimum idle time
-is either zero or far from every idle time that occurs. The times in replies are compared with a tolerance.
+Two servers never agree on the time, so the requests must not depend on it. Entry IDs are given explicitly, unless the
+stream's last ID is in the future and so determines the next ID. A minimum idle time is either zero or far from every
+idle time that occurs. The times in replies are compared with a tolerance.
 """
 
 import re
@@ -13,7 +14,8 @@ LARGEST = b"%d" % (2**64 - 1)
 EDGE_IDS = [b"0", b"0-0", b"0-1", LARGEST, b"3-" + LARGEST, LARGEST + b"-" + LARGEST, b"+3-01", b" 2"]
 BAD_IDS = [b"", b"-", b"+", b"$", b"1-", b"-1", b"1-2-3", b"abc", b"1-*", b"(", b"(-", b"%d" % 2**64, b"0" * 128]
 FUTURE_ID = b"99999999999999-*"
-# These values have each of the lengths that a listpack of Redis distinguishes, which decide where its nodes end.
+# These values cover each length encoding of a Redis listpack. The encoded lengths determine where Redis ends one node
+# of a stream and starts the next.
 VALUES = [
     b"7",
     b"-7",
@@ -191,7 +193,7 @@ def flattened(reply):
 
 
 def same_but_for_times(theirs, ours, _):
-    """Compares replies in which times may differ slightly, and the number of nodes of the radix tree may differ at all."""
+    """Compares two replies, allowing small differences in times and any difference in `radix-tree-nodes`."""
 
     def is_same(one, other, name):
         if isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
@@ -222,7 +224,8 @@ def is_comparable(request, version):
     words = [word.upper() for word in request.words]
     name = words[0] if words else b""
     if name == b"COMMAND" and b"STREAMS" in words:
-        # Redis takes its keys from any word STREAMS here, even if the command would refuse the request.
+        # When COMMAND extracts keys, Redis takes them from after any word STREAMS, even if the command itself would
+        # refuse the request.
         rest = words[words.index(b"STREAMS") + 1 :]
         return len(rest) % 2 == 0 and len(words) - len(rest) == (7 if words[2] == b"XREADGROUP" else 4)
     if not name.startswith(b"X"):
@@ -232,18 +235,20 @@ def is_comparable(request, version):
     if 0 < idle_min_ms < int(IDLE_MIN_MS):
         return False
     if 0 <= options.get(b"BLOCK", -1) < 2**62:
-        # Redis must not wait for long. Unlike the dht, it creates the consumer before it waits.
+        # Skip requests that would block Redis for long. Also skip those that would create a consumer, because Redis,
+        # unlike dht, creates the consumer before it blocks.
         would_create = name == b"XREADGROUP" and (b">" in words or EDGE_IDS[5] in words)
         if options[b"BLOCK"] != 1 or would_create:
             return False
     if version < (7, 4) and name.startswith(b"XREAD"):
-        # Redis 7.0 has no ID `+`, and other error messages.
+        # Redis 7.0 does not support the ID `+`, and its error messages are different.
         is_balanced = b"STREAMS" not in words or (len(words) - words.index(b"STREAMS")) % 2 == 1
         return is_balanced and b"+" not in words and options.get(b"BLOCK", 0) < 2**62
     return True
 
 
-# Redis 7.0 has fewer fields, other help texts, and other rules for the lag, for XSETID and for creating consumers.
+# The commands that behave differently in Redis 7.0. Its replies have fewer fields and different help texts. It also has
+# different rules for a group's lag, for XSETID and for creating consumers.
 CHANGED = [
     "xinfo|stream",
     "xinfo|groups",

@@ -81,7 +81,8 @@ def is_rolled_out(balancer):
 
 
 def test_a_new_command_is_held_back_until_every_replica_runs_it():
-    # gunicorn binds its port late, so the range is one that no other test uses. A busy machine must not fail a check.
+    # gunicorn takes a while to bind its port, and another test could take the port meanwhile. This test therefore has a
+    # port range of its own. The long health timeout keeps checks from failing on a busy machine.
     common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"', 'health-timeout = "30s"']
     common += ['replica-ports = "19000-19999"']
     with configured(gunicorn(1), *common) as balancer:
@@ -118,7 +119,8 @@ def test_simultaneous_requests_of_one_client_go_to_one_replica():
 
 def test_head_max_limits_requests_only_and_a_reload_reaches_open_connections():
     replica = Counted(answer=b"HTTP/1.1 200 OK\r\nSet-Cookie: %s\r\nContent-Length: 0\r\n\r\n" % (b"c" * 30_000))
-    # With several cores, the response to a reload may come before the connection's own core has applied it.
+    # Use one core. With several cores, the response to a reload may arrive before the core that owns the open
+    # connection has applied the new configuration.
     address = f'replica-address = "{replica.at}"\ncores = "{min(os.sched_getaffinity(0))}"'
     with configured(address, 'head-max = "1kb"') as balancer:
         balancer.settled(1)

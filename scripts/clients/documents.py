@@ -81,7 +81,7 @@ class Shell:
         typed = command.without_comment()
         background = typed.endswith("&")
         missing = list(command.shown or (["READY …"] if background else []))
-        # Wait for a killed job to exit, so that the next job reuses its number.
+        # Wait for a killed job to exit, so that the next job gets the same job number.
         then = typed.replace("kill", "wait") if re.fullmatch(r"kill( %\d)+", typed) else ":"
         os.write(self.commands, f'{command.text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
         printed, status = [], None

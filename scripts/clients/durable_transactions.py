@@ -148,7 +148,7 @@ def killed_server(folder, durability):
 
 
 def recover(server, history, durability):
-    """Checks the data of a restarted server, and returns the number of requests that it has kept of each writer."""
+    """Checks the data of a restarted server, and returns for each writer the number of requests that survived."""
     with connect(server) as client:
         recovered = [recovered_steps(client, writer) for writer in range(WRITERS)]
         shared = sum(rounds_after(steps) // SHARED_EVERY for steps in recovered)

@@ -46,7 +46,7 @@ def load_profile():
         arguments = [Comparison(each["index"], OPERATORS[each["op"]], each["value"]) for each in rule.get("args", [])]
         array = (Comparison * len(arguments))(*arguments)
         for name in rule["names"]:
-            # Runtimes also skip the calls that their libseccomp does not know.
+            # Skip system calls that libseccomp does not know, as container runtimes do.
             if (number := seccomp.seccomp_syscall_resolve_name(name.encode())) != -1:
                 assert seccomp.seccomp_rule_add_array(context, action, number, len(arguments), array) == 0, name
     assert seccomp.seccomp_load(context) == 0
@@ -81,7 +81,8 @@ def test_a_server_runs_on_io_uring():
 
 
 def test_calls_that_docker_denies_are_denied():
-    # The kernel itself would answer each of these with EINVAL or with success.
+    # Without the profile, each of these calls would succeed or fail with EINVAL, so the errors below come from the
+    # profile.
     assert error_of("clone", CLONE_NEWUSER | CLONE_FS, 0, 0, 0, 0) == errno.EPERM
     assert error_of("clone3", 0, 0) == errno.ENOSYS
     assert error_of("unshare", 0) == errno.EPERM

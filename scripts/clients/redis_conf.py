@@ -109,7 +109,7 @@ def test_only_a_stale_socket_file_is_replaced():
         assert (home / "dht.sock").read_text() == "notes"
 
 
-def test_a_rewritten_file_keeps_its_users_and_its_dump_is_loaded():
+def test_users_and_dump_are_loaded_from_a_rewritten_redis_conf():
     with directory() as home:
         conf = home / "redis.conf"
         conf.write_text(f'port 0\nunixsocket {home}/dht.sock\ndbfilename old.rdb\nrequirepass "first "\n')
@@ -168,7 +168,7 @@ def test_only_the_first_start_loads_the_file_that_redis_would_load():
             assert redis_files(home) == files
 
 
-def test_a_redis_conf_allows_values_as_long_as_redis_does():
+def test_a_redis_conf_enables_the_value_size_limit_of_redis():
     with directory() as home:
         conf = SOCKET_ONLY + "dir .\n"
         run_redis(home, conf, ["SETBIT", "bitmap", 200_000_000, 1], ["SAVE"])
@@ -176,7 +176,7 @@ def test_a_redis_conf_allows_values_as_long_as_redis_does():
             assert dht.client().setbit("bitmap", 200_000_000, 0) == 1
 
 
-def test_a_first_start_that_was_interrupted_loads_again():
+def test_redis_files_are_loaded_again_after_an_interrupted_first_startup():
     conf = SOCKET_ONLY + "dir .\n"
     for leftover in ("core-0.snapshot.new", "core-0.snapshot"):
         with directory() as home:
@@ -197,7 +197,7 @@ def test_a_server_that_stores_nothing_loads_the_snapshot_at_every_start():
         assert not list(home.glob("era-*"))
 
 
-def test_data_that_cannot_be_loaded_stops_the_start():
+def test_startup_fails_if_the_data_cannot_be_loaded():
     with directory() as home:
         conf = SOCKET_ONLY + "dir .\nappendonly yes\nsave 1000 1\n"
         run_redis(home, conf, ["SELECT", 5], ["SET", "key", "whole"], ["SET", "key", "torn"])

@@ -56,7 +56,10 @@ def requests(has_field_expiries):
 
 
 def stream_requests(key, values):
-    """The stream has pending entries that were trimmed or deleted, and a consumer without any."""
+    """Yields requests that create a stream with consumer groups.
+
+    Some pending entries refer to stream entries that were trimmed or deleted, and one consumer has no pending entries.
+    """
     for index, value in enumerate(values):
         fields = ["field", value] if index % 5 else ["other", index, value, ""]
         yield ["XADD", key, f"{index + 1}-{index % 3}", *fields]
@@ -130,7 +133,11 @@ def read_stream(wire, key):
 
 
 def describe_group(group):
-    """An export of a running server computes most delivery times from idle times, so only the first are compared."""
+    """Returns the properties of a consumer group that must survive an export.
+
+    Delivery times are included only for the first 100 pending entries. For later entries, an export of a running server
+    computes the delivery time from the idle time, so the result is not exact.
+    """
     pending = [row if index < 100 else [*row[:2], row[3]] for index, row in enumerate(group[b"pending"])]
     consumers = [(consumer[b"name"], consumer[b"pel-count"]) for consumer in map(as_map, group[b"consumers"])]
     return group[b"name"], group[b"last-delivered-id"], group[b"entries-read"], pending, consumers
@@ -191,7 +198,7 @@ def test_every_server_restores_the_payloads_of_dump():
                 check_equal(target, expected, reference)
 
 
-def test_every_server_loads_the_file_of_its_own_client():
+def test_every_server_loads_the_rdb_file_that_its_cli_downloads_from_dht():
     with Server() as source, tempfile.TemporaryDirectory() as directory:
         expected = fill(source)
         for reference in SERVERS:
@@ -257,7 +264,7 @@ def test_a_slow_reader_gets_the_data_of_one_moment_while_writes_and_snapshots_go
         check_file(file.removesuffix(mark), SERVERS[0], expected)
 
 
-def test_readers_that_leave_make_room_for_others_and_do_not_delay_a_shutdown():
+def test_closed_exports_free_their_slots_and_open_exports_do_not_delay_shutdown():
     with Server() as source, Wire(source.resp) as wire:
         ask_all(wire, (["SET", number, b"x" * 30_000] for number in range(600)))
         readers = [begin_sync(source) for _ in range(5)]

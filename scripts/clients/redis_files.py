@@ -38,8 +38,8 @@ READ = {
 }
 
 # A word in lower case stands for a random argument. A server rejects the commands that it does not have. Each BITFIELD
-# begins with a write that succeeds, because Redis otherwise creates the key without logging the command.
-# SORT with BY and ALPHA is left out, because equal weights leave a set in the order of its hash table.
+# begins with a write that succeeds, because otherwise Redis could create the key without writing the command to its
+# log. SORT with BY and ALPHA is left out, because equal weights leave a set in the order of its hash table.
 STRING_COMMANDS = """
 SET key text; SET key number; SET key text NX; SET key text XX GET; SET key number KEEPTTL; SET key text PX span;
 SET key number IFEQ number; SET key number IFNE number KEEPTTL; SET key text IFDNE 0000000000000000; SETNX key number;
@@ -153,7 +153,10 @@ def ask_each(wire, command, keys, *arguments):
 
 
 def read_hashes(wire, keys):
-    """Returns the value and the expiry of each field. A server can still list a hash whose fields have all expired."""
+    """Yields each hash with the value and the expiry of its fields.
+
+    Empty hashes are skipped, because a server can still list a hash whose fields have all expired.
+    """
     hashes = {key: words for key, words in zip(keys, ask_each(wire, "HGETALL", keys)) if words}
     questions = [["HPEXPIRETIME", key, "FIELDS", len(words) // 2, *words[::2]] for key, words in hashes.items()]
     for (key, words), expiries in zip(hashes.items(), ask_all(wire, questions)):
@@ -232,7 +235,8 @@ def check_import(path, loaded, data=b""):
     summary = messages.splitlines()[-1]
     assert f"imported {len(imported)} keys" in summary and ";" not in summary, messages
     assert "does not contain" not in messages, messages
-    # An array or a vector set that the log has emptied is reported too.
+    # The import may report more keys than the server has, because it also counts an array or a vector set that later
+    # commands in the log have emptied.
     left_out = sum(map(int, re.findall(r"(\d+) (?:arrays|values of)", summary)))
     assert left_out >= unsupported and status == (5 if left_out else 0), messages
     wrong = {key: (imported.get(key), values.get(key)) for key in {*values, *imported}}
@@ -289,7 +293,7 @@ def test_an_export_is_input_for_redis_cli():
                 assert b"errors: 0" in done.stdout and contents(target) == contents(source), done
 
 
-def test_a_redis_is_reached_by_its_socket_and_refuses_without_a_password():
+def test_redis_is_reached_by_its_unix_socket_and_requires_its_password():
     with tempfile.TemporaryDirectory() as directory:
         socket = os.path.join(directory, "redis.sock")
         with Redis(unixsocket=socket) as server, connect(server) as wire:

@@ -87,7 +87,7 @@ def test_every_disk_can_be_replaced_in_turn():
     with Nodes() as nodes:
         nodes.start(*THREE)
         jobs = []
-        # Node 1 leads first.
+        # Node 1 is the initial leader, so the first disk to be replaced is the leader's.
         for node in THREE:
             jobs.append(nodes.submit(node, f"before-{node}"))
             nodes.kill(node)

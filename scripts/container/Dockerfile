@@ -19,8 +19,8 @@ EXPOSE 5000
 ENTRYPOINT ["/balancer"]
 CMD ["serve"]
 
-# The other images need RINGWISE_AUTH_FILE, or RINGWISE_INSECURE_OPEN=true to allow everybody. Clients connect to one
-# port of the container, so the per-core ports are disabled.
+# The other images need RINGWISE_AUTH_FILE. To allow access without authentication, set RINGWISE_INSECURE_OPEN=true instead.
+# Clients connect to one port of the container, so the per-core ports are disabled.
 FROM program AS dht
 ENV RINGWISE_LISTEN=0.0.0.0 RINGWISE_DATA=/data RINGWISE_CLUSTER_ENABLED=no
 VOLUME /data

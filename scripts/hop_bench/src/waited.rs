@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 /// The size of an executor's I/O buffers. It is small, because the executors do no I/O.
 const IO_MEMORY: usize = 64 << 10;
 
-/// Measures glommio's `shared_channel`, its intended channel between executors.
+/// Measures glommio's `shared_channel`, which is the channel that glommio provides for use between executors.
 pub(crate) fn glommio(workload: Workload, spin: Duration) -> Outcome {
     let (request_tx, request_rx) = shared_channel::new_bounded::<Batch>(CHANNEL_MAX);
     let (reply_tx, reply_rx) = shared_channel::new_bounded::<Batch>(CHANNEL_MAX);

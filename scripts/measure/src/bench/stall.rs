@@ -173,7 +173,7 @@ const NINES: f64 = 4.0;
 /// The extent of the y axis, in ms.
 const Y_MAX: f64 = 220.0;
 
-/// Draws latency against percentile, on a logarithmic x axis where each nine has the same width.
+/// Draws latency against percentile, on a logarithmic x axis on which 90 %, 99 % and 99.9 % are equally spaced.
 fn draw(lines: &[(&str, &Points)]) -> String {
     let nines = |quantile: f64| -(1.0 - quantile).max(10_f64.powf(-NINES)).log10();
     let marks = [(0.0, "0"), (0.9, "90 %"), (0.99, "99 %"), (0.999, "99.9 %"), (0.9999, "99.99 %")];

@@ -3,7 +3,7 @@
 //! Absolute rates mean little on a virtual machine, whose speed varies with the load on its host. Candidates are
 //! therefore measured in alternation, and reported with their median and full range.
 
-/// Yields every item once per round, starting each round with the next item.
+/// Yields every item once per round, rotating the order so that each round starts with a different item.
 pub(crate) fn alternate<T: Copy>(all: &[T], rounds: usize) -> impl Iterator<Item = T> {
     (0..rounds).flat_map(move |round| all.iter().copied().cycle().skip(round).take(all.len()))
 }

@@ -17,8 +17,9 @@ use std::process::Command;
 const INSIDE: &str = "RINGWISE_SCALE_INSIDE";
 /// The parent of the machines' directories, on a tmpfs that disappears with the run.
 const FOLDERS: &str = "/run/scale";
-/// The kernel's minimum CPU quota, and a period that is short enough not to distort latencies.
+/// The kernel's minimum CPU quota, in microseconds.
 const QUOTA_US_MIN: f64 = 1000.0;
+/// The period of the quota, in microseconds. It is short, so that throttling does not distort latencies.
 const PERIOD_US: f64 = 10_000.0;
 
 /// Returns the run's tag if this process is inside the namespaces of a run.

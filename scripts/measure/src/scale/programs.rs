@@ -6,9 +6,9 @@ use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
 
-/// The default ports. [`Machine::socket`] adds multiples of 100 on a shared host, so any two default ports of one
-/// server must differ in their last two digits or be thousands apart. Otherwise the ports of two machines on that host
-/// could collide.
+/// The default ports. When machines share a host, [`Machine::socket`] adds a different multiple of 100 to the ports of each
+/// machine. Any two default ports of one server must therefore differ in their last two digits or be thousands apart. Otherwise
+/// the ports of two machines could collide.
 const DHT_FRAMED: u16 = 5050;
 const DHT_RESP: u16 = 5079;
 const DHT_CORES: u16 = 7000;

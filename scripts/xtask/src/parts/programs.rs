@@ -11,7 +11,7 @@ use xtask::command::{cargo, check_status, combined, command_line, program};
 /// Text that identifies a source file with seeded simulation tests.
 const TAKES_SEEDS: &str = "seeds(";
 
-/// Tests of packages that depend on this crate start real cores, processes and sockets.
+/// The name of the reactor crate. The tests of packages that depend on it start real cores, processes and sockets.
 const REAL: &str = "reactor";
 
 /// One test program.

@@ -166,8 +166,8 @@ impl<'a> Crate<'a> {
         if let Some(import) = content.paths.iter().find(|path| path.name == name) {
             return self.resolve(module, &import.parts, hops);
         }
-        // Follow glob imports, but only those within this crate. For a glob import from another crate, resolving the
-        // crate's name would search all the other glob imports again.
+        // Follow glob imports, but only those within this crate. Following a glob import from another crate would require
+        // resolving that crate's name, and that lookup would search all the other glob imports again.
         let is_ours = |path: &&Path<'_>| match path.parts.first() {
             Some(first) if path.name == "*" => {
                 matches!(*first, "crate" | "self" | "super")

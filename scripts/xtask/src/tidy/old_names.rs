@@ -1,4 +1,4 @@
-//! Checks that obscure names, which have been replaced by clearer ones, are not declared again.
+//! Checks that old names are not declared again after they have been replaced by clearer ones.
 //!
 //! The table lists each name under the directory where it was used, and the name stays allowed elsewhere. `released.rs`
 //! is exempt, because it keeps the old names for programs written against earlier releases.

@@ -25,8 +25,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// The fraction of the measured period over which the server's utilization is computed.
 const MIDDLE: f64 = 0.6;
-/// Estimates of how long a client takes to exit after its measurement. The client needs `ENDING_SECONDS` to compute its
-/// results, and closes `CLOSES_PER_SECOND` connections per second.
+/// The estimated time that a client needs to compute its results after the measurement. Before it exits, the client also closes
+/// its connections, at an estimated rate of `CLOSES_PER_SECOND`.
 const ENDING_SECONDS: f64 = 0.1;
 const CLOSES_PER_SECOND: f64 = 20_000.0;
 /// The lowest observed rate at which a client opens connections.

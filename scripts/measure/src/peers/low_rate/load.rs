@@ -47,8 +47,8 @@ impl Client {
         }
     }
 
-    /// Sends a request at each offset from `start`, and returns the latencies in microseconds. If a request is skipped
-    /// because the server is too slow, its latency is the time that it had waited until then.
+    /// Sends a request at each offset from `start`, and returns the latencies in microseconds. If a request is skipped because
+    /// the server is too slow, its latency is the time from when it was due until it was skipped.
     fn ask_at(&mut self, start: Instant, moments: &[Duration]) -> Result<Vec<f64>, String> {
         let mut free = start;
         let mut took = Vec::with_capacity(moments.len());
