@@ -1,7 +1,8 @@
-//! Checks the RDB reader, and dht's own packed encodings behind it.
+//! Fuzzes the RDB reader, and the packed encodings in which dht stores the values that it has read.
 //!
-//! The input is eight bytes that choose commands, followed by the body of a DUMP. The body is read as a file and as a payload. If
-//! RESTORE accepts it, the value is changed, dumped and restored again, and both values must be equal.
+//! The input consists of eight bytes that select commands, followed by the body of a DUMP payload. The body is parsed both as the
+//! contents of an RDB file and as a payload for RESTORE. If RESTORE accepts the payload, the selected commands modify the value.
+//! The modified value is then dumped and restored, and must be unchanged by that round trip.
 #![no_main]
 
 use dht::import::{Loaded, Loader, RdbReader, RdbRecord};
@@ -9,7 +10,8 @@ use dht::rdb::crc64;
 use libfuzzer_sys::fuzz_target;
 use machine::WallTime;
 
-/// A command for another type fails and changes nothing. `$` stands for a part of the input.
+/// The commands that modify the restored value, separated by semicolons. A command that does not match the value's type fails and
+/// changes nothing. `$` stands for a part of the input.
 const CHANGES: &str = "APPEND k $;SETBIT k 77 1;PFADD k $;PFCOUNT k;RPUSH k $;LPOP k;LINSERT k BEFORE a $;LSET k -1 $;LREM k 0 a;\
     HSET k $ $;HDEL k a;HPEXPIREAT k 33333333333333 FIELDS 1 a;HINCRBY k a 1;SADD k $;SADD k -70000;SPOP k;SREM k a 1;\
     ZADD k 1.5 $;ZINCRBY k -1 a;ZPOPMIN k;ZREMRANGEBYRANK k 1 2;XADD k * $ $;XTRIM k MAXLEN 1;XDEL k 2-0;XACK k group 1-0;\
@@ -65,7 +67,7 @@ fn check(loader: &mut Loader, choices: &[u8; 8], body: &[u8]) {
 }
 
 thread_local! {
-    /// A new loader for each input would take most of the time. It is empty between inputs.
+    /// The loader is reused, because creating one for each input would dominate the run time. It holds no keys between inputs.
     static LOADER: std::cell::RefCell<Loader> = Loader::new(WallTime::from_millis(1 << 41)).into();
 }
 
