@@ -68,7 +68,7 @@ pub(crate) struct Entry {
     pub(crate) sent_at: Option<Instant>,
     /// When the first byte of the response arrived.
     pub(crate) responded_at: Option<Instant>,
-    /// The client or the replica disconnected before the end of the response.
+    /// Whether the client or the replica disconnected before the end of the response.
     pub(crate) is_cut: bool,
     received_at: Instant,
     request: RequestText,

@@ -72,7 +72,8 @@ pub struct Docker {
     pub network: Box<str>,
     /// The port on which a replica listens in its container.
     pub port: u16,
-    /// The label by which the balancer finds its containers after a restart. The label's value is the network's name.
+    /// The name of the label that marks the balancer's containers, so that the balancer can find them after a restart.
+    /// The label's value is the network's name.
     pub label: Box<str>,
     /// The seccomp profile that replaces the engine's default. The value is either the text of a profile or
     /// `unconfined`. From Docker 25 on, the default profile forbids io_uring.
@@ -171,7 +172,7 @@ pub struct HealthConfig {
     pub eject_after: u32,
     /// A replica is ejected after this many consecutive 5xx responses on one core. The value 0 disables this rule.
     pub eject_after_5xx: u32,
-    /// The duration of the first ejection. The nth ejection lasts n times as long, with n capped at 30.
+    /// The duration of the first ejection. The second ejection lasts twice as long, and so on up to 30 times as long.
     pub eject_for: Duration,
 }
 
@@ -193,7 +194,7 @@ pub struct Config {
     pub admin: Address,
     /// Whether `/rep`, `/add` and `/rm` are served on the traffic port too.
     pub control_on_traffic_port: bool,
-    /// Bearer tokens with which other machines may add and remove replicas.
+    /// Bearer tokens that authorize clients on other machines to add and remove replicas.
     pub tokens: Vec<Box<str>>,
     /// Proxies whose forwarding headers (client address, protocol and host) are trusted.
     pub trusted_proxies: Vec<Network>,

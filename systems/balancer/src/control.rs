@@ -1,6 +1,6 @@
 //! The control interface: `/rep`, `/add` and `/rm`.
 //!
-//! External programs compare its responses, so they must not change by a single byte.
+//! External programs compare the responses with fixed text, so the responses must not change by a single byte.
 
 mod add_remove;
 pub(crate) mod after_upgrade;

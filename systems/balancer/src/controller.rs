@@ -21,7 +21,7 @@ pub(crate) struct Controller {
     engine: Option<Engine>,
     /// Control requests that were forwarded to the new process after a hot upgrade.
     forwarding: Forwarding,
-    /// Another process has taken over, and answers control requests.
+    /// Whether a new process has taken over in a hot upgrade. That process then answers control requests.
     has_successor: bool,
     changes: u64,
     /// The number of cores that have no clients left during shutdown.

@@ -5,9 +5,9 @@
 //! container is removed. The engine's event stream reports container exits immediately.
 //!
 //! Containers and their network carry a label with the network's name. Before the balancer starts its first container,
-//! it removes any labelled containers that are left over from an earlier run. They are not reused, because their state
-//! is unknown and a new container starts in about a second. A container without the label is never touched, even if its
-//! name matches.
+//! it removes any labelled containers that are left over from an earlier run. Leftover containers are not reused,
+//! because their state is unknown and a new container starts in about a second. A container without the label is never
+//! touched, even if it has the name of a replica.
 //!
 //! Responses from the engine have size and time limits. An unexpected response becomes an error message.
 
@@ -75,7 +75,7 @@ enum Step {
     /// The stream of a container's standard output and standard error.
     FollowOutput(OutputLines),
     Create(NewContainer),
-    /// Checks whether an existing container with the same name is ours.
+    /// Checks whether an existing container with the same name has the balancer's label.
     InspectConflict(NewContainer),
     RemoveConflict(NewContainer),
     Start(NewContainer, Box<str>),

@@ -2,7 +2,7 @@
 //! counts [failed requests](FailureCounts). `replicas/health_checks.rs` acts on the results.
 //!
 //! A replica with too many consecutive failed requests is *ejected*: it gets no requests for a while. At most half of
-//! the replicas are ejected, because when all of them fail, the cause is usually elsewhere.
+//! the replicas are ejected, because when all replicas fail, the cause is usually something other than the replicas.
 
 mod probes;
 
@@ -12,7 +12,7 @@ use crate::config::HealthConfig;
 use machine::Instant;
 use std::time::Duration;
 
-/// The ejection time grows to at most this multiple of the first ejection's time.
+/// Each ejection of a replica lasts longer than the previous one, up to this many times as long as the first.
 const EJECTIONS_COUNTED_MAX: u32 = 30;
 
 /// One core's counts of consecutive failures of a replica.

@@ -49,15 +49,15 @@ pub(crate) struct RequestMetrics {
     errors: [u64; 3],
     /// The name and response count of the latest replica at each index. The count continues when a replica is replaced.
     responses: Vec<(Box<str>, u64)>,
-    /// The counters of replicas whose index was reused, oldest first. If a new replica has the name of one of these, it
-    /// continues that counter.
+    /// The counters of replicas whose index was reused, oldest first. If a new replica has the same name as a former
+    /// replica, the new replica continues the old counter.
     former: VecDeque<(Box<str>, u64)>,
     /// Responses of the replicas that were evicted from `former`.
     forgotten: u64,
     /// The durations of all requests except those in `recent_times`.
     times: Histogram<u64>,
-    /// The durations since the last [`RequestMetrics::rotate`], and the durations of the previous period. Each duration is
-    /// recorded in only one histogram.
+    /// The request durations of the current period and of the previous period. [`RequestMetrics::rotate`] starts a new
+    /// period. Each duration is recorded in only one histogram.
     recent_times: [Histogram<u64>; 2],
 }
 

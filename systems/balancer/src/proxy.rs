@@ -40,7 +40,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use upstream::Upstream;
 
-/// How long an idle client may still send a request, after another process has taken over.
+/// How long an idle client connection stays open for one more request after a new process has taken over in a hot
+/// upgrade.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// A completely received request to the balancer itself.
@@ -143,8 +144,8 @@ impl Proxy {
     /// Begins the shutdown: each connection closes after its current request.
     ///
     /// After a hot upgrade, an idle connection stays open for [`LINGER`] to accept one last request. If the connection
-    /// were closed immediately, a request that the client is just sending could be lost. A response, in contrast, can
-    /// announce the close safely.
+    /// were closed immediately, a request that the client is just sending could be lost. Closing after a response is
+    /// safe, because the response announces the close to the client.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
         self.is_shutting_down = true;
         let is_idle = |client: &Client| client.phase == Phase::Idle && !client.reader.has_begun();

@@ -25,7 +25,7 @@ pub struct ReplicaInstance {
 }
 
 impl ReplicaInstance {
-    /// Creates the identifier for the replica at `index` and its run with the number `id`.
+    /// Creates the identifier for run number `id` of the replica at `index`.
     #[must_use]
     pub const fn new(index: u16, id: u32) -> Self {
         Self { index: ReplicaIndex(index), id }

@@ -38,7 +38,8 @@ const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest time that an access log line stays buffered.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
-/// The time reserved at the end of a shutdown for stopping replicas, even if the drain timeout has not expired.
+/// The time reserved at the end of a shutdown for stopping replicas. When only this much time is left, the remaining
+/// clients are disconnected even if the drain timeout has not expired.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
 /// One core's share of the load balancer. `C` is the type of its configuration: [`Config`] or [`Settings`].

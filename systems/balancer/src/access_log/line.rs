@@ -8,7 +8,8 @@ use wire::http::{RequestHead, date, timestamp};
 /// Values from the client are truncated to this many bytes.
 const VALUE_MAX: usize = 2048;
 
-/// A field name together with its separators, in each of the two formats. Writing a name therefore takes a single copy.
+/// A field name in each of the two log formats. The separators are stored with the name, so that a single copy writes
+/// both.
 #[derive(Clone, Copy)]
 struct Name {
     text: &'static str,
@@ -21,7 +22,8 @@ macro_rules! name {
     };
 }
 
-/// Raw values from the request head. They are escaped when the line is written, because a reload may change the format.
+/// Raw values from the request head. They are not escaped until the line is written, because escaping depends on the
+/// log format, and a reload may change the format while the request is in progress.
 #[derive(Debug)]
 pub(super) struct RequestText {
     text: Vec<u8>,

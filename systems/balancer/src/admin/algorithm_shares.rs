@@ -25,7 +25,8 @@ pub(super) fn name(algorithm: Algorithm, replicas: usize) -> &'static str {
     ALGORITHMS.iter().find(|(_, other)| *other == used).map_or("", |(name, _)| name)
 }
 
-/// Caches the shares for the current set of replicas, because building a table blocks the core for milliseconds.
+/// Caches the shares for the current set of replicas, because building an algorithm's lookup table blocks the core for
+/// milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct AlgorithmShares {
     names: Vec<Box<str>>,

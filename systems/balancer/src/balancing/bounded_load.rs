@@ -15,7 +15,8 @@ pub struct Load {
     pub waiting: u32,
     /// The maximum number of requests in flight.
     pub max: u32,
-    /// The fraction of its share that the replica receives during slow start, relative to [`FULL_WEIGHT`].
+    /// The replica's weight. It is below [`FULL_WEIGHT`] during slow start, and the replica then receives
+    /// proportionally fewer requests.
     pub weight: u32,
 }
 
@@ -23,8 +24,8 @@ impl Load {
     /// A load with no requests and a limit of zero.
     pub const NONE: Self = Self { in_flight: 0, waiting: 0, max: 0, weight: FULL_WEIGHT };
 
-    /// Returns the number of requests in flight or queued. Queued requests are included, because otherwise the
-    /// replicas' speed, and not the keys, would determine where a burst of requests goes.
+    /// Returns the number of requests in flight or queued. If queued requests were not counted, the speed of the
+    /// replicas would determine where a burst of requests goes. The keys should determine that.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.in_flight + self.waiting
@@ -40,8 +41,8 @@ impl Load {
 /// Returns the highest load that a replica may have once one more request is placed. `members` is the number of
 /// replicas, and `total` is the number of requests that they already have.
 ///
-/// The bound is the mean load including the new request, times `factor` (in thousandths), rounded up. A factor of 0
-/// disables the bound.
+/// The mean load, including the new request, is multiplied by `factor` and rounded up. `factor` is in thousandths. A
+/// factor of 0 disables the bound.
 #[must_use]
 pub fn mean_bound(total: u32, members: usize, factor: u32) -> u32 {
     if factor == 0 || members == 0 {

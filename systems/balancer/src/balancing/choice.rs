@@ -16,7 +16,7 @@ pub const JUMPS_MAX: u32 = 16;
 pub enum ChoiceReason {
     /// The replica owns the key and is under its bound.
     Owner,
-    /// The owner is at its bound. The key was rehashed this many times, and the chosen replica owns the result.
+    /// The owner is at its bound. The key was rehashed this many times, and the chosen replica owns the rehashed key.
     Jumped(u32),
     /// The replica is the less loaded of two random replicas.
     TwoChoices,

@@ -97,7 +97,7 @@ impl CoreView {
         self.is_expecting = is_expecting;
     }
 
-    /// Whether a request should wait if no replica is available.
+    /// Whether requests should be queued, rather than rejected, while no replica is available.
     pub(crate) fn is_expecting(&self) -> bool {
         self.is_expecting
     }

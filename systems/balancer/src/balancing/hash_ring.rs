@@ -81,7 +81,7 @@ fn digest(value: u64) -> u64 {
 pub struct HashRing {
     pair: HashPair,
     slots: Box<[Option<ReplicaIndex>; SLOTS]>,
-    /// The replica that holds each server number, starting with number 1.
+    /// Maps server numbers to replicas. The first element belongs to server number 1.
     numbers: Vec<Option<ReplicaIndex>>,
     /// The number of request ids that hash to each slot.
     requests: Box<[u64; SLOTS]>,
@@ -113,7 +113,8 @@ impl HashRing {
         true
     }
 
-    /// Frees a replica's slots. For each virtual server, this method clears the replica's first slot along the probe sequence.
+    /// Frees a replica's slots. For each of the replica's virtual servers, this method follows the probe sequence and
+    /// clears the first slot that the replica owns.
     pub fn leave(&mut self, replica: ReplicaIndex) {
         let Some(number) = self.numbers.iter().position(|owner| *owner == Some(replica)) else { return };
         self.numbers[number] = None;

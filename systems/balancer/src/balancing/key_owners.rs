@@ -1,7 +1,8 @@
 //! Maps keys to the replicas in rotation, using the configured algorithm.
 //!
-//! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building a table is
-//! expensive, so it is deferred until the next lookup. For example, ten replicas that leave together cause only one rebuild.
+//! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building the lookup
+//! table is expensive, so the rebuild is deferred until the next lookup. For example, ten replicas that leave together
+//! cause only one rebuild.
 
 use super::hash_ring::{HashPair, HashRing};
 use super::key::{Key, mix};
@@ -25,7 +26,8 @@ pub enum Algorithm {
     Maglev,
     /// The consistent-hash ring of 512 slots, for compatibility with other programs.
     Slots512(HashPair),
-    /// The less loaded of two random replicas, ignoring the key. It balances best when affinity is not needed.
+    /// Chooses the less loaded of two random replicas and ignores the key. This balances best, but requests with the
+    /// same key may go to different replicas.
     TwoChoices,
 }
 

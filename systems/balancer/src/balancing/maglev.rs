@@ -3,7 +3,7 @@
 //!
 //! A lookup is one read regardless of the number of members, and the members' shares differ by at most one entry. When
 //! a member leaves, nearly all other keys keep their owners. Filling the table takes up to about 12 steps per entry, or
-//! a few milliseconds, so it is done only when the members change.
+//! a few milliseconds, so the table is rebuilt only when the members change.
 
 use super::key::{Key, mix};
 use crate::replica_id::ReplicaIndex;
@@ -65,7 +65,7 @@ impl Permutation {
         Self { replica, next, step }
     }
 
-    /// Takes the first free entry of the permutation. There must be one.
+    /// Assigns the member the first free table entry in its permutation. The table must have a free entry.
     fn take_entry(&mut self, entries: &mut [ReplicaIndex]) {
         while entries[self.next] != FREE {
             self.next = (self.next + self.step) % ENTRIES;

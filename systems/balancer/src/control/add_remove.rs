@@ -14,8 +14,8 @@ pub const BODY_MAX: usize = 64 * 1024;
 /// overwhelm the machine.
 pub const REPLICAS_MAX: usize = 1024;
 
-/// A generated name contains the current millisecond, and only 1,000 names exist for each millisecond. After this many
-/// attempts to find unused names, the generator moves on to the next millisecond.
+/// A generated name contains the current millisecond, and only 1,000 names exist for each millisecond. A large request
+/// can use up those names, so after this many attempts the generator uses the next millisecond instead.
 const NAMES_TRIED: u64 = 2000;
 
 /// The replicas that a request selects: their number, and optionally some of their names.

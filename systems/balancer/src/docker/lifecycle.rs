@@ -57,7 +57,8 @@ impl Engine {
             }
             Step::Create(container) => self.on_created(container, &call, cx),
             Step::InspectConflict(container) => self.on_name_conflict(container, &call, cx),
-            // If the removal failed, the next create call reports the error.
+            // The status of the removal is not checked. If the removal failed, the create call below fails too and
+            // reports an error.
             Step::RemoveConflict(container) => {
                 self.create(NewContainer { is_name_cleared: true, ..container.clone() }, cx);
             }

@@ -83,8 +83,8 @@ pub(super) struct Client {
     pub(super) is_body_sent: bool,
     pub(super) tried: [ReplicaIndex; ATTEMPTS_MAX],
     pub(super) attempts: usize,
-    /// A retry may use the replicas in the first `attempts_forgiven` entries of `tried` again, for example because
-    /// those replicas may have been replaced since.
+    /// The number of entries at the start of `tried` that a retry does not have to avoid. For example, those replicas
+    /// may have been replaced since they were tried.
     pub(super) attempts_forgiven: usize,
     pub(super) upstream: Option<ConnId>,
     /// The client's input is left unread until [`Client::resume`].
@@ -93,7 +93,7 @@ pub(super) struct Client {
     pub(super) is_read_closed: bool,
     /// The replica in whose queue the request is waiting, if any.
     pub(super) queued_for: Option<ReplicaIndex>,
-    /// Identifies the current wait, so that stale queue entries can be recognized.
+    /// The ticket of the request's current queue entry. An entry for this client that has another ticket is stale.
     pub(super) ticket: u64,
     pub(super) received_at: Instant,
     /// The access log entry of the request, if it is logged.
@@ -102,8 +102,8 @@ pub(super) struct Client {
     pub(super) probe_at: Option<Instant>,
     /// When the current phase times out.
     pub(super) deadline: Instant,
-    /// Tracks how much of the proxy's output has been read: by the replica during the request, and by the client during
-    /// the response.
+    /// Tracks how much of the proxy's output the receiver has read. The receiver is the replica while the request is
+    /// sent, and the client while the response is sent.
     pub(super) reading: Reader,
     /// When the timer fires. This is never later than `deadline` or `probe_at`.
     pub(super) timer_at: Option<Instant>,

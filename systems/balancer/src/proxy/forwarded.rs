@@ -1,8 +1,9 @@
 //! The forwarding headers: `X-Forwarded-*`, `Forwarded` and `Via`.
 //!
 //! Any client can send these headers, so their values are kept and extended only if they come from a trusted proxy.
-//! Otherwise they are replaced. Applications rely on these headers to learn the URL scheme and the public host name. A
-//! TLS-terminating proxy knows both, but the balancer behind that proxy does not.
+//! Otherwise they are replaced. A trusted proxy's values must be kept, because applications read the URL scheme and the
+//! public host name from them. A TLS-terminating proxy knows the scheme and the host name, but the balancer behind that
+//! proxy does not.
 
 use crate::config::{ForwardedHeaders, Network};
 use machine::Address;
@@ -56,8 +57,9 @@ struct Origin<'a> {
 impl<'a> Origin<'a> {
     /// Finds the last entry that is not a trusted proxy, or the first entry if all are trusted.
     ///
-    /// If an entry has no valid address, all entries before it are ignored. `Forwarded` is ignored if `X-Forwarded-For` is present,
-    /// because a proxy that writes one header may pass the other through unchecked.
+    /// If an entry has no valid address, all entries before it are ignored. `Forwarded` is ignored if `X-Forwarded-For`
+    /// is present, because a proxy that writes only `X-Forwarded-For` may pass a client's forged `Forwarded` through
+    /// unchecked.
     fn find(fields: &Fields<'a>, trusted: &[Network]) -> Self {
         let has_for = fields.all("x-forwarded-for").any(|value| !value.is_empty());
         let header = if has_for { "x-forwarded-for" } else { "forwarded" };
@@ -133,7 +135,7 @@ pub(super) enum ProxyHeader {
 }
 
 impl ProxyHeader {
-    /// Returns the forwarding header that `field` is, if any.
+    /// Identifies `field` by its name. Returns `None` if it is not a forwarding header.
     #[inline]
     pub(super) fn of(field: &Field<'_>) -> Option<Self> {
         // The length is compared first, because it rules out most names.
@@ -243,8 +245,8 @@ fn write_list(
     }
 }
 
-/// Writes a single-valued header, such as the scheme, whose true value only the first proxy knows. The received value
-/// takes precedence over ours.
+/// Writes a header that has a single value, such as the scheme. Only the first proxy knows the true value, so a
+/// received value takes precedence over the balancer's own.
 fn write_single(
     writer: &mut HeadWriter<'_>,
     header: ProxyHeader,

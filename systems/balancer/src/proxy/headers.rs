@@ -43,8 +43,8 @@ pub(super) fn write_request(
             Some(header) if client.is_trusted && !field.value().is_empty() => received.note(header),
             Some(_) => {}
             None if field.name().len() == 4 && field.is("host") => {}
-            // A name that is spelled with `_` is dropped even if a trusted proxy sent it. Proxies never write that
-            // spelling themselves, but some pass it through from their clients.
+            // A forwarding header whose name is spelled with `_` instead of `-` is dropped even if a trusted proxy sent
+            // it. Proxies never write that spelling themselves, but some pass it through from their clients.
             None if is_of_proxy(field.name()) && (!client.is_trusted || field.name().contains(&b'_')) => {}
             None => writer.pass(field),
         }

@@ -35,7 +35,8 @@ impl Proxy {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         let Some(client) = self.clients.get_mut(conn) else { return ticket };
-        // A request that moves to another queue keeps its deadline. Time spent at a replica before a retry does not count.
+        // A request that moves to another queue keeps its deadline. A request that is queued again for a retry gets a
+        // new deadline.
         let is_moving = core::mem::replace(&mut client.phase, Phase::Queued) == Phase::Queued;
         client.queued_for = queued_for;
         client.ticket = ticket;

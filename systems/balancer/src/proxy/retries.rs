@@ -57,8 +57,9 @@ impl Proxy {
         match client.phase {
             Phase::Sent if can_retry(client, was_connected) && self.retry_budget.spend() => {
                 self.metrics.retries += 1;
-                // The replica may only have closed an idle connection. It then still has the client's session, so the
-                // second attempt may go to the same replica.
+                // The failure may only mean that the replica closed an idle pooled connection. In that case the replica
+                // is healthy and still has the client's session, so the second attempt is allowed to use the same
+                // replica.
                 if keeps_replica && client.attempts == 1 {
                     client.attempts_forgiven = 1;
                 }

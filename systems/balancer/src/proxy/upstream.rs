@@ -146,8 +146,8 @@ impl Proxy {
         self.finish_request(instance);
     }
 
-    /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because many
-    /// applications log a reset that arrives while they wait for a request.
+    /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because
+    /// many applications write a log message if an idle connection is reset.
     pub(super) fn end_upstream(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
@@ -175,7 +175,7 @@ impl Proxy {
         if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) {
             return Some(conn);
         }
-        // A new connection replaces this one, so the number of connections does not grow.
+        // Close the unusable connection. The caller opens a new one in its place, so the pool does not grow.
         self.end_upstream(conn, cx);
         None
     }

@@ -138,7 +138,8 @@ impl ReplicaRegistry {
             if !is_configured && (is_new || is_further) {
                 self.drain(index, now);
             } else if is_new {
-                // A reload has added the same address, so the replica stays and is checked until it is healthy.
+                // The same address is now also in the configuration, because a reload added it. The replica therefore
+                // stays and is checked until it is healthy.
                 self.stop(index, now);
             }
         }

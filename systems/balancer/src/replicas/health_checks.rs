@@ -31,8 +31,8 @@ impl ReplicaRegistry {
             self.on_check_failed(index, failure, now);
         } else if replica.checks.is_due(now) {
             let deadline = now + self.health_timeout;
-            // The connect deadline is later than the check's deadline, so that this function, and not the connection
-            // attempt, always detects a timeout.
+            // The connect deadline is later than the check's deadline, so a timeout is always detected by this function
+            // before the connection attempt itself times out.
             self.actions.push(Action::CheckHealth(replica.instance, address, deadline + config.interval));
             replica.checks.begin(now, deadline);
         }
@@ -199,8 +199,8 @@ impl ReplicaRegistry {
 /// Retries a failed check at `::1` if the replica is at `localhost`, because many applications listen on only one of
 /// the two loopback addresses.
 ///
-/// Returns `None` while the second check is pending. If both checks fail, returns the failure at `127.0.0.1`, unless a
-/// server responded at `::1`. In that case, returns the failure at `::1`.
+/// Returns `None` while the second check is pending. If both checks fail, returns one of the two failures: the failure
+/// at `::1` if a server responded there, and otherwise the failure at `127.0.0.1`.
 fn retry_on_ipv6_loopback(
     replica: &mut Replica,
     failure: CheckFailure,

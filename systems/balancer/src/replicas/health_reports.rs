@@ -71,7 +71,7 @@ impl ReplicaRegistry {
         Some(format!("no replica is healthy: {}", reasons.join("; ")))
     }
 
-    /// Logs that a replica which had served has exited or become unhealthy.
+    /// Logs that a previously serving replica has exited or become unhealthy.
     pub(super) fn report_death(&mut self, index: usize, why: &str) {
         let message = format!("{} is not healthy any more: it {why}", self.replicas[index].name);
         self.actions.push(Action::Warn(message));

@@ -162,8 +162,8 @@ impl ReplicaRegistry {
             self.replicas.push(replica);
         }
         self.import_addresses(state.addresses);
-        // If the previous balancer ran replicas as processes and this one does not, those processes are adopted only so
-        // that they can be stopped.
+        // If the previous balancer ran replicas as processes and this balancer uses another driver, the replica
+        // processes are adopted only so that they can be stopped.
         if !matches!(self.config.driver, Driver::Process { .. }) {
             for child in children {
                 let replica = self.insert("a replica of the previous driver", None, Instant::ZERO);
@@ -175,8 +175,8 @@ impl ReplicaRegistry {
         self.has_imported = true;
     }
 
-    /// Converts an exported replica. If a different driver from the configured one was running the replica, the replica
-    /// is started again.
+    /// Converts an exported replica. If the previous process ran the replica with a different driver, the replica is
+    /// started again with the configured driver.
     fn imported(&self, exported: ExportedReplica, index: ReplicaIndex) -> Replica {
         let mut address = exported.address.as_deref().map(parse_address);
         let mut replica = Replica::new(&exported.name, index, None, Instant::ZERO);

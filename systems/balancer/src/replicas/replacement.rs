@@ -8,8 +8,8 @@ use crate::replica_id::ReplicaInstance;
 use machine::{ChildEvent, ChildId, Instant, Signal};
 use std::time::Duration;
 
-/// A replica that dies after serving is replaced immediately, but replacements are rate-limited to an average of one
-/// per interval of this length.
+/// A replica that dies after serving is replaced immediately, but replacements are rate-limited. This is the minimum
+/// average time between two replacements of the same replica.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The burst allowance of the replacement rate limit, which permits twenty immediate replacements. An operator who
@@ -77,8 +77,8 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// Replaces a replica that had passed a check, without waiting for its requests. `mode` applies only to containers. A
-    /// process that is still running gets its stop signal.
+    /// Replaces a replica that has died after passing a health check. Its requests in flight are not drained first.
+    /// `mode` applies only to containers. A process that is still running gets its stop signal.
     pub(super) fn mark_dead(&mut self, index: usize, why: &str, mode: StopMode, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.last_error = Some(why.to_owned());

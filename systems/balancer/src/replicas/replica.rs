@@ -172,8 +172,8 @@ impl Replica {
         }
     }
 
-    /// Whether the replica may be listening on either `127.0.0.1` or `::1`. This is the case for a local replica for
-    /// which no IP address was specified.
+    /// Whether the balancer must try both `127.0.0.1` and `::1` to reach the replica. This applies to a local replica
+    /// unless its address was given as an IP address.
     pub(super) fn is_at_localhost(&self) -> bool {
         let is_number = matches!(self.written, Some(Address::Ip(_)));
         !is_number && matches!(&self.address, Some(Address::Ip(at)) if at.ip() == Ipv4Addr::LOCALHOST)

@@ -48,7 +48,7 @@ impl ReplicaRegistry {
         self.rollout.begins_at = self.rollout.begins_at.filter(|at| *at > now);
         let outdated =
             self.replicas.iter().enumerate().filter(|(_, replica)| self.rollout.is_outdated(replica));
-        // A replica that does not serve goes first, because its restart costs no capacity.
+        // Restart replicas that are not serving first, because restarting them does not reduce capacity.
         let Some((index, next)) = outdated.min_by_key(|(_, replica)| replica.state.is_available()) else {
             return;
         };

@@ -5,8 +5,8 @@
 //! removes only the addresses that differ from the previous configuration or lookup. Manual changes are therefore
 //! preserved.
 //!
-//! A replica whose address has disappeared is *obsolete*. An obsolete replica keeps serving until a replica that is not
-//! obsolete is serving, because the new address may be slow to respond or may never respond.
+//! A replica whose address has disappeared is *obsolete*. An obsolete replica stays in rotation until a non-obsolete
+//! replica is serving, because the new address may be slow to respond or may never respond.
 
 use super::{ReplicaRegistry, taken_names};
 use crate::config::Driver;
@@ -56,8 +56,8 @@ impl ReplicaRegistry {
         self.watched_names.retain(|name| !is_gone(&name.written));
     }
 
-    /// Removes obsolete replicas once another replica serves. An obsolete replica that is not serving is removed as soon as
-    /// another replica exists.
+    /// Removes obsolete replicas once a non-obsolete replica is serving. If an obsolete replica is not serving itself,
+    /// it is removed as soon as any non-obsolete replica exists.
     pub(super) fn drain_obsolete(&mut self, now: Instant) {
         let staying = || self.replicas.iter().filter(|replica| !replica.is_obsolete && !replica.is_leaving);
         let has_others = staying().next().is_some();

@@ -7,8 +7,8 @@ use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
-/// The body size in bytes. At `PACE` bytes per second, reading one buffered part of the body takes longer than the
-/// timeout for a pause within a body.
+/// The body size in bytes. A peer that reads `PACE` bytes per second needs longer than the body timeout to read the
+/// part of the body that the balancer has buffered.
 const BODY: usize = 600_000;
 const PACE: usize = 2_000;
 const LONG: Duration = Duration::from_secs(2_000);

@@ -231,7 +231,7 @@ fn a_rollout_pauses_while_the_new_command_fails() {
 }
 
 #[test]
-fn a_changed_replica_count_stays_held_back_after_an_upgrade() {
+fn a_changed_replica_count_is_not_applied_by_an_upgrade() {
     let new = upgraded_to(Config { replicas: 5, ..config() });
     assert!(new.held_back()[0].contains("replicas = 5 applies only at startup, and 2 exist"));
 }
