@@ -2,8 +2,9 @@
 //!
 //! Every core has an entry for every piece of data, and the cores share the bytes without copying them. Core 0 is the
 //! coordinator. It logs the entries, tracks which cores have tasks or results that refer to each entry, and instructs
-//! all cores to remove unreferenced entries. If the total size still exceeds the limit after that, core 0 has results
-//! evicted. If the data in memory exceeds its own limit, core 0 moves bytes to files and keeps their entries.
+//! all cores to remove unreferenced entries. If the total size still exceeds the limit after that, core 0 asks the
+//! cores to evict results that refer to data. A separate limit applies to the data in memory. When that limit is
+//! exceeded, core 0 moves the bytes of some entries to files.
 
 mod incoming;
 mod uses;
@@ -73,8 +74,8 @@ pub(crate) struct DataStore {
     pub outbox: VecDeque<(Option<CoreId>, Message, Option<Blob>)>,
     /// The entry that is being reassembled from log records during recovery.
     pub recovering: Option<IncomingData>,
-    /// The entries that the snapshot still has to write. They are written from the end of the list, and the number is
-    /// how many bytes of the last entry have been written already.
+    /// The entries that the snapshot still has to write. They are written starting at the end of the list. The second
+    /// field counts the bytes of the last entry that have already been written.
     pub unsaved: (Vec<DataId>, usize),
 }
 
@@ -256,7 +257,7 @@ impl DataStore {
         let is_wanted = |entry: &Entry| entry.need() != DataNeed::Fetched || entry.used + GRACE_PERIOD > now;
         let count = of_results.clone().count();
         let first = of_results.map(|(id, entry)| (is_wanted(entry), entry.used, *id)).min();
-        // Keep the last result however large it is, because its client may be about to fetch it.
+        // If only one result is left and its client may be about to fetch it, keep the result regardless of its size.
         let next =
             first.filter(|(is_wanted, ..)| self.bytes - going > bytes_max && (count > 1 || !is_wanted));
         let Some((_, _, id)) = next else {

@@ -1,8 +1,8 @@
 //! Dispatch: gives tasks to the workers that are connected to this core, and receives their results.
 //!
 //! Each worker has *room* for some number of tasks. In pull mode the worker requests tasks. In push and local mode the
-//! core tracks the worker's room itself. A core whose workers have room announces this to the other cores. If those
-//! cores have more tasks than their own workers can take, they lend tasks to the announcing core.
+//! core tracks the worker's room itself. A core whose workers have room announces this to the other cores. A core that
+//! has more tasks than its own workers can take then lends tasks to the announcing core.
 
 mod assignment;
 mod leases;

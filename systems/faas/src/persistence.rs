@@ -43,7 +43,7 @@ const DATA_CORE: CoreId = CoreId(0);
 /// The service fails tasks that no worker can run, but at most this many per event.
 const REFUSED_MAX: usize = 1000;
 
-/// How long an idempotency key is remembered, and how many a core remembers at most.
+/// How long an idempotency key is remembered, and the maximum number of keys per core.
 const KEY_TTL: Duration = Duration::from_secs(24 * 3600);
 const KEYS_MAX: usize = 1_000_000;
 
@@ -72,7 +72,7 @@ pub(crate) struct Store {
     idempotency_keys: Keys<Uuid>,
     pub log: Log,
     snapshot: Snapshot,
-    /// During recovery: `Options` and `Output` records, held until the `Task` or `Ended` record that they belong to.
+    /// Recovery holds each `Options` or `Output` record here until it reads the `Task` or `Ended` record that follows.
     options: UuidMap<(CallOptions, Arc<[DataId]>)>,
     outputs: UuidMap<(TaskOutput, Arc<[DataId]>)>,
 }

@@ -87,9 +87,9 @@ pub(crate) struct Tasks {
     bytes: Bytes,
     /// The counts since this process started.
     counts: Counts,
-    /// The counts from replaying the log. They can be lower than the counts that the previous process reported.
-    /// Prometheus would treat that drop as a reset to zero and count the recovered tasks a second time, so these counts
-    /// are left out of the metrics.
+    /// The counts from replaying the log, which are left out of the metrics. They can be lower than the counts that the
+    /// previous process reported. Prometheus would treat such a drop as a reset to zero, and would count the recovered
+    /// tasks a second time.
     recovered: Counts,
     /// The references from tasks to large arguments and results.
     pub data_uses: DataUses,

@@ -86,7 +86,7 @@ impl WorkerKinds {
         needs == Needs::default() || needs.are_met_by(&self.with_room[core.index()])
     }
 
-    /// If no connected worker can run a task, returns the reason and the time from which the task should be failed.
+    /// If no connected worker can run a task, returns the reason and the time at which to give up and fail the task.
     /// That time is `None` if a suitable worker has been seen before, in which case the task keeps waiting.
     ///
     /// The whole result is `None` if a worker can run the task, or if there are no workers at all.
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_needs_a_worker_with_its_python() {
+    fn a_task_needs_a_worker_with_the_same_python_version() {
         let mut known = WorkerKinds::new(2, false);
         assert_eq!(known.mismatch(needs("3.13")), None, "there is no worker yet");
         known.set(CoreId(1), kinds("3.11", true), Instant::ZERO);

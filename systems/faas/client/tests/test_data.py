@@ -29,7 +29,7 @@ def test_large_parts_list_buffers_first_and_then_bytes_in_reverse_order():
     loaded = data.loads(payload, [bytearray(each) for each in contents])
     assert loaded[0] == texts[0] and loaded[7] == texts[0] and loaded[2] == texts[1] and loaded[6] == texts[2]
     assert (loaded[1] == arrays[0]).all() and (loaded[5] == arrays[1]).all() and loaded[3:5] == ["small", b"small"]
-    loaded[1][0] = 7  # It can be written to.
+    loaded[1][0] = 7  # The loaded array is writable.
 
 
 def test_large_arguments_and_results(client, url, service):
@@ -46,7 +46,7 @@ def test_a_large_list_of_small_items_is_sent_as_separate_data(service):
     client = ringwise.Client(service.url)
     array, text, more = client.submit(lambda *values: values, numpy.ones(200_000), "a" * (1 << 20), words).result(60)
     assert array.sum() == 200_000 and len(text) == 1 << 20 and more == words
-    array[0] = 7  # It can be written to.
+    array[0] = 7  # The returned array is writable.
 
 
 def test_arguments_are_captured_at_submission(client):

@@ -112,7 +112,7 @@ def test_the_timeout_of_map_counts_from_its_call(ours, monkeypatch):
         next(results)
 
 
-def test_the_timeout_of_map_bounds_the_wait_for_room(ours, monkeypatch):
+def test_map_times_out_while_the_send_queue_is_full(ours, monkeypatch):
     monkeypatch.setattr(tasks, "WAITING_BYTES_MAX", -1)
     results = ours.map(abs, [1], timeout=0.1)
     with pytest.raises(concurrent.futures.TimeoutError):
@@ -137,7 +137,7 @@ def test_waits_time_out_while_a_future_is_running(executor, gate):
 
 
 @pytest.mark.skipif(sys.version_info < (3, 9), reason="ProcessPoolExecutor has no cancel_futures")
-def test_cancel_futures_spares_running_calls(executor, gate):
+def test_cancel_futures_does_not_cancel_running_calls(executor, gate):
     futures = []
     for _ in range(2):
         futures.append(executor.submit(wait_for, gate.name))

@@ -34,7 +34,7 @@ def test_local_modules_imported_inside_a_function_are_sent_with_it(client, tmp_p
 
         return shop.prices.Price(x).gross()
 
-    for rate in (2, 3):  # Two programs, with modules of the same names.
+    for rate in (2, 3):  # Simulate two programs whose modules have the same names.
         place = tmp_path / str(rate)
         (place / "shop").mkdir(parents=True)
         (place / "shop/__init__.py").write_text("")

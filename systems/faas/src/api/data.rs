@@ -129,8 +129,9 @@ impl Api {
         }
     }
 
-    /// Handles data that has become durable. `core` is the core that received the upload. If that is this core,
-    /// responds to the upload. Any other core gets a message from the store instead.
+    /// Handles data that has become durable. `core` is the core that received the upload. If the upload arrived on this
+    /// core, this method responds to it. Otherwise it does nothing, because the store notifies the receiving core with
+    /// a message.
     pub(super) fn on_data_stored(&mut self, id: DataId, core: CoreId, cx: &mut impl Context) {
         if core == cx.core() {
             self.on_data_added(id, cx);

@@ -26,10 +26,11 @@ const WAIT_MAX_S: f64 = 60.0;
 /// No more results are added once a response reaches this many bytes. The next request gets the rest.
 const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Limits on the work in one event: the number of questions that this core answers as an owner, and the number of
-/// timed-out clients that it responds to. The second limit is lower, because an answer sends one message, whereas a
-/// response sends one message to each owner.
+/// The maximum number of questions about its own tasks that this core answers in one event.
 const ANSWERS_MAX: usize = 1000;
+
+/// The maximum number of timed-out clients that this core responds to in one event. It is lower than `ANSWERS_MAX`,
+/// because each response also sends a message to every owner, whereas an answer is a single message.
 const RESPONSES_MAX: usize = 16;
 
 /// Identifies a question by the core that received the request and a number assigned by that core.
@@ -138,8 +139,8 @@ impl Api {
 
     /// Sends the available results for a question. Returns `false` if there is nothing to send.
     ///
-    /// If the first result must be read from a file, the answer waits for that read. A later result that must be read
-    /// from a file is left for the client's next request.
+    /// Some results must be read from a file. If the answer would begin with such a result, the answer waits for the
+    /// read. Otherwise that result is left for the client's next request.
     fn answer(&mut self, id: QuestionId, store: &mut Store, cx: &mut impl Cx) -> bool {
         let Some(question) = self.questions.received.get_mut(&id) else { return false };
         let (mut results, mut is_stalled) = (Vec::new(), false);

@@ -13,9 +13,11 @@ use core::time::Duration;
 use machine::CoreId;
 use web::Request;
 
-/// The maximum number of tasks in one cancellation request, and in one message to the core that owns them. Messages are
-/// kept small because the owner may have to send a further message for each task that it cancels.
+/// The maximum number of tasks in one cancellation request.
 const CANCEL_MAX: usize = 10_000;
+
+/// The maximum number of tasks in one cancellation message to the core that owns them. Messages are kept small because
+/// the owner may have to send a further message for each task that it cancels.
 const CANCEL_STEP: usize = 1000;
 
 impl Api {

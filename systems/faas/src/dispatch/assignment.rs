@@ -50,9 +50,9 @@ impl Dispatcher {
                     workers.values().any(|worker| worker.room(None) > 0),
                     workers.values().any(|worker| worker.can_run(needs)),
                 );
-                // Stop if a suitable worker exists and all workers are merely busy. Otherwise the task needs another
-                // kind of worker, so `pass_next` skips or fails it to keep it from blocking the tasks of other
-                // functions.
+                // If all workers are busy and one of them could run the task, stop until a worker has room. Otherwise
+                // the task needs a different kind of worker. `pass_next` then skips or fails the task, so that it does
+                // not block the tasks of other functions.
                 if (can_wait && !has_room) || !store.pass_next(has_room, cx) {
                     return;
                 }

@@ -13,8 +13,8 @@ use std::collections::{BTreeSet, VecDeque};
 /// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, a core announces room only when its workers could take at least `1 / ANNOUNCED_PART` as
-/// many tasks as they already hold. Announcing after every task would wake two cores each time, and the workers have
+/// While all slots are busy, a core announces room only if the room is at least the number of tasks that its workers
+/// hold, divided by this constant. Announcing after every task would wake two cores each time, and the workers have
 /// enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
@@ -35,9 +35,9 @@ struct Announced {
     left: u32,
     /// The kinds of the workers that had room.
     kinds: BTreeSet<WorkerKind>,
-    /// This core has returned a task to the other core since the announcement. The next announcement then counts only
-    /// free slots, and not room for reserve tasks. Workers hold only short tasks in reserve, so a long task would
-    /// otherwise be lent and returned forever.
+    /// Whether this core has returned a borrowed task to the other core since the announcement. The next announcement
+    /// then counts only free slots, and not room for reserve tasks. Workers hold only short tasks in reserve, so a long
+    /// task would otherwise be lent and returned forever.
     is_refused: bool,
 }
 

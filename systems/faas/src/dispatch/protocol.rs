@@ -84,8 +84,8 @@ pub const PAYLOAD_MAX: usize = 30 * 1024 * 1024;
 /// The maximum size of a body, in bytes: a function, a payload and their metadata.
 pub const BODY_MAX: usize = 2 * PAYLOAD_MAX + 1024 * 1024;
 
-/// The maximum size of a part, in bytes. The size is a compromise: on a 5 MB/s link, one part delays other frames by 50
-/// ms, and the part headers add only one byte per 30,000 bytes of content.
+/// The maximum size of a part, in bytes. The size is a compromise between latency and overhead. On a 5 MB/s link, one
+/// part delays other frames by 50 ms. The part headers add only one byte per 30,000 bytes of content.
 pub const PART_MAX: usize = 256 * 1024;
 
 /// The maximum number of tasks, reports or acknowledgements per frame, so that one frame cannot occupy a core for long.

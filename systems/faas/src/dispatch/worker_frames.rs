@@ -165,7 +165,8 @@ impl Dispatcher {
             }
             AttemptEnd::Returned { reason, message } => {
                 // The report lists the data that the worker lacks. Remove that data from `known_data`, so that it is
-                // sent again. Do this whatever the reason is, because a worker whose disk was full reports `SlotLost`.
+                // sent again. This is not limited to `NeedsData`, because a worker that lacks data due to a full disk
+                // reports `SlotLost`.
                 for id in &*data {
                     worker.known_data.remove(id);
                 }

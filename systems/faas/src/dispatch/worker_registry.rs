@@ -50,7 +50,7 @@ pub(crate) struct Worker {
     assigned: u64,
     /// When the worker last sent something, or last went from idle to busy.
     pub(super) last_seen: Instant,
-    /// The buffered bytes of an incomplete frame at the last heartbeat check.
+    /// How many bytes of an incomplete frame were buffered at the last heartbeat check.
     pub(super) unread_bytes: usize,
     /// The number of tasks that the worker has finished.
     pub done: u64,
@@ -205,8 +205,8 @@ impl Worker {
         self.leases.contains_key(&attempt)
     }
 
-    /// Returns a lost worker's leases in the order of assignment, and a count. Only that many leases at the front of
-    /// the list may have started.
+    /// Returns a lost worker's leases in the order of assignment, and how many tasks at the front of that list the
+    /// worker may have started.
     pub(super) fn into_leases(self) -> (Vec<(Attempt, Lease)>, usize) {
         let mut leases: Vec<_> = self.leases.into_iter().collect();
         leases.sort_unstable_by_key(|(_, lease)| lease.order);

@@ -2,9 +2,9 @@
 //!
 //! The core that receives data sends it to core 0, which logs it. Once the data is durable, core 0 sends it to all
 //! cores, including any that may have just removed it. The other cores therefore hold only durable data, and every core
-//! eventually has all of it. An upload is acknowledged, and a result that refers to the data is completed, only after
-//! the data is durable. If core 0 removes data that another core has just started to use, that core sends the data back
-//! to core 0.
+//! eventually has all of it. The data must be durable before its upload is acknowledged, and before a task can end with
+//! a result that refers to it. If core 0 removes data that another core has just started to use, that core sends the
+//! data back to core 0.
 
 use super::record::Record;
 use super::{AfterCommit, DATA_CORE, Store};
@@ -90,7 +90,8 @@ impl Store {
         }
     }
 
-    /// Handles core 0's removal of data. If this core has started to use the data in the meantime, sends it back.
+    /// Handles core 0's removal of data. If this core has started to use the data in the meantime, it sends the data
+    /// back to core 0.
     pub(crate) fn on_data_removed(&mut self, id: DataId, has_file: bool, cx: &mut impl Context) {
         let need = self.tasks.data_uses.need(&id);
         if need == DataNeed::None {
@@ -193,8 +194,8 @@ impl Store {
         }
     }
 
-    /// Recovers a piece of data on core 0. The other cores get it from core 0, so that there is only one copy in
-    /// memory.
+    /// Recovers a piece of data on core 0. The other cores do not recover data from the log. They get it from core 0,
+    /// so that there is only one copy in memory.
     pub(super) fn recover_data(&mut self, id: DataId, length: u64, offset: u64, bytes: &[u8]) {
         if self.core == DATA_CORE
             && let Some(bytes) = add_piece(&mut self.data.recovering, id, (length, offset), bytes)

@@ -4,9 +4,9 @@
 //! Data is logged first, so nothing is lost if a file cannot be written. The log refers to a file only once the file is
 //! durable, and from then on snapshots contain only the reference.
 //!
-//! A core may start to use data while core 0 is removing it. Normally that core sends its copy of the bytes back to
-//! core 0, but it has no copy if the data is in a file. The file is therefore kept until every core has confirmed the
-//! removal.
+//! A core may start to use data while core 0 is removing it. Normally the core that uses the data sends its copy of the
+//! bytes back to core 0, but there is no such copy if the data is in a file. The file is therefore kept until every
+//! core has confirmed the removal.
 
 use super::record::Record;
 use super::{DATA_CORE, Store};
@@ -40,7 +40,8 @@ pub(super) struct DataFiles {
     writer: Writer,
     /// Files that are being read, and for which cores.
     reading: BTreeMap<DataId, Vec<CoreId>>,
-    /// Data read from files, cached while it is referenced, so that many slow clients share one copy.
+    /// A cache of the data that was read from files. An entry stays while its bytes are in use, so that many slow
+    /// clients share one copy.
     read: BTreeMap<DataId, Blob>,
     removed: BTreeMap<DataId, RemovedFile>,
 }

@@ -2,8 +2,8 @@
 //!
 //! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore
 //! proposes its least recently used functions for eviction to all cores, including itself. Each core replies with the
-//! proposed functions that it still needs. Until it receives the outcome, it rejects calls to the remaining proposed
-//! functions. No task is ever left without its function.
+//! proposed functions that it still needs. Until a core learns which functions were evicted, it rejects calls to the
+//! proposed functions that it did not claim. No task is ever left without its function.
 
 use super::record::Record;
 use super::{AfterCommit, Store};
@@ -21,7 +21,7 @@ const STEP_PART: usize = 64;
 /// An upper bound on the time that a newly registered function takes to reach the other cores.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Functions that this core wants to remove, and the answers of all cores so far.
+/// An eviction round in progress, with the functions that this core has proposed and the replies so far.
 #[derive(Debug)]
 pub(super) struct Removal {
     functions: Vec<u128>,

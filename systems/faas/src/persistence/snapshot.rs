@@ -13,8 +13,8 @@ use core::time::Duration;
 use machine::{Context, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
-/// A snapshot starts once the log has grown by this many bytes since the last snapshot began. If twice the size of the
-/// stored tasks and data is larger, the log must grow by that much instead.
+/// The minimum growth of the log between two snapshots, in bytes. The log must also have grown by at least twice the
+/// size of the stored tasks and data.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// The maximum number of tasks written per step.

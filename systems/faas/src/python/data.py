@@ -126,7 +126,9 @@ class Writer:
         if name in written:
             return name
         while name in self.untaken:
-            self.wait()  # Otherwise the worker would delete the new file along with the old one.
+            # An earlier result has a file of this name. Wait until the worker has taken that file, because the worker
+            # would otherwise delete the new one.
+            self.wait()
         os.makedirs(self.place, mode=0o700, exist_ok=True)
         with open(os.path.join(self.place, name), "wb") as file:
             written.add(name)
@@ -147,7 +149,7 @@ class Writer:
             self.untaken = {name for name in self.untaken if os.path.exists(os.path.join(self.place, name))}
 
     def wait(self) -> None:
-        """Waits for the worker to take the files. A slot must do this before it exits, because exiting deletes them."""
+        """Waits for the worker to take the files. A slot must wait before it exits, because its exit deletes them."""
         until = time.monotonic() + TAKEN_SECONDS_MAX
         while self.untaken and time.monotonic() < until:
             time.sleep(0.005)

@@ -16,7 +16,7 @@ logs: Any = logging
 
 
 class Main(types.ModuleType):
-    """The `__main__` module during a call. It lets a process pool find the program's definitions by name."""
+    """The `__main__` module during a call. It lets a process pool find the client program's definitions by name."""
 
     def __init__(self, function: Any) -> None:
         super().__init__("__main__")

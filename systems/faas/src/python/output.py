@@ -85,7 +85,8 @@ class Output:
             except ValueError:  # The stream was closed or detached.
                 is_whole = False
         if not is_whole:
-            self.open()  # The task's streams may wrap ours and close them when they are collected.
+            # The task's own streams may wrap the slot's streams, and would close them when garbage-collected.
+            self.open()
         size = os.lseek(PRINTED, 0, os.SEEK_END)  # Code that reopened /dev/stderr has its own file offset.
         is_over = raws[0].left < 0 or raws[1].left < 0
         return max(size, self.most + 1) if is_over else size

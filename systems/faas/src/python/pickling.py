@@ -133,7 +133,7 @@ def loads(data: Any) -> Any:
     except Unloadable:
         raise
     except Exception as error:
-        # dill uses its own name for the builtins module.
+        # dill cannot help with a missing module, except `__builtin__`, which is dill's name for `builtins`.
         if dill is None or (isinstance(error, ModuleNotFoundError) and error.name != "__builtin__"):
             raise
         return dill.loads(data)

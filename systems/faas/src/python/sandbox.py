@@ -17,7 +17,8 @@ class Sandbox:
         self.mounts: list[str] = config.get("mounts") or config.get("mount") or []
         self.restrictions: set[str] = set()
         self.remarks: list[str] = []
-        self.open_places: list[str] = []  # If slots get the capability to read any file, these paths confine them.
+        # If slots get the capability to read any file, they are confined to these paths.
+        self.open_places: list[str] = []
 
     def set_up(self) -> str | None:
         """Sets up the sandbox. Returns an error message if functions must not run on this machine, or else None."""

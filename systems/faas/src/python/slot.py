@@ -46,7 +46,8 @@ def called(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
 def interrupt(*_: Any) -> None:
     """Raises KeyboardInterrupt, as Python's default SIGINT handler does.
 
-    `asyncio.run` replaces and restores the handler only if it is the default one, and that takes a third of its time.
+    If the default handler is installed, `asyncio.run` spends a third of its time replacing and restoring it. Installing
+    this handler instead avoids that cost.
     """
     raise KeyboardInterrupt
 
@@ -181,7 +182,8 @@ class Slot:
                 self.writer.forget_taken()
                 self.state.restore(self.writer.untaken)
             except BaseException:
-                os.kill(os.getpid(), signal.SIGKILL)  # The worker does not count this against the queued tasks.
+                # The slot cannot be reused. The worker does not count this kill as a failure of the queued tasks.
+                os.kill(os.getpid(), signal.SIGKILL)
 
     def call(self, task: Task) -> Ended:
         if self.decimal is not None:
@@ -241,14 +243,14 @@ class Slot:
         limit = self.exceeded_limit(error)
         if limit:
             message, traceback = f"{message} ({limit})", traceback + f"({limit})\n".encode()
-            with contextlib.suppress(Exception):  # The class may be user code.
+            with contextlib.suppress(Exception):  # A user-defined exception class may raise here.
                 error = limits.annotated(error, limit)
         return Ended(FAILED, RAISED, message, pickled_error(error, pickler), ran, traceback)
 
     def exceeded_limit(self, error: BaseException) -> str:
         try:
             return limits.exceeded(error, self.config, self.restrictions, not self.state.noted.isdisjoint(FORKS))
-        except Exception:  # The attributes of the error may be user code.
+        except Exception:  # Reading the error's attributes may run user code, which may raise.
             return ""
 
     def with_limit(self, message: str, error: BaseException) -> str:
@@ -258,7 +260,8 @@ class Slot:
     def renew_cpu_limit(self) -> None:
         now = time.monotonic()
         if now < self.cpu_check_at:
-            return  # Even on all cores, the slack cannot have been used up yet.
+            # Too little time has passed to use up `CPU_SLACK_SECONDS`, even if tasks ran on all cores.
+            return
         used = time.process_time()
         if used + self.cpu > self.cpu_until:
             self.cpu_until = used + self.cpu + CPU_SLACK_SECONDS

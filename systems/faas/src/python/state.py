@@ -158,7 +158,8 @@ def settings() -> Iterator[Setting]:
 def noted_settings() -> Iterator[tuple[str, Setting]]:
     """Yields the settings that can only be read through the kernel or libc.
 
-    Each comes with the name of the function that changes it, so that it is read only if a task called that function.
+    Each setting comes with the name of the function that changes it. The setting then has to be read only if a task
+    called that function.
     """
     place = partial(locale._setlocale, locale.LC_ALL)  # type: ignore[attr-defined]
     yield "_setlocale", (place, place)
@@ -192,7 +193,7 @@ class State:
         # Copy the values, because a getter may return the very object that a task mutates.
         self.values = [copied(get()) for get in self.getters]
         self.noted_values = [get() for _, (get, _) in self.noted_settings]
-        self.noted: set[str] = set()  # The functions that were called.
+        self.noted: set[str] = set()  # The names of the state-changing functions that the task called.
         self.libraries = Libraries()
         self.random = peek(id(random._inst) + object.__basicsize__ + 4)
         self.seeded = self.random.raw

@@ -83,7 +83,7 @@ def find_maker(fields: Sequence[Any]) -> str | None:
 def maker(fields: Sequence[Any]) -> str:
     """Guesses which other Python version created code that this version has rejected.
 
-    The result is never this version, even though the code may really be corrupt code from this version.
+    The result never names the running version, although the code could be corrupt bytecode from that version.
     """
     found = LAYOUTS.get(len(fields), "")
     if len(fields) == 16 and is_of_310(fields):

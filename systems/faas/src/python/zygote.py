@@ -34,7 +34,8 @@ from .slot import LOG, Slot
 from .state import empty
 
 LINE_MAX = 4000  # Short enough that a write to a pipe is atomic.
-COMMANDS, EVENTS = 502, 503  # The original stdin and stdout, out of reach of preloaded modules.
+# The original stdin and stdout are moved to these descriptors, so that preloaded modules do not use them.
+COMMANDS, EVENTS = 502, 503
 READ = 64 * 1024
 
 

@@ -146,7 +146,7 @@ impl Tasks {
         for _ in 0..EXPIRE_MAX {
             let (oldest, since) = *self.ended.tasks.first_key_value()?.1;
             let (until, count) = (since + limits.result_ttl, self.ended.tasks.len());
-            // Keep the last result however large it is, because its client may be about to fetch it.
+            // If only one result is left, keep it regardless of its size, because its client may be about to fetch it.
             let is_full = count > limits.results_max || (self.bytes.ended > limits.bytes_max && count > 1);
             let id = if until <= now {
                 oldest

@@ -108,7 +108,7 @@ impl Tasks {
     }
 
     /// Returns how many attempts would count towards the task's limit after a restart. An attempt that is currently
-    /// leased is excluded, because its lease would end only as a result of the restart.
+    /// leased is excluded, because a task should not lose an attempt to a restart of the service.
     pub(crate) fn attempts_used(&self, id: Uuid) -> u32 {
         let Some(item) = self.queue_key(id) else { return 0 };
         let is_leased = matches!(self.queue.state(item), Some(State::Leased(_)));

@@ -36,7 +36,7 @@ pub(super) struct SlotPool {
     /// Connections of slots that have not sent their first record.
     unidentified: Vec<ConnId>,
     waiting: VecDeque<AssignedTask>,
-    /// When a slot last finished a task or ended, or the first task began to wait.
+    /// The last time that a slot finished a task, a slot ended, or a task arrived while no other task was waiting.
     last_progress: Instant,
     launches: u64,
     secrets: Rng,

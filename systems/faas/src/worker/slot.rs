@@ -23,8 +23,8 @@ const SIGXFSZ: i32 = 25;
 /// How long a process may take from its fork to its first record.
 const START_MAX: Duration = Duration::from_secs(30);
 
-/// How long the worker waits for a process to exit after its connection has closed, and for a connection to close after
-/// its process has exited. This is long enough that a process that is exiting normally on a busy machine is not killed.
+/// When a slot ends, its process exits and its connection closes, in either order. After one of these events, the
+/// worker waits this long for the other. The wait is long enough for a process to exit normally on a busy machine.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The initial and maximum backoff before restarting a slot that failed to start.
@@ -219,7 +219,7 @@ impl Slot {
         }
     }
 
-    /// Whether its process is gone and its last output was read.
+    /// Whether the slot's process is gone, and its output has been read to the end or the wait for that output is over.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         let is_silent = self.conn.is_none() || self.gone.is_some_and(|gone| gone + LINGER <= now);
         self.stage == Stage::Ending && self.gone.is_some() && is_silent

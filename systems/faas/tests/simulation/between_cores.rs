@@ -156,7 +156,7 @@ fn tasks_do_not_bounce_between_cores_while_their_worker_is_busy() {
 }
 
 #[test]
-fn tasks_wait_for_the_worker_with_their_python() {
+fn tasks_wait_for_a_worker_with_the_same_python_version() {
     let mut played = Played::new(3, 2, Limits::default());
     let [_, new] = ["3.11.7", "3.13.0"].map(|python| played.worker(python));
     let function = played.register(Some("3.13"));

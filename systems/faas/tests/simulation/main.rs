@@ -97,8 +97,8 @@ fn broken_runtime_guarantees_are_detected() {
     }
 }
 
-/// After a power cut, attempt numbers may be reused, so only its session identifies a result as late. This test checks
-/// that the scenario covers that case: it must fail if late results carry the current session.
+/// After a power cut, attempt numbers may be reused, so a late result can be recognized only by its session. This test
+/// checks that the scenario covers that case: it must fail if late results carry the current session.
 #[test]
 fn late_result_that_carries_the_current_session_is_detected() {
     let run = |seed: &u64| {

@@ -264,7 +264,8 @@ class Client(concurrent.futures.Executor, Owner):
     def _wait_for(self, futures: list[TaskFuture[Any]]) -> None:
         """Waits until the futures are done and their callbacks have returned."""
         if current_queue() is not None:
-            return  # A callback would wait for itself.
+            # The caller is a callback in a background thread. Waiting for that same callback would deadlock.
+            return
         for future in futures:
             # The callbacks of a cancelled future run in the thread that cancelled it, which may be this one.
             while future in self._unfinished and not future.cancelled():

@@ -23,8 +23,8 @@ LOG = logging.getLogger("ringwise")
 # How long requests are retried while a service that has responded before is unavailable. A restart with a large log
 # takes several seconds.
 AWAY_SECONDS_MAX = 60.0
-# The minimum timeout of one attempt, in addition to any time that the service was asked to wait. An attempt gets longer
-# if more of `AWAY_SECONDS_MAX` remains.
+# The minimum timeout of one attempt, in addition to any time that the service was asked to wait. If more of the retry
+# period (`AWAY_SECONDS_MAX`) remains than this minimum, the remaining time is used as the timeout instead.
 ANSWER_SECONDS_MIN = 10.0
 # A connection that has been idle for longer than this is reopened before use. The server may have closed it, and the
 # client would otherwise find out only after sending the request.
@@ -98,8 +98,8 @@ class Connection:
         `room_max`, and is then returned to the caller.
 
         Raises NoServiceError once the service has been unreachable, silent or `UNAVAILABLE` for `away_max`. If
-        `reconnects` is false, the first network error raises it. Raises ServiceError instead of retrying if
-        `is_wanted()` returns false.
+        `reconnects` is false, NoServiceError is raised at the first network error. Raises ServiceError instead of
+        retrying if `is_wanted()` returns false.
         """
         away_max = AWAY_SECONDS_MAX if away_max is None else away_max
         answer_min = ANSWER_SECONDS_MIN if answer_min is None else answer_min

@@ -58,9 +58,10 @@ class DataStore:
             return self.supported
 
     def add(self, content: Any) -> tuple[Data, int]:
-        """Returns the `Data` for these bytes, and the bytes of memory newly used (0 if the store had them already)."""
+        """Returns the `Data` for `content`, and how much memory was added, in bytes (0 if it was already stored)."""
         size, owner = memoryview(content).nbytes, getattr(content, "obj", content)
-        # Look for a stored copy first. Comparing with `startswith` is 20 times faster than hashing, unlike `==`.
+        # Look for a stored copy first. Comparing the bytes with `startswith` is 20 times faster than hashing them.
+        # Comparing them with `==` would not be that fast.
         for each in list(self.contents.values()):
             if len(each.content) == size and (each.content is owner or each.content.startswith(content)):
                 return each, 0

@@ -1,4 +1,4 @@
-"""Sends the source of local modules that are imported inside a function's body, and so only when it runs."""
+"""Sends the source of local modules that a function imports inside its body. Those imports run only on the worker."""
 
 from __future__ import annotations
 

@@ -103,7 +103,7 @@ class Calls:
 
     def cancel(self) -> None:
         """Cancels the remaining tasks, which are unwanted after an error, a timeout or a `break` by the caller."""
-        # Cancel in reverse order, so that a slot that becomes free does not start the next task.
+        # Cancel the last task first. If a running task were cancelled first, its slot would start the next queued task.
         for future in reversed(self.futures):
             future.cancel()
         if self.progress:

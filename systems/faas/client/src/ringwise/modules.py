@@ -20,7 +20,8 @@ cloudpickle: Any = importlib.import_module("cloudpickle")
 
 # cloudpickle's registry of modules to pickle by value is global to the process.
 _LOCK = threading.RLock()
-# Hold the lock across a fork. Otherwise another thread might hold it, and that thread does not exist in the child.
+# Hold the lock across a fork. Otherwise another thread might hold the lock during the fork. That thread does not exist
+# in the child, so the lock would never be released there.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_LOCK.acquire, after_in_parent=_LOCK.release, after_in_child=_LOCK.release)
 _OURS = {"__main__", "cloudpickle", "ringwise"}

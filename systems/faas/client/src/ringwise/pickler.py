@@ -41,7 +41,7 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             size = {"maxsize": value.cache_info().maxsize}  # Python 3.8 has no `cache_parameters`.
             parameters = value.cache_parameters() if hasattr(value, "cache_parameters") else size
             return functools.lru_cache(**parameters), (value.__wrapped__,)
-        if kind is functools.cached_property:  # It has a lock before Python 3.12.
+        if kind is functools.cached_property:  # Before Python 3.12, it holds a lock that cannot be pickled.
             return kind, (value.func,), {"attrname": value.attrname}
         reduced = super().reducer_override(value)
         if kind is types.FunctionType and reduced is not NotImplemented:

@@ -81,7 +81,7 @@ def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:
         seen[id(part)] = part  # Keep the part alive, so that no other object reuses its id.
         try:
             pickler.dumps(part)
-        except Exception:  # noqa: BLE001 (any code may run there)
+        except Exception:  # noqa: BLE001 (pickling can run arbitrary code)
             inner = _culprit(part, depth - 1, seen) if depth else ""
             return f"{inner} in {name}" if inner else f"{name} ({type(part).__name__})"
     return ""
@@ -96,7 +96,7 @@ def _parts(value: Any) -> Iterator[tuple[str, Any]]:
         for name, cell in zip(value.__code__.co_freevars, value.__closure__ or ()):
             try:
                 yield f"`{name}`", cell.cell_contents
-            except ValueError:  # It has no value yet.
+            except ValueError:  # The closure variable has no value yet.
                 pass
         yield from ((f"a default of `{value.__name__}`", part) for part in value.__defaults__ or ())
     elif isinstance(value, dict):

@@ -1,8 +1,8 @@
 """Sends functions to the service. Small functions are registered once, and the others are sent with each call.
 
 A function is sent with each call if its variables hold large data, which is then transferred like a large argument.
-Once a program has registered a hundred functions, each further function is also sent with each call. This bounds the
-registrations of a loop that changes a function's variables, and so creates a new function on every iteration.
+Once a program has registered a hundred functions, each further function is also sent with each call. A loop that
+changes a function's variables creates a new function on every iteration, and would otherwise register all of them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from .pickling import PickledCall, PickledFunction, guarded
 from .unchanged import is_same, used_by
 
 REGISTERED_MAX = 100
-# A slot remembers the random number generator states of at most this many functions that are sent with each call.
+# For functions that are sent with each call, a slot keeps the states of their random number generators between calls.
+# It does so for at most this many functions.
 GENERATOR_STATES_MAX = 100
 
 

@@ -46,7 +46,7 @@ class States:
             except ServiceError:
                 self.paused_until = time.monotonic() + STATUS_PAUSE_SECONDS
                 return False
-            except BaseException:  # Ctrl-C leaves a response unread.
+            except BaseException:  # After Ctrl-C the response may be unread, so the connection cannot be reused.
                 self.connection.close()
                 raise
         return status == 200 and answer["status"] != "QUEUED"

@@ -25,8 +25,8 @@ BATCH_CALLS_MAX, BATCH_BYTES_MAX = 1000, 4 << 20
 KEPT_BYTES_MAX = 1 << 20
 # The most bytes that may be queued for sending. Beyond this, `map` blocks its caller.
 WAITING_BYTES_MAX = 128 << 20
-# How long a registration is retried while the service has no room for more functions. The time is short, because room
-# may never become free, and no other call is sent in the meantime.
+# How long a registration is retried while the service has no room for more functions. The time is short, because the
+# service may never have room, and because all other calls are blocked during the retries.
 FUNCTION_ROOM_SECONDS_MAX = 5.0
 # The maximum number of times that a task is sent. A service with `--store memory` loses its tasks on every restart.
 SENDS_MAX = 4
@@ -237,8 +237,8 @@ class Results(BackgroundQueue[Call]):
     # The durations of a long poll. When all other threads are already polling, the last thread uses the shorter
     # duration, so that it is soon free to pick up new tasks.
     wait_seconds_max, wait_seconds_last = 10.0, 0.1
-    # The pause before a second concurrent poll is started. A poll that is in flight may return during the pause, and a
-    # single poll can then cover both its remaining tasks and the new ones.
+    # The pause before a second concurrent poll is started. A poll that is in flight may return during the pause, and
+    # the next poll can then cover both the tasks that are still unfinished and the new tasks.
     pause_seconds = 0.002
 
     def __init__(self, service: Service, on_forgotten: Callable[[list[Call]], None]) -> None:
@@ -296,8 +296,8 @@ class Results(BackgroundQueue[Call]):
         try:
             return self._poll(calls, connection, wait, away_max=0.0)
         except NoServiceError:
-            # A proxy may end a long poll with 504 even though the service is up. Retry without the long wait, because
-            # only the failure of such a request shows that the service is down.
+            # A proxy may end a long poll with 504 even though the service is up. Poll again without waiting. The
+            # service counts as down only if that short poll fails too.
             away_max = max(0.0, began_at + transport.AWAY_SECONDS_MAX - time.monotonic())
             return self._poll(calls, connection, 0.0, away_max)
 

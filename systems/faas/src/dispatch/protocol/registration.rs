@@ -5,8 +5,8 @@ use super::{VERSION, VERSION_WITH_PARTS};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
-/// This bit of the restrictions field means that the worker supports [`VERSION_WITH_PARTS`]. It is safe to send to an
-/// older service, which takes it for a restriction that has no name and therefore never displays it.
+/// This bit of the restrictions field means that the worker supports [`VERSION_WITH_PARTS`]. The bit is safe to send to
+/// an older service. That service treats the bit as an unknown restriction and never displays it.
 const SPEAKS_PARTS: u16 = 1 << 15;
 
 /// How a worker gets its tasks.

@@ -133,7 +133,7 @@ impl SlotPool {
         self.zygote.python().is_some() && !self.is_shutting_down
     }
 
-    /// Returns the number of waiting tasks, less one for each slot that is about to be ready.
+    /// Returns the number of waiting tasks minus the number of slots that will soon be ready.
     fn excess(&self) -> usize {
         let coming = self.slots.iter().filter(|slot| slot.stage != Stage::Ready && slot.is_reliable());
         self.waiting.len().saturating_sub(coming.count())
