@@ -26,8 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of uncommitted assignments. This many assignments are enough to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// The maximum number of jobs that the leader skips in one pass over the queue. A job is skipped if no worker can take it.
-/// Skipping all jobs of one size counts as one skip. Skipping keeps a large job from blocking small ones.
+/// The maximum number of jobs that the leader skips in one pass over the queue. A job is skipped if no worker can take
+/// it. When the leader skips all jobs of the same size at once, they count as one job. Skipping keeps a large job from
+/// blocking small ones.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.
@@ -229,8 +230,8 @@ impl Leader {
                 "worker {number} stopped the job after two thirds of its lease without a leader"
             ));
         }
-        // A worker with a full disk reports no CPU and starts no jobs, so its unstarted jobs are reclaimed. The
-        // exception is an `at_most_once` job, because it could still start on that worker later.
+        // A worker with a full disk reports a CPU capacity of zero and starts no jobs, so its unstarted jobs are
+        // reclaimed. The exception is an `at_most_once` job, because it could still start on that worker later.
         let will_start =
             job.state == JobState::Assigned && (resources.cpu_milli > 0 || job.spec.at_most_once);
         if will_start || attempts.contains(&(job.id, job.attempt)) {
@@ -328,9 +329,9 @@ impl Leader {
         held.collect()
     }
 
-    /// Whether a job is still in its backoff after a lost worker or a failure. The wall clock can jump, so it is read
-    /// only once, to compute the remaining wait. That wait is capped at the full backoff. After that, this node's
-    /// monotonic clock is used.
+    /// Whether a job is still in its backoff after a lost worker or a failure. The wall clock can jump, so only the
+    /// first call for a job relies on it. That call computes the remaining wait, caps it at the full backoff, and
+    /// stores a deadline on this node's monotonic clock.
     fn is_backing_off(&mut self, clocks: Now, job: &Job) -> bool {
         let back_off = job.back_off();
         if back_off.is_zero() {

@@ -61,8 +61,8 @@ const TICK_EVERY: Duration = Duration::from_millis(100);
 /// nodes tick immediately.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
 
-/// The factor by which Raft's own heartbeats slow down while the cluster is idle. The factor also applies to the
-/// election timeout of up to 600 ms, and cannot be larger because a dead leader must be detected within 2 s.
+/// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout, which is up to
+/// 600 ms, grows by the same factor. The factor cannot be larger, because a dead leader must be detected within 2 s.
 const IDLE_SLOWDOWN: u32 = 3;
 
 /// The maximum number of rounds in [`Node::advance`] before it yields to other events.

@@ -245,7 +245,7 @@ struct JobModel {
 }
 
 #[test]
-fn under_random_entries_a_job_ends_once_and_by_its_last_attempt() {
+fn under_random_entries_a_job_ends_once_and_only_its_last_attempt_can_end_it() {
     for seed in 0..SEEDS {
         let mut rng = Seed::new(seed).stream("facts");
         let mut replica = Replica::default();

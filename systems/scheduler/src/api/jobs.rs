@@ -48,7 +48,7 @@ impl Api {
         };
         let kind = match request.to {
             Endpoint::Cancel => return node.request_change(cx.now(), request.id, Change::Cancelled { id }),
-            // A retry must include the last attempt's number, so the job is read first.
+            // The log entry for a retry must include the number of the job's last attempt, so the job is read first.
             Endpoint::Retry => ReadKind::Retry,
             Endpoint::Result => ReadKind::Result,
             _ => ReadKind::Job,

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The page stops waiting for an accepted job once it is missing from this many consecutive listings, because newer
-/// jobs must then have pushed the job off the list. A single listing proves nothing, since the listing may be older
-/// than the job.
+/// jobs must then have pushed the job off the list. One listing is not enough, because it may have been made before the
+/// job was accepted.
 const LISTS_MAX: u32 = 10;
 
 #[derive(Debug, Default)]

@@ -77,7 +77,7 @@ impl<P> OutgoingRequest<P> {
 #[derive(Clone, Debug)]
 pub(super) struct NodeResponse<P> {
     pub(super) purpose: P,
-    /// The status code. It is also 503 if no node responded.
+    /// The status code of the node's response, or 503 if no node responded.
     pub(super) status: u16,
     pub(super) media: String,
     /// The response headers that are forwarded to the client.

@@ -2,9 +2,9 @@
 //!
 //! The program text must not appear on the command line, which every user of the machine can read in the process list.
 //! The text is therefore written to a file in the job's directory. Every interpreter accepts a file, and some, such as
-//! `node` and Python's `multiprocessing`, need one. The supervisor that starts the process writes the file. A wrapper
-//! shell cannot write the file instead, because a shell drops environment variables whose names it considers invalid,
-//! such as `db.url`.
+//! `node` and Python's `multiprocessing`, need one. The supervisor that starts the process writes the file. Starting
+//! the program through a shell that writes the file would not work, because a shell drops environment variables whose
+//! names it considers invalid, such as `db.url`.
 
 use super::JobSpec;
 use machine::{Command, Limit, PipeKind};
@@ -48,8 +48,9 @@ impl JobSpec {
             limits: vec![
                 Limit::Isolated,
                 Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20),
-                // The CPU time limit is the declared number of CPUs, rounded up, times the job's time limit, plus one
-                // second. Only a job that uses more CPUs than it declared can reach the CPU time limit.
+                // `cpu` is the job's time limit multiplied by the number of CPUs that the job declared. That number is
+                // rounded up and a second is added, so a job can reach this limit only by using more CPUs than it
+                // declared.
                 Limit::Cpu(cpu + Duration::from_secs(1)),
             ],
         }

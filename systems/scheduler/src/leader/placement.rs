@@ -77,8 +77,8 @@ impl Candidate {
     }
 }
 
-/// Removes the leader from `workers`, unless it can take a job that no other worker can. A leader that gets no jobs is
-/// never full, so if it stayed in the list, the check that all workers are full would never succeed.
+/// Removes the leader from `workers` if another worker is at least as large. Such a leader would get no jobs and would
+/// never be full. If it stayed in the list, the check that all workers are full could never succeed.
 pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
         return;

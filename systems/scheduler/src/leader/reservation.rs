@@ -9,8 +9,8 @@ use crate::job::{JobSpec, Size};
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// How long jobs of one size may be overtaken before a worker is reserved for them. Workers are not reserved
-/// immediately, because a reservation leaves CPUs idle.
+/// How long smaller jobs may overtake the waiting jobs of a given size before a worker is reserved for that size.
+/// Workers are not reserved immediately, because a reservation leaves CPUs idle.
 pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 
 /// A job that is assigned to a worker or running on it.
@@ -22,7 +22,7 @@ pub(super) struct HeldJob {
     pub(super) size: Size,
 }
 
-/// The reserved workers. Each is stored with the worst-case time until it has room for the job that it is reserved for.
+/// The reserved workers. The value is the longest time that the large job may have to wait for room on that worker.
 #[derive(Debug, Default)]
 pub(super) struct Reservations(BTreeMap<u16, Duration>);
 

@@ -65,14 +65,14 @@ impl Node {
     /// Returns why this node's copy of the jobs may be incomplete, or `None` if it is usable. Requests that read the
     /// copy without asking the leader are refused with this reason.
     pub(crate) fn incomplete_reason(&self, now: Instant) -> Option<String> {
-        // While there is no leader, a node without data may be one of the founders of a new cluster without knowing it
-        // yet. A new cluster has no jobs, so that node's empty copy is complete.
+        // While there is no leader, a node without data may belong to a new cluster that has not formed yet. A new
+        // cluster has no jobs, so the node's empty copy is complete.
         let is_catching_up = self.raft.leader().is_some();
         self.minority_reason(now).or_else(|| self.joining_reason(now).filter(|_| is_catching_up))
     }
 
-    /// Logs each change in the standing of this node, and each peer that turns out to be foreign, which means that it
-    /// has another cluster's data or a different member list.
+    /// Logs each change in the standing of this node, and each peer that turns out to be foreign. A foreign peer has
+    /// another cluster's data or a different member list.
     pub(super) fn log_standing(&mut self, now: Instant) {
         let reason = self.joining_reason(now);
         // Do not log the brief period before a new cluster has formed.

@@ -155,8 +155,8 @@ impl Node {
         if is_up {
             self.raft.greet(node);
             self.proposals.send_all_again();
-            // The first leader of a new cluster cannot win until a majority is connected, so it campaigns again at each
-            // new link.
+            // The node that is configured as `first_leader` cannot win the first election until a majority is
+            // connected, so it starts a new election whenever a link comes up.
             let is_new = self.raft.term() <= 1 && self.raft.leader().is_none();
             if is_new && self.config.first_leader == Some(self.me.node) {
                 self.raft.campaign(now);

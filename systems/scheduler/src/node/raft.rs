@@ -28,7 +28,7 @@ impl Node {
     /// Proposes a change from any node to the Raft group. If the group rejects the change, the originating node resends it later.
     pub(super) fn propose(&mut self, now: Now, origin: Origin, change: Change) {
         // A stopping node announces its shutdown only once, and a restarted leader may have forgotten the announcement.
-        // A returned job therefore also marks its node as stopping.
+        // Only a stopping node returns jobs, so the leader also marks a node as stopping when that node returns a job.
         let is_stopping = matches!(change, Change::Stopping { .. } | Change::Returned { .. });
         if let Some(leader) = self.leader.as_mut().filter(|_| is_stopping) {
             leader.on_stopping(origin.node, origin.boot_id);

@@ -5,8 +5,8 @@
 //! result still needs a majority. A shutdown is therefore announced in the replicated log ([`Change::Stopping`]), so
 //! all nodes agree on the order of the announcements. From one node's point of view, the nodes that stay are those that
 //! announced a shutdown later or not at all. The node may leave immediately if the nodes that stay form a majority that
-//! includes the leader. This is safe however many nodes leave at once. The remaining nodes wait until no worker has a
-//! job.
+//! includes the leader. This is safe however many nodes leave at once. A node that does not meet this condition waits
+//! until no worker has a job.
 
 use super::{Node, Peer};
 use crate::config::NodeKind;
@@ -144,10 +144,11 @@ impl Node {
         let place = |(node, peer): &(u16, &Peer)| peer.stopping_position(*node, &self.store);
         let staying = alive.iter().filter(|each| place(each).is_none_or(|place| place > own));
         let staying: Vec<u16> = staying.map(|(node, _)| *node).collect();
-        // The leader must be among the nodes that stay. A leader that leaves before this node is about to transfer
-        // leadership, perhaps to this node.
+        // The leader must be among the nodes that stay. If the leader is due to leave before this node, it will soon
+        // transfer leadership, perhaps to this node.
         let is_led = self.raft.leader().is_some_and(|leader| staying.contains(&leader.0));
-        // A peer that still holds results needs a leader, from which it learns that those results are committed.
+        // Stay while a peer still holds results. That peer needs a leader to learn that its results are committed, and
+        // a leader needs a majority.
         let has_result = |(_, peer): &(u16, &Peer)| {
             peer.heartbeat.as_ref().is_some_and(|(_, heartbeat)| !heartbeat.attempts.is_empty())
         };

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_name_times_and_why_the_job_waits() {
+    fn row_shows_the_job_name_times_and_waiting_reason() {
         let waits =
             json!({"id": "1", "state": "accepted", "name": "a&b", "accepted_at": 0, "waits": "no room"});
         let html = job_rows(&[waits], true);

@@ -13,9 +13,9 @@ const ENDED_MAX: usize = 50_000;
 /// The approximate maximum size of all jobs, in bytes. The oldest ended jobs are removed to stay within it.
 const BYTES_MAX: usize = 512 << 20;
 
-/// Nodes reject new jobs while unfinished ones use this many bytes, which leaves the rest of `BYTES_MAX` for results.
-/// This limit is enforced by the API and not by the state machine, because replaying an old log must give the same
-/// result as before.
+/// Nodes reject new jobs while unfinished jobs use at least this many bytes. This leaves the rest of `BYTES_MAX` for
+/// results. This limit is enforced by the API and not by the state machine, because the state machine must still accept
+/// every job when it replays a log that was written without this limit.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
 /// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. This limit is

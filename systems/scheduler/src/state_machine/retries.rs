@@ -64,7 +64,8 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// Requeues a job whose worker is shutting down and never started it, as if it had not been assigned.
+    /// Requeues a job as if it had not been assigned. This applies when the job's worker shuts down before starting the
+    /// job.
     pub(super) fn give_back(&mut self, at: AppliedEntry, by: (u32, u16)) -> ApplyResult {
         if self.state != JobState::Assigned || !self.is_last_attempt(by) {
             return ApplyResult::Stale;

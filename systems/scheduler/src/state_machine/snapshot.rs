@@ -1,5 +1,5 @@
-//! Snapshots of the job store. They are written in parts to this node's disk, or sent whole to a node that is too far
-//! behind.
+//! Snapshots of the job store. A snapshot is either written to this node's disk in parts, or sent in one piece to a
+//! node that is too far behind.
 
 use super::JobStore;
 use super::entry::{from_bytes, to_bytes};

@@ -11,10 +11,10 @@ use crate::state_machine::CANCELLED;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal};
 
-/// How many times the streams are checked after the process has exited, before they are closed. All descendants are
-/// killed with the process, so a stream stays open only if it was passed to another process or a descendant cannot be
-/// killed. The limit is a number of checks and not a duration, because time also passes while the worker is stalled and
-/// cannot read the streams.
+/// After the process has exited, the worker checks its streams for EOF at most this many times, and then closes them.
+/// All descendants are killed with the process, so a stream stays open only if it was passed to another process or a
+/// descendant cannot be killed. The limit is a number of checks and not a duration, because time also passes while the
+/// worker is stalled and cannot read the streams.
 const STREAM_CHECKS_MAX: u32 = 50;
 /// The minimum interval between two checks.
 const STREAM_CHECK_EVERY: Duration = Duration::from_millis(100);

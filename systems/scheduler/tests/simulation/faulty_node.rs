@@ -25,7 +25,7 @@ pub(crate) enum Defect {
 pub(crate) struct FaultyConfig {
     pub(crate) config: Config,
     pub(crate) defect: Defect,
-    /// The member lists of nodes that do not use the one in `config`.
+    /// Per-node member lists, which override the member list in `config`.
     pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
 }
 

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 const SEEDS: u64 = 16;
 
-/// The number of machines. The cluster consists of the first three or five machines. If it has three, the other four
-/// machines have no data, yet they form a majority of a member list that names all seven.
+/// The number of machines. The cluster consists of the first three or five machines. A cluster of three leaves four
+/// machines without data. Those four form a majority if they are given a member list that names all seven.
 const MACHINES: u16 = 7;
 
 const ACTIONS: usize = 24;
@@ -155,8 +155,9 @@ impl Operator {
         self.cluster.leader().filter(|_| self.rng.below(2) == 0).unwrap_or(any)
     }
 
-    /// Restarts about half of the machines with the same random member list. The list names a majority of the cluster,
-    /// including node 0, because nodes without data that list only each other would form a new cluster, which is correct behaviour.
+    /// Restarts about half of the machines with the same random member list. The list always names a majority of the
+    /// cluster, including node 0. Otherwise it might name only nodes without data, and those nodes would correctly form
+    /// a new cluster.
     fn change_lists(&mut self) {
         let mut list: Vec<u16> = (0..MACHINES).collect();
         if self.rng.below(2) == 0 {

@@ -52,7 +52,7 @@ fn without_faults_every_job_succeeds_at_its_first_attempt() {
 }
 
 #[test]
-fn under_all_faults_a_job_ends_once_and_by_its_last_attempt() {
+fn under_all_faults_a_job_ends_once_with_the_result_of_its_last_attempt() {
     for_seeds(SEEDS, |seed| {
         let first = run(seed, all_faults(), BrokenGuarantees::none(), Defect::None)
             .unwrap_or_else(|why| panic!("{why}"));
