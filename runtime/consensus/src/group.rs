@@ -241,8 +241,8 @@ impl Group {
             election_tick: election,
             heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // The library requires our random timeout to be below this bound. The longest one is that of a reluctant
-            // node, which is a little over 6 times `election`.
+            // The library requires our random timeout to be below this bound. A reluctant node has the longest timeout,
+            // a little over 6 times `election`.
             max_election_tick: 8 * election,
             applied,
             max_size_per_msg: self.config.message_max as u64,
@@ -408,8 +408,8 @@ impl Group {
     /// Reports that the link to `node` is down and that messages in flight are lost.
     ///
     /// The kernel closes a dead process's connections immediately, so a failed link often means that `node` has
-    /// crashed. If `node` was the leader, the local node therefore shortens its wait for an election, and starts
-    /// granting votes to other nodes.
+    /// crashed. So if `node` was the leader, the local node starts an election sooner, and starts granting votes to
+    /// other nodes.
     pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
         if let Some(membership) = &mut self.membership {
@@ -505,9 +505,9 @@ impl Group {
     /// Records are not returned as effects. They are passed to the `log` callback, which must append each record to the
     /// core's log and return the position after that record.
     ///
-    /// While the disk is full (`StorageEvent::DiskFull`), nothing can be logged. Do not call this method then, and pass
-    /// no input except [`on_logged`](Self::on_logged). The other nodes continue without this one. After a disk failure,
-    /// the same applies until the process exits.
+    /// While the disk is full (`StorageEvent::DiskFull`), nothing can be logged. During that time, do not call
+    /// `effects`, and report no event to the group except through [`on_logged`](Self::on_logged). The other nodes
+    /// continue without this node. After a disk failure, the same applies until the process exits.
     #[must_use]
     pub fn effects(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> Vec<Effect> {
         if self.identity_error().is_some() {

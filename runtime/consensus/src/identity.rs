@@ -21,9 +21,10 @@ pub(crate) struct Identity {
 pub(crate) struct Cluster {
     /// The cluster's initial voters, ordered by node number.
     pub(crate) founders: Vec<MemberId>,
-    /// A random number that the first founder generates. The token is needed for clusters whose data was written
-    /// without an identity. Their founders all have incarnation 0, so two such clusters can have the same `founders`.
-    /// In such a cluster, the other nodes store 0 here until they receive the token.
+    /// A random number that the first founder generates. It distinguishes clusters whose data was written before
+    /// identities were stored. All founders of such a cluster have incarnation 0, so `founders` alone can be equal for
+    /// two different clusters. In such a cluster, every node except the first founder stores 0 here until it receives
+    /// the token.
     pub(crate) token: u64,
 }
 

@@ -273,8 +273,8 @@ impl Message {
 /// The size in bytes of a context, which identifies a read index request.
 pub(crate) const CONTEXT: usize = 8;
 
-/// Returns whether `entries` are well-formed and continue from `index` and `log_term`, with consecutive indexes and
-/// non-decreasing terms up to `term`.
+/// Returns whether `entries` are well-formed and can follow the entry at `index`, whose term is `log_term`. Their
+/// indexes must be consecutive, and their terms must neither decrease nor exceed `term`.
 fn follows(log_term: u64, index: u64, entries: &[Entry], term: u64) -> bool {
     let mut before = (log_term, index);
     entries.iter().all(|entry| {

@@ -17,7 +17,8 @@ const VERSION: u8 = 2;
 /// A log record of a group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// The hard state and new entries of one step. The entries replace all entries from their first index onwards.
+    /// The hard state and new entries of one step. The new entries replace all stored entries from the index of the
+    /// first new entry onwards.
     Step { hard: Option<Hard>, entries: Vec<Entry> },
     /// A piece of a snapshot from the leader, starting at `offset`. Once all `total` bytes are present, the snapshot
     /// replaces all earlier entries.

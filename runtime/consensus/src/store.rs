@@ -89,7 +89,7 @@ impl Store {
         Ok(())
     }
 
-    /// Appends entries, replacing all entries from their first index onwards.
+    /// Appends entries. They replace all stored entries from the index of the first new entry onwards.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = eraftpb::Entry>) {
         for entry in entries {
             if entry.index <= self.trimmed.0 {

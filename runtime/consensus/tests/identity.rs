@@ -190,7 +190,7 @@ fn node_catches_up_after_its_old_disk_is_put_back() {
 }
 
 #[test]
-fn data_without_identity_keeps_the_first_node_list_it_is_started_with() {
+fn node_list_is_stored_at_the_first_startup_on_data_without_identity() {
     let mut network = Network::without_identity(1);
     let committed = network.groups[&1].committed();
     network.groups.clear();

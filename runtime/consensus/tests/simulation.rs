@@ -124,7 +124,7 @@ fn detects_injected_bugs() {
 }
 
 #[test]
-fn stopping_leader_transfers_leadership_within_two_heartbeats() {
+fn leader_that_shuts_down_transfers_leadership_within_two_heartbeats() {
     for_seeds(30, |seed| {
         let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
         let leader = |world: &Simulation<ReplicatedList>| {

@@ -1,7 +1,8 @@
 //! Creates (founds) a new cluster, refuses data from other clusters, and replaces members that have lost their disks.
 //!
 //! A node with an empty disk cannot know whether it has voted before. It therefore generates a random member ID, stores
-//! the ID, and sends [`Hello`] messages until the node is a voter and knows a leader. There are two possible outcomes:
+//! the ID, and keeps sending [`Hello`] messages until it is a voter and knows a leader. There are two possible
+//! outcomes:
 //!
 //! - **All** nodes report empty disks and the same node list. The node with the lowest number then founds a cluster of exactly these
 //!   member IDs. A majority would not be enough: the remaining nodes could hold the data of an existing cluster.
@@ -109,7 +110,8 @@ impl Membership {
         }
     }
 
-    /// Returns the cluster to found, if this node has the lowest number and no node belongs to a cluster yet.
+    /// Returns the new cluster that this node should create, if this node has the lowest number and no node belongs to
+    /// a cluster yet.
     fn cluster_to_found(&self) -> Option<Cluster> {
         let (first, others) = self.nodes.split_first()?;
         if self.cluster_id.is_some() || node_id(self.identity.member) != Some(*first) {
@@ -251,8 +253,8 @@ impl Group {
         }
         let Some(theirs) = hello.cluster else { return };
         match &membership.identity.cluster {
-            // A node that is not a founder joins only after a `Hello` from a leader. Any other single peer could itself
-            // have been started with the data of another cluster.
+            // A node that is not a founder joins only after a `Hello` from a leader. A `Hello` from a single follower
+            // is not enough, because that follower may have been started with the data of another cluster.
             None if hello.is_leader || theirs.founders.contains(&self.id) => self.enter_cluster(theirs),
             None => return,
             Some(ours) if ours.token == 0 && theirs.token != 0 => membership.set_cluster(theirs),

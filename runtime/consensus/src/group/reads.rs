@@ -14,7 +14,8 @@ pub(crate) struct Reads {
     next_context: u64,
     waiting: Vec<ReadId>,
     in_flight: Option<Request>,
-    /// Confirmed reads, each batch with the index that must be applied before it is served.
+    /// Batches of reads that the leader has confirmed. Each batch is stored with the log index that must be applied
+    /// before its reads are served.
     confirmed: VecDeque<(u64, Vec<ReadId>)>,
 }
 

@@ -32,8 +32,9 @@ pub(crate) struct Reported {
 }
 
 impl Group {
-    /// Runs the ticks that are due. After a long pause, it runs only as many ticks as fit in one election timeout. The
-    /// messages that are waiting in the sockets are then received before a second timeout can expire.
+    /// Runs the ticks that are due. After a long pause of the process, this runs at most the ticks of one election
+    /// timeout. The node can then read the messages that queued up during the pause before a second election timeout
+    /// expires.
     pub(crate) fn catch_up(&mut self, now: Instant) {
         self.time.now = self.time.now.max(now);
         let tick = self.tick().as_nanos().max(1) as u64;
@@ -66,7 +67,8 @@ impl Group {
             .derive("try", self.time.timeouts)
             .stream("patience")
             .below(min_ticks);
-        // Stay above the minimum, because other nodes ignore vote requests until their own minimum timeout has passed.
+        // Add half a heartbeat to the minimum timeout. Other nodes ignore vote requests until the minimum timeout has
+        // passed for them too, so an election at exactly the minimum could be too early.
         let ticks = min_ticks + u64::from(TICKS_PER_HEARTBEAT) / 2 + draw;
         let ticks = if self.config.is_reluctant { 3 * ticks } else { ticks };
         self.raft().raft.set_randomized_election_timeout(ticks as usize);

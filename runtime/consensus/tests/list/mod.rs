@@ -95,7 +95,7 @@ impl Service for ReplicatedList {
 
     fn on_recover(&mut self, event: Recovered<'_>) {
         match event {
-            // The first part is the group's record, and the second is the whole list.
+            // The first snapshot part is the group's record, and the second part is the whole list.
             Recovered::SnapshotPart(part) if self.parts == 0 => {
                 self.group.on_replay(part).expect("a valid record")
             }
