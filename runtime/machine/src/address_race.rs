@@ -28,7 +28,7 @@ pub struct AddressRace {
 impl AddressRace {
     /// Plans an attempt for each address in `found`. If a local address `from` is given, only addresses of its family
     /// (IPv4 or IPv6) are used. The two address families alternate, beginning with the family of the first address, so
-    /// that a broken family costs only one delay.
+    /// that a dial is delayed by only one attempt if all addresses of one family are unreachable.
     #[must_use]
     pub fn new(found: &[SocketAddr], from: Option<SocketAddr>, deadline: Instant) -> Self {
         let mut families = [VecDeque::new(), VecDeque::new()];
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn failure_starts_the_next_attempt_and_refused_is_reported_over_other_errors() {
+    fn failure_starts_the_next_attempt_and_a_refusal_takes_precedence_over_other_errors() {
         let mut race = race("::1 10.0.0.1 ::2", None, 5000);
         for reason in [DisconnectReason::Exhausted, DisconnectReason::Refused, DisconnectReason::Unreachable]
         {

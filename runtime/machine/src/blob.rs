@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slices_share_and_nest() {
+    fn slice_of_a_slice_shares_the_buffer() {
         let blob = Blob::from(b"hello world".to_vec());
         let world = blob.slice(6..11);
         assert_eq!(&world[..], b"world");

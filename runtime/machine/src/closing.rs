@@ -1,8 +1,8 @@
 //! Decides how long a connection keeps sending buffered output after the service has closed it.
 //!
-//! The timeout is based on progress: a slow reader receives all output, and a peer that stops reading is reset. No
-//! event is raised when the peer acknowledges bytes, so the reactor and the simulator poll each closing connection and
-//! pass its progress to [`Closing::next_step`].
+//! The timeout is based on progress: a slow reader receives all output, and a peer that stops reading gets a connection
+//! reset. No event is raised when the peer acknowledges bytes, so the reactor and the simulator poll each closing
+//! connection and pass its progress to [`Closing::next_step`].
 
 use crate::time::Instant;
 use core::time::Duration;

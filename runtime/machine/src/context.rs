@@ -210,9 +210,9 @@ pub trait Context {
         None
     }
 
-    /// Returns how many more bytes can be sent to `core` before back-pressure applies. A service that sends many
-    /// messages without being prompted by input should check this value first. When it reaches 0, the service should
-    /// send the remaining messages later, from a timer.
+    /// Returns how many more bytes can be sent to `core` before back-pressure applies. Back-pressure only stops the
+    /// reading of sockets, so a service that sends many messages on its own initiative should check this value first.
+    /// When it reaches 0, the service should send the remaining messages later, from a timer.
     fn core_queue_free(&self, core: CoreId) -> usize;
 
     /// Schedules `on_timer` after at least the given delay. Replaces any pending timer with the same id.

@@ -118,7 +118,8 @@ pub struct Tls {
 pub struct Dial {
     /// The address to connect to.
     pub to: Address,
-    /// The local address to bind to. The kernel chooses the port, and also the address if this is `None`.
+    /// The local address to bind to. The kernel chooses the port. If this is `None`, the kernel chooses the IP address
+    /// too.
     pub from: Option<SocketAddr>,
     /// The TLS settings, or `None` for plain TCP.
     pub tls: Option<Tls>,
@@ -217,8 +218,8 @@ pub enum Limit {
     /// after the child exits, even those that left its process group. [`Signal::Kill`] kills them immediately.
     Isolated,
     /// The child's standard output and standard error go to this program's standard error, unless they are pipes. A hot
-    /// upgrade keeps the old process supervisor. If that supervisor is from a release without this option, it discards
-    /// the output until the program is restarted.
+    /// upgrade keeps the old process supervisor. If that supervisor is from a release without this option, the output
+    /// of children is discarded until this program is restarted.
     StandardError,
 }
 

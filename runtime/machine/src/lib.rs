@@ -72,7 +72,8 @@ pub const READ_SLACK: usize = 256 * 1024;
 
 /// The maximum number of [messages](Context::send) that one event should send.
 ///
-/// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues.
-/// The real runtime still delivers messages beyond the limit. If exceeding it were fatal, a client could terminate the
-/// program by sending many requests at once. A simulation made by `Simulation::new` asserts this bound.
+/// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues. The
+/// real runtime does not enforce the limit, and delivers all messages. If exceeding the limit were fatal, a client
+/// could terminate the program by sending many requests at once. A simulation made by `Simulation::new` asserts this
+/// bound.
 pub const FANOUT_MAX: usize = 4096;

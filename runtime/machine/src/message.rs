@@ -9,9 +9,12 @@
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 0..4 | length of the archive alone, little-endian, without padding: rkyv finds an archive's root from its end |
+//! | 0..4 | length of the archive, little-endian |
 //! | 4..8 | flags: 1 = a blob travels with this message |
 //! | 8..16 | reserved, zero |
+//!
+//! The length excludes the header and the padding. It must be exact, because rkyv locates an archive's root object by
+//! counting back from the archive's end.
 
 use rkyv::api::{access_with_context, serialize_using};
 use rkyv::bytecheck::CheckBytes;

@@ -79,8 +79,8 @@ impl Metrics {
         self.entries.push(Entry { name: name.into(), help, value: Value::Spread(Box::new(value.clone())) });
     }
 
-    /// Adds a distribution of the `recent` values. `all` must hold every value since startup. The exported count and
-    /// sum are taken from `all`, because Prometheus requires that they never decrease.
+    /// Adds the histogram `recent`, which holds only recent values. The histogram `all` must hold every value since
+    /// startup. The exported count and sum are taken from `all`, because Prometheus requires that they never decrease.
     pub fn recent_histogram(
         &mut self,
         name: impl Into<Cow<'static, str>>,

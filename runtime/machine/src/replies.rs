@@ -15,8 +15,9 @@ use std::collections::BTreeMap;
 pub struct Replies {
     /// Connections with open requests.
     open: BTreeMap<ConnId, Open>,
-    /// The first ticket of the next queue that is created. A connection's queue is dropped whenever it is idle, and
-    /// this counter keeps its next queue from reusing a ticket. A duplicate reply therefore matches no slot and is
+    /// The ticket number at which a newly created reply queue starts. A connection's queue is dropped whenever it has
+    /// no pending replies, and is created again for the next request. This counter ensures that the new queue does not
+    /// reuse the tickets of the old queue. A duplicate reply to an old request therefore matches no slot and is
     /// ignored.
     next: u64,
     is_shutting_down: bool,

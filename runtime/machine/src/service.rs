@@ -43,7 +43,7 @@ pub trait Service: Sized + 'static {
     /// may wait briefly for another core to finish publishing.
     const CAUSAL_DELIVERY: bool = false;
 
-    /// Whether a core with many busy clients may sleep for up to 150 µs without being woken, so that it handles their
+    /// Whether a core with many busy clients may ignore wake-ups for up to 150 µs, so that it can then handle their
     /// input in one batch.
     ///
     /// This saves CPU time when requests are cheap, but adds up to 150 µs at each core that a request visits. The
@@ -212,7 +212,7 @@ pub trait Service: Sized + 'static {
     fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// Called when a shutdown begins. Listeners have already stopped accepting. `by` is the deadline for finishing
-    /// pending work. The program exits right after it, even if work remains.
+    /// pending work. The program exits right after that deadline, even if work remains.
     ///
     /// By default, every connection is closed after its buffered output is sent, and the core reports completion. A
     /// service with pending work, such as requests that other cores will answer, should instead call

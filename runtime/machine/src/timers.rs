@@ -24,7 +24,7 @@ pub struct Timers {
 #[derive(Clone, Copy, Debug)]
 struct Deadline {
     at: Instant,
-    /// The deadline of the timer's heap entry, which is never later than `at`.
+    /// The time stored in the timer's heap entry. That time is never later than `at`.
     queued: Instant,
 }
 

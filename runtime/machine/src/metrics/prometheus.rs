@@ -77,7 +77,7 @@ impl Metrics {
     }
 }
 
-/// If the metric is a time, returns its name in seconds and the unit in which it is counted.
+/// If the metric is a duration, returns the name under which it is exported in seconds, and its original unit.
 fn in_seconds(name: &str) -> Option<(String, &'static TimeUnit)> {
     let (stem, total) = name.strip_suffix("_total").map_or((name, ""), |stem| (stem, "_total"));
     TIME_UNITS
