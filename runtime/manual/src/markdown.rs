@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_is_a_row() {
+    fn an_option_is_rendered_as_a_table_row() {
         let port = Arg::new("port").long("port").short('p').value_name("PORT");
         check(
             port.clone().help("Where it listens").default_value("1"),
