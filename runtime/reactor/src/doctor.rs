@@ -94,7 +94,8 @@ pub(crate) fn refused(setup: CoreSetup) -> ExitError {
         .into()
 }
 
-/// Raises the soft limit on open files to the hard limit, and returns it. Child processes keep the original limit.
+/// Raises the soft limit on open files to the hard limit, and returns the new limit. Child processes keep the original
+/// limit.
 ///
 /// # Errors
 /// Returns the error of setrlimit(2). The limit is then unchanged.
@@ -106,8 +107,8 @@ pub fn raise_open_files() -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
-/// Raises the soft limit on locked memory as far as possible. Executors check only the soft limit, even if a capability
-/// allows the process to lock more.
+/// Raises the soft limit on locked memory as far as possible. This is needed even if a capability allows the process to
+/// lock more than the limit, because executors check only the soft limit.
 ///
 /// # Errors
 /// Returns the error of setrlimit(2). The limit is then unchanged.

@@ -1,6 +1,6 @@
 //! Hot upgrade: a new process of the same program replaces the running one without disturbing clients or child
-//! processes. Both processes share the listening sockets, in which new connections queue, and both own the children
-//! until the old process exits.
+//! processes. Both processes share the listening sockets, so new connections wait in the same accept queues. Both
+//! processes also own the child processes until the old process exits.
 //!
 //! The old process starts the new one ([`child`]). It then sends its resources and state to the new process over a
 //! socket ([`protocol`]). This file is the new process's side. Either process may be killed between any two messages,

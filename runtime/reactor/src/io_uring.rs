@@ -3,8 +3,9 @@
 //! Only one thread submits, and the kernel runs deferred work only when that thread asks for it. Receives are multishot
 //! and take a buffer from a pool when data arrives, so idle connections hold no buffers.
 //!
-//! An outstanding request may complete at any later time. Its [`Tag`] therefore distinguishes its connection from a
-//! later one in the same slot, and any memory that it uses must stay valid until it completes.
+//! An outstanding request may complete at any later time. The request's [`Tag`] must therefore distinguish its
+//! connection from a later connection in the same table slot. Any memory that the request uses must stay valid until
+//! the request completes.
 
 mod buffers;
 mod request;
@@ -231,9 +232,9 @@ impl Ring {
         }
         loop {
             let after = self.uring.completion().len();
-            // Call again only if the last call produced exactly one completion for each work item that it may run.
-            // Fewer completions mean that no work is left. More completions indicate bulk transfers, and fetching more
-            // of those would only fill buffers.
+            // The kernel runs at most `WORK_PER_CALL` work items per call. Call again only if the last call added
+            // exactly that many completions. If it added fewer, no work is left. If it added more, some connections are
+            // receiving bulk data, and another call would only fill more receive buffers.
             if after != before + WORK_PER_CALL || after >= COMPLETIONS_ENOUGH {
                 return;
             }

@@ -80,8 +80,8 @@ where
 }
 
 /// Like [`run()`], but `stand_in` answers the clients that connect to `addresses` while the cores recover their data.
-/// It is not used if recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the service
-/// must be listening on them by the time `on_ready` is called.
+/// The stand-in is not used if recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the
+/// service must be listening on them by the time `on_ready` is called.
 ///
 /// # Errors
 /// The errors of [`run()`].
@@ -182,8 +182,8 @@ where
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
     // Dropping the configuration closes the handover socket, so the previous process notices if this process has
-    // failed. It also closes any sockets to the supervisor that the caller's configuration holds. While they are open,
-    // the supervisor does not exit, so the wait below would never end.
+    // failed. It also closes any sockets to the supervisor that the caller's configuration holds. The supervisor does
+    // not exit while such a socket is open, so `supervisor.wait()` below would otherwise never return.
     drop(config);
     // Join all threads before returning an error, because the caller may run another configuration.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();

@@ -1,9 +1,9 @@
 //! The stall detector measures each event and each step of a turn, records the longest, and warns about slow ones. It
 //! also measures the latency of messages between cores.
 //!
-//! Its overhead must be negligible. It reads the CPU's timestamp counter, which takes about 10 ns, once after each
-//! event and after each step that did work. One event may contain many requests. The runtime's work between two events
-//! is charged to the second event.
+//! Its overhead must be negligible. It reads the CPU's timestamp counter once after each event and once after each step
+//! that did work. A reading takes about 10 ns. One event may contain many requests. The runtime's work between two
+//! events is charged to the second event.
 //!
 //! Time during which the thread was preempted counts as a stall too, because clients cannot tell the difference. A
 //! warning is logged only if the program itself was slow, because preemption cannot be fixed in the program.

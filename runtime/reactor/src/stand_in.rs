@@ -41,8 +41,8 @@ pub trait StandIn {
     /// connection. The connection is also closed if its socket has no room for the replies.
     fn on_bytes(&self, session: &mut Self::Session, input: &mut Vec<u8>, output: &mut Vec<u8>) -> bool;
 
-    /// Returns whether the service can treat the connection as a new one when the recovery ends. If not, the connection
-    /// is closed then.
+    /// Returns whether the service can take over the connection when the recovery ends, treating it as newly accepted.
+    /// If this returns false, the connection is closed when the recovery ends.
     fn can_hand_over(&self, session: &Self::Session) -> bool;
 }
 

@@ -98,8 +98,8 @@ impl<S: Service> Core<S> {
         self.cx.stall_detector.begin_turn(self.cx.now.at);
         let mut busy = self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);
-        // Take socket completions before receiving messages, but handle them afterwards. Input then cannot overtake a
-        // message that was sent before the input arrived.
+        // Take the socket completions from the ring first, then receive messages from other cores, and only then handle
+        // the completions. Input then cannot overtake a message that was sent before the input arrived.
         self.take_completions();
         busy |= self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);
@@ -229,7 +229,8 @@ impl<S: Service> Core<S> {
         self.cx.forwarded_call = None;
     }
 
-    /// Takes the completions that are ready, without entering the ring. The loop enters it between turns.
+    /// Takes the completions that are ready, without calling `io_uring_enter`. The event loop makes that call between
+    /// turns.
     pub(crate) fn take_completions(&mut self) {
         self.cx.ring.take_completions(&mut self.completions, COMPLETIONS_MAX);
     }

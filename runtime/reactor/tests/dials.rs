@@ -21,7 +21,7 @@ const NAMES: [(&str, Result<(), DisconnectReason>); 4] = [
 ];
 const IN_NAMESPACE: &str = "DIALS_IN_NAMESPACE";
 
-/// Dials every name, and records whether the byte that it wrote was echoed.
+/// Dials every host name, writes one byte, and records whether that byte was echoed.
 #[derive(Default)]
 struct Dialler {
     names: BTreeMap<ConnId, &'static str>,

@@ -27,8 +27,8 @@ impl<M: Message> CoreContext<M> {
         Handshake { ours: Hello { system, version, node, core, challenge }, number, theirs: None }
     }
 
-    /// Handles the dialling side: reads the acceptor's hello and, if there is a key, verifies its proof and sends ours.
-    /// The link is then up. Returns the number of bytes consumed.
+    /// Handles the dialling side. It reads the acceptor's hello. If the cluster has a key, it then verifies the
+    /// acceptor's proof and sends our proof. The link is then up. Returns the number of bytes consumed.
     pub(super) fn read_acceptor(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Dialled(index, handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (index, ours) = (*index, handshake.ours);
@@ -66,8 +66,8 @@ impl<M: Message> CoreContext<M> {
         Ok(consumed)
     }
 
-    /// Handles the accepting side: reads and answers the dialler's hello and, if there is a key, then verifies its
-    /// proof. Returns the number of bytes consumed.
+    /// Handles the accepting side. It reads and answers the dialler's hello. If the cluster has a key, it then verifies
+    /// the dialler's proof. Returns the number of bytes consumed.
     pub(super) fn read_dialler(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Accepting(handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (ours, known) = (handshake.ours, handshake.theirs);
@@ -103,7 +103,7 @@ impl<M: Message> CoreContext<M> {
             return Err(self.refuse(None, sentence));
         }
         if theirs.version < ours.version {
-            // The peer sees from our hello that its version is too old, and closes the link.
+            // We only log a warning. The peer closes the link when it sees the newer version in our hello.
             let sentence = format!(
                 "node {} uses protocol version {}, but this node uses version {}: upgrade that node, too",
                 theirs.node, theirs.version, ours.version

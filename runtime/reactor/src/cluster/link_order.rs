@@ -10,8 +10,9 @@ use machine::{DisconnectReason, Instant, Peer, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long older links are still ignored after the newest link's last message. An old link's messages are late only if
-/// the core that reads them lags behind the other cores, and a core rarely lags this long.
+/// How long older links are still ignored after the newest link's last message. Messages of an old link arrive after
+/// those of a new link only if the core that reads the old link lags behind the other cores. A core rarely lags this
+/// long.
 const REMEMBER_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -29,7 +30,8 @@ impl LinkOrder {
         self.given
     }
 
-    /// Whether a newer link from the same peer has recently delivered a message. If not, records `link` as the newest.
+    /// Returns true if a link newer than `link` has recently delivered a message from the same peer. Otherwise, records
+    /// `link` as the newest link and returns false.
     pub(crate) fn is_outdated(&mut self, from: Peer, link: u64, now: Instant) -> bool {
         let newest = self.newest.entry(from).or_insert((link, now));
         if link < newest.0 && now.since(newest.1) < REMEMBER_FOR {

@@ -1,8 +1,8 @@
 //! Detects links whose peer has disappeared without closing the connection.
 //!
 //! `TCP_USER_TIMEOUT` is unsuitable, because it also counts the time that the peer's window is closed. It would end a
-//! link to a live node whose cores are temporarily not reading. Instead, while data is in flight, we check every second
-//! when the peer last sent an acknowledgement.
+//! link to a live node whose cores are temporarily not reading. Instead, while data is in flight, we look up the time
+//! of the peer's last acknowledgement once a second.
 
 use crate::connections::tcp_info;
 use crate::context::CoreContext;

@@ -16,7 +16,7 @@ impl<M: Message> CoreContext<M> {
             let Some(role) = self.links.roles.get(&id) else { return input };
             let read = match role {
                 Role::Dialled(index, _) if self.links.dialled[*index].is_up => {
-                    // The node that accepted sends nothing more on this connection.
+                    // After the handshake, the accepting node must send nothing on this connection.
                     if input.is_empty() { Ok(0) } else { Err(DisconnectReason::Broken) }
                 }
                 Role::Dialled(..) => self.read_acceptor(id, input.bytes()),

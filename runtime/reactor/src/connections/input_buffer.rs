@@ -2,8 +2,8 @@
 
 use machine::blob::BLOB_MIN;
 
-/// A large value gets its own buffer as soon as the received bytes reach either `1 / LARGE_PART` of its size or
-/// `LARGE_AT`.
+/// A large value gets its own buffer as soon as `1 / LARGE_PART` of the value has arrived, or `LARGE_AT` bytes if that
+/// is less.
 const LARGE_PART: usize = 8;
 const LARGE_AT: usize = 256 * 1024;
 
@@ -97,9 +97,9 @@ impl UnconsumedInput {
         self.large.take_if(|large| large.len() < required)
     }
 
-    /// Allocates the buffer for a large value once part of the value has arrived. Otherwise a client could consume much
-    /// memory by sending only a short header that announces a large value, because even the first write to the buffer
-    /// can make the kernel allocate a huge page.
+    /// Allocates the buffer for a large value once part of the value has arrived. The first write to the buffer can
+    /// make the kernel allocate a whole huge page. If the buffer were allocated at once, a client could therefore use
+    /// up a lot of memory by sending only short headers that announce large values.
     fn allocate_large(&mut self) {
         let (required, here) = (self.required, self.rest.len());
         let has_arrived = here >= LARGE_AT.min(required / LARGE_PART);

@@ -40,8 +40,8 @@ impl<M> CoreContext<M> {
                     self.ring.receive(fd, tag(op, id));
                 }
             }
-            // The multishot receive uses small shared buffers. Keep it, unless a large value has its own buffer to
-            // receive into.
+            // Keep the multishot receive, which uses small shared buffers. It must be cancelled only if a large value
+            // is to be received into its own buffer.
             (Receive::Anything, true) if conn.input.large.is_none() || conn.kind == Kind::Pipe => {}
             (Receive::Anything, _) => {
                 conn.receive = Receive::Cancelled;
@@ -190,7 +190,8 @@ impl<S: Service> Core<S> {
             Owner::Service => {
                 self.service.on_read_closed(id, &mut self.cx);
                 self.cx.disconnect_if_both_closed(id);
-                // The client may disappear while it waits for its response.
+                // The connection is no longer read, so poll it to detect a client that disappears while it waits for
+                // its response.
                 self.cx.poll_hangup(id);
             }
             Owner::Cluster => self.cx.link_ended(id, DisconnectReason::Closed),

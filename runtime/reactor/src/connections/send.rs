@@ -11,10 +11,10 @@ use machine::{Blob, ConnId, DisconnectReason};
 use std::io;
 use std::os::fd::RawFd;
 
-/// The batch size when receive timestamps are enabled. The clock is read once per batch, and each send takes
-/// microseconds, so small batches keep send times accurate.
+/// The number of sends in one batch when receive timestamps are enabled. The clock is read once per batch, and each
+/// send takes microseconds, so small batches keep send times accurate.
 const SENDS_PER_CLOCK_READING: usize = 8;
-/// The number of connections that one system call sends to when timestamps are disabled.
+/// The number of sends in one batch when receive timestamps are disabled. One system call submits the whole batch.
 const SENDS_PER_CALL: usize = 1024;
 
 impl<M> CoreContext<M> {
@@ -93,8 +93,8 @@ impl<M> CoreContext<M> {
         self.connections.dirty.append(&mut dirty);
     }
 
-    /// Sends one connection's output. If the output is contiguous and other connections are in the batch, the send is
-    /// queued on the ring instead, and this returns true.
+    /// Sends one connection's output. If the output is contiguous and other connections are being flushed too, the send
+    /// is queued on the ring, and this returns true. Otherwise the output is sent directly, and this returns false.
     fn flush_one(&mut self, id: ConnId, with_others: bool) -> bool {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return false };
         conn.is_dirty = false;

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
 /// The maximum number of bytes that the kernel buffers beyond the peer's window (see `tcp_notsent_lowat` in Linux's
-/// Documentation/networking/ip-sysctl). By default the buffer grows to megabytes, and the socket becomes writable only
-/// when a third of it is free. A slow reader would then look stalled, and its connection would occupy megabytes of
-/// kernel memory.
+/// Documentation/networking/ip-sysctl). Without this limit, the send buffer grows to megabytes, and the socket becomes
+/// writable only when a third of that buffer is free. A slow reader would then look stalled, and its connection would
+/// occupy megabytes of kernel memory.
 pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 
 /// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN for a non-blocking socket.
@@ -21,7 +21,8 @@ pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::
         socket.set_tcp_notsent_lowat(UNSENT_MAX)?;
     }
     if let Some(from) = from {
-        // Defer the choice of port to `connect`, so that the limit of about 28,000 ports applies per destination.
+        // Defer the choice of port to `connect`, so that a local port can be reused for different destinations. The
+        // limit of about 28,000 local ports then applies to each destination separately.
         enable_option(socket.as_raw_fd(), libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT)?;
         socket.bind(&from.into())?;
     }

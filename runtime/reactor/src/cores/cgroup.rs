@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn v1_reads_each_controllers_directory() {
+    fn v1_reads_the_directory_of_each_controller() {
         let groups = "9:name=systemd:/\n4:memory:/docker/f00\n2:cpu,cpuacct:/docker/f00\n0::/\n";
         let quota =
             |quota| [("cpu,cpuacct/cpu.cfs_quota_us", quota), ("cpu,cpuacct/cpu.cfs_period_us", "50000\n")];

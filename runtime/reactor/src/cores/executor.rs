@@ -80,8 +80,8 @@ impl From<GlommioError<()>> for Refusal {
 impl Executor {
     /// Creates the resources for the calling thread, and pins the thread to `core` if one is given.
     pub(crate) fn new(core: Option<usize>, limits: &Limits) -> Result<Self, Refusal> {
-        // Pin first, so that all memory is allocated on the local NUMA node. The executor could pin the thread, but it
-        // would read the whole machine's topology.
+        // Pin first, so that all memory is allocated on the local NUMA node. We pin the thread ourselves, because
+        // glommio would read the whole machine's topology to do so.
         core.map_or(Ok(()), pin_this_thread).map_err(Refusal::Other)?;
         let until = Instant::now() + RETRY_FOR;
         let ring = retry(until, || Ok(Ring::new()?))?;
@@ -104,8 +104,8 @@ fn retry<T>(until: Instant, attempt: impl Fn() -> Result<T, Refusal>) -> Result<
     }
 }
 
-/// Creates a glommio executor. Only one thread may call this at a time, because the executor's descriptors are
-/// identified by comparing the open descriptors before and after.
+/// Creates a glommio executor. Only one thread may call this at a time, because this function finds the executor's
+/// descriptors by comparing the open descriptors before and after the executor is created.
 fn local_executor() -> Result<LocalExecutor, Refusal> {
     let before = open_descriptors();
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
@@ -133,8 +133,9 @@ fn open_descriptors() -> BTreeSet<RawFd> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// Serialises core setup among the threads of this process and the processes of this user. Each core briefly locks
-/// three times its final amount of memory, so sixty processes that started at once would exceed the limit.
+/// Serialises core setup among the threads of this process and the processes of this user. During its setup, a core
+/// locks three times as much memory as it does afterwards. Without this lock, sixty processes that started at once
+/// would exceed the limit on locked memory.
 struct SetupLock {
     _process: MutexGuard<'static, ()>,
     _user: Option<UnixListener>,

@@ -51,17 +51,18 @@ fn within_quota(mut allowed: Vec<usize>, limits: &ContainerLimits) -> Vec<usize>
     allowed
 }
 
-/// Whether the CPU quota covers fewer CPUs than are allowed. Threads are then pinned only if cores are configured
-/// explicitly. With the default choice, every container on the machine would pin its threads to the same first few
-/// CPUs.
+/// Whether the container's CPU quota is smaller than the number of CPUs that this process may run on. Threads are then
+/// pinned only if cores are configured explicitly. The default cores are the first few allowed CPUs, so pinning to them
+/// would put all containers of the machine on the same CPUs.
 #[must_use]
 pub fn has_cpu_quota() -> bool {
     default_cores().len() < allowed_cores().len()
 }
 
 impl<C> RuntimeConfig<C> {
-    /// Configures a single core. The candidates are `named`, or the allowed cores if `named` is empty. The core at
-    /// index `number`, modulo the number of candidates, is chosen. This spreads single-core programs over the machine.
+    /// Configures the runtime to run on a single core. The candidates are `named`, or the allowed cores if `named` is
+    /// empty. The core at index `number`, modulo the number of candidates, is chosen. This spreads single-core programs
+    /// over the machine.
     pub fn use_one_core(&mut self, named: &[usize], number: usize) {
         let cores = if named.is_empty() { allowed_cores() } else { named.to_vec() };
         self.cores = cores.get(number % cores.len().max(1)).copied().into_iter().collect();

@@ -2,8 +2,9 @@
 //!
 //! An idle core blocks in a single call on its own ring until a request completes or a timer is due. Other cores wake
 //! it by writing an eventfd that the ring reads. The core must not sleep in any other ring. Sleeping elsewhere would
-//! need a second eventfd through which the core's own ring signals its completions. When a completion is itself caused
-//! by an eventfd write, as a wake-up is, the kernel defers that signal by an RCU grace period (16 to 30 ms, measured).
+//! need a second eventfd through which the core's own ring signals its completions. The kernel defers that signal by an
+//! RCU grace period (16 to 30 ms, measured) if the completion was itself caused by an eventfd write. Every wake-up by
+//! another core is such a completion.
 //!
 //! The glommio executor runs only this task, so the task rarely needs to yield. After a plain yield, glommio has been
 //! seen to put the thread to sleep even though the task was runnable. The task therefore always yields by waiting for a

@@ -103,7 +103,8 @@ fn spawn(theirs: &HandoverSocket) -> io::Result<Child> {
         Command::new(program).args(arguments).env(VARIABLE, inherited.as_raw_fd().to_string()).spawn()
     };
     match start(&program) {
-        // The original name may no longer resolve from the current directory or PATH.
+        // The program name from the original command line may no longer be found in the current directory or in PATH.
+        // Fall back to the path of this process's executable.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let own = std::env::current_exe()?;
             let text = own.to_string_lossy();

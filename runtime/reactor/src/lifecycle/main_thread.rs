@@ -19,8 +19,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The margin between the deadline that cores are given and the end of the shutdown timeout. Cores that are still
-/// running when half of this margin has passed are stopped, so that the process exits in time.
+/// The deadline that cores are given lies at most this long before the end of the shutdown timeout. Cores that are
+/// still running halfway between their deadline and the end of the timeout are stopped, so that the process exits in
+/// time.
 const GRACE: Duration = Duration::from_millis(200);
 
 enum Event {
@@ -53,8 +54,8 @@ struct State {
     ends_at: Option<Instant>,
     failure: Option<ExitError>,
     /// Whether SIGUSR2 arrived before all cores had reported that they had started. The upgrade then begins after
-    /// startup. The signal is not ignored, because a core may already be serving clients, so the process can look ready
-    /// to the sender.
+    /// startup. The signal is not ignored, because a core may already be serving clients, so the sender of the signal
+    /// may consider the process ready.
     is_upgrade_deferred: bool,
     upgrade: Upgrade,
 }

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 /// The minimum interval between delivery checks, each of which queries the kernel about many connections.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
-/// The interval between delivery checks grows to the elapsed shutdown time divided by this number. The checks thus
-/// prolong a shutdown by at most that fraction.
+/// The interval between delivery checks grows during a shutdown: it is the time since the shutdown began, divided by
+/// this number. Waiting for the next check thus prolongs a shutdown by at most an eighth, or by `CHECK_EVERY` if that
+/// is more.
 const CHECK_DIVISOR: u32 = 8;
 /// How long a stopped core keeps sending, unless the shutdown deadline comes first. A client that does not read cannot
 /// delay the exit any further.

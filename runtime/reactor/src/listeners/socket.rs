@@ -17,7 +17,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(32_767);
 /// but does not listen. Other claims fail until [`release_claim`], so only one of several processes that start together
 /// gets the address.
 pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
-    // The probe omits SO_REUSEPORT, so it fails if another server has the port instead of silently sharing it.
+    // The probe socket does not set SO_REUSEPORT. If another server has the port, `bind` therefore fails, and we do not
+    // silently share the port with that server.
     let probe = new_socket(at)?;
     probe.bind(&at.into())?;
     probe.listen(1)?;
@@ -25,13 +26,13 @@ pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
     // The probe stays open until the holder is bound, so the port is never free in between.
     probe.set_reuse_port(true)?;
     let holder = bind_shared(found)?;
-    // With SO_REUSEADDR, a socket that is not listening would not block other claims.
+    // The holder does not listen, so it blocks other claims only if SO_REUSEADDR is turned off.
     holder.set_reuse_address(false)?;
     Ok((found, holder))
 }
 
-/// Releases the claim once a listener protects the port. A successor can then start as soon as the listeners close,
-/// while this process is still draining.
+/// Releases the claim. Call this once a listening socket keeps other processes from taking the port. A new process can
+/// then take the port as soon as our listeners close, even while this process is still finishing its shutdown.
 pub(super) fn release_claim(holder: &Socket) -> io::Result<()> {
     holder.set_reuse_address(true)
 }

@@ -203,8 +203,8 @@ impl SupervisorClient {
         Some(ChildUpdate { child, what, pipes: pipes.into_iter().zip(descriptors).collect() })
     }
 
-    /// Reports the end of the next child after the supervisor has died. The kernel has already killed the child, and
-    /// this kills the rest of its process group.
+    /// Reports the end of one remaining child after the supervisor has died. The kernel has already killed the child
+    /// itself. This method kills the rest of the child's process group.
     fn end_next(&mut self) -> Option<ChildUpdate> {
         let (child, started) = self.alive.pop_first()?;
         let what = match started {

@@ -17,8 +17,9 @@ use std::path::{Path, PathBuf};
 /// The number of user IDs that are assigned to children before the first is reused.
 const USERS: u32 = 65_536;
 
-/// Children's user IDs start above the IDs of login users, services and containers. The supervised program's PID
-/// selects one of `RANGES` ranges, so that different programs use different user IDs. `faas` also uses a range of its own.
+/// Children's user IDs start above the IDs of login users, services and containers. The IDs from here on are divided
+/// into `RANGES` ranges. The PID of the server that forked the supervisor selects a range, so that the children of
+/// different servers get different user IDs. `faas` also uses a range of its own.
 const FIRST_USER: u32 = 1_000_000_000;
 const RANGES: u32 = 16_384;
 
@@ -216,8 +217,9 @@ pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::R
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Whether an entry in an isolated child's environment is not a variable, but a file to create in the child's
-/// directory. The name of such an entry starts with `=`, which no real variable's name can contain.
+/// Whether an entry in an isolated child's environment describes a file to create in the child's directory, and not a
+/// variable. The name of such an entry is `=` followed by the file name. The name of a real variable cannot contain
+/// `=`.
 pub(super) fn is_file(name: &str) -> bool {
     name.starts_with('=')
 }

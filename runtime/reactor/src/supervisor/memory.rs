@@ -54,8 +54,8 @@ impl MemoryLimit {
             tree.extend(families.get(&pid).into_iter().flatten());
             next += 1;
         }
-        // Shared pages, such as those of a fork, should count once. Measuring that (PSS) is slow, so first check the
-        // sum of the RSS values, which is an upper bound.
+        // Pages that several processes share, for example after a fork, should count only once. The sum of the PSS
+        // values does that, but is slow to read. So first check the sum of the RSS values, which is an upper bound.
         if tree.iter().map(|pid| used(*pid)).sum::<u64>() > self.bytes {
             self.used = Some(used_together(&tree, used_proportionally)).filter(|used| *used > self.bytes);
         }

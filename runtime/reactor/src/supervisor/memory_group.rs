@@ -2,7 +2,8 @@
 //!
 //! A group that contains processes cannot limit its subgroups. The children's groups are therefore created as siblings
 //! of this process's group, which is allowed only if the common parent group is a systemd unit that was delegated to
-//! us. For example: `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up`.
+//! us. This command starts a program in such a unit:
+//! `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up`.
 
 use std::fs::{self, File};
 use std::io;

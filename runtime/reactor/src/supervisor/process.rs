@@ -67,8 +67,8 @@ impl OwnedChild {
         if signal == libc::SIGKILL && pid != self.program {
             process_tree::end(pid);
         } else if pid == self.program || parent_of(self.program).is_none_or(|parent| parent == pid) {
-            // The condition guards against PID reuse: a process with this PID whose parent is not the watcher is an
-            // unrelated process.
+            // The condition guards against PID reuse. If the process with the child program's PID has a parent other
+            // than the watcher, it is an unrelated process and must not be signalled.
             kill_group(self.program, signal);
         }
     }
@@ -187,9 +187,9 @@ impl Supervisor {
         self.next_watch.saturating_duration_since(began).as_millis() as libc::c_int + 1
     }
 
-    /// Polls, and returns whether the signalfd and each client's socket are readable. If `room` is set, it also wakes
-    /// when a socket with queued reports is writable. Pass false for `room` if a send failed although the socket was
-    /// writable, because the poll would otherwise return at once in a busy loop.
+    /// Polls the signalfd and the clients' sockets, and returns for each whether it is readable. If `room` is set, the
+    /// poll also ends when a socket with queued reports is writable. Pass false for `room` if a send failed although
+    /// the socket was writable. Otherwise every poll would return at once, which would be a busy loop.
     fn poll(&self, timeout_ms: libc::c_int, room: bool) -> io::Result<Vec<bool>> {
         let mut polled =
             vec![libc::pollfd { fd: self.child_signals.as_raw_fd(), events: libc::POLLIN, revents: 0 }];

@@ -84,9 +84,10 @@ impl ProcessTable {
                 families.entry(parent).or_default().push(*pid);
             }
         }
-        // A process is cached as unrelated only if its parent is unrelated. A process whose parent has just exited can
-        // briefly show parent 0, and may still be our descendant. So trust parent 0 only for PIDs 1 and 2, which are
-        // the ancestors of all other processes.
+        // A process is cached as unrelated only if its parent is unrelated, so the search starts at the roots of the
+        // process tree, whose parent PID is 0. The only real roots are PIDs 1 and 2. Any other process can briefly show
+        // a parent PID of 0 after its parent has exited. Such a process may be our descendant, so it must not count as
+        // a root.
         families.entry(0).or_default().retain(|pid| *pid <= 2);
         let own = std::process::id().cast_signed();
         let mut parents: BTreeSet<libc::pid_t> = self.others.keys().copied().chain([0]).collect();

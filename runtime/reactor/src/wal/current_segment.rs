@@ -23,8 +23,8 @@ pub(super) struct CurrentSegment {
     pub(super) salt: u64,
     /// The number of valid bytes, including the header. It is 0 until the header has been written.
     pub(super) length: u64,
-    /// The tail of the file, starting at the first record that overlaps the last block. In the first block, it starts
-    /// at the header.
+    /// The tail of the file, starting at the first record that overlaps the last block. If the last block is also the
+    /// file's first block, the tail starts at the header.
     last: Vec<u8>,
 }
 
@@ -79,8 +79,8 @@ impl CurrentSegment {
         if padding < PREFIX { padding + BLOCK } else { padding }
     }
 
-    /// Records that a group is durable. `group` holds the written bytes, starting at what was the segment's last block.
-    /// The new records begin at offset `old` in `group`.
+    /// Records that a group is durable. `group` holds the written bytes, starting at the block that was the segment's
+    /// last block before the write. The new records begin at offset `old` in `group`.
     pub(super) fn wrote(&mut self, group: &[u8], old: usize) {
         let begin = self.last_block();
         self.length = begin + group.len() as u64;

@@ -206,10 +206,11 @@ impl LogDirectory {
 
 /// Calls `unlink`, which removes or replaces the file at `path`, and lets another thread free the file's space.
 ///
-/// The kernel frees a file's blocks and cached pages when its last reference is dropped. For 150 MB that took 30 to 90 ms, during which
-/// the core would serve no request.
+/// The kernel frees a file's blocks and cached pages when its last reference is dropped. For 150 MB that took 30 to 90
+/// ms, during which the core would serve no request. This function therefore keeps the file open during `unlink`, and
+/// closes it on another thread.
 fn free_in_background(path: &Path, unlink: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    /// A smaller file is freed at once.
+    /// A file smaller than this is freed by the calling thread.
     const BYTES_MIN: u64 = 2 * 1024 * 1024;
     let file =
         File::open(path).ok().filter(|file| file.metadata().is_ok_and(|found| found.len() >= BYTES_MIN));

@@ -49,7 +49,7 @@ pub(super) struct Header {
     pub(super) system: String,
     pub(super) version: u32,
     pub(super) shard: ShardInfo,
-    /// The position of the first byte after the header; 0 in a snapshot.
+    /// The log position of the first byte after the header. It is 0 in a snapshot.
     pub(super) base: u64,
     /// The initial salt of the records' checksums.
     pub(super) salt: u64,
@@ -63,7 +63,7 @@ pub(super) enum ReadHeader {
     Header(Header),
     /// The header is all zeros or truncated. It was never written, so nothing after it was ever durable.
     Torn,
-    /// The header is invalid. The text completes the sentence "it is …".
+    /// The header is invalid. The text describes the file, and follows the words "it is" in the error message.
     Foreign(&'static str),
 }
 

@@ -29,14 +29,16 @@ pub(super) struct GroupCommit {
     /// Whether `pending` contains any of the service's records. A `Reopened` record alone does not trigger a write.
     has_records: bool,
     group: AlignedBlocks,
-    /// `old` is the number of bytes at the start of `group` that are not new records, such as the existing contents of
-    /// the last block. `written` counts the bytes of `group` that have been written, in whole blocks.
+    /// The offset in `group` at which the new records begin. The bytes before it are, for example, the existing
+    /// contents of the last block.
     old: usize,
+    /// The number of bytes of `group` that have been written, in whole blocks.
     written: usize,
     /// The position after everything that was appended.
     pub(super) end: u64,
-    /// The position up to which the log is durable. `noticed` is the last such position that was recorded in a notice.
+    /// The position up to which the log is durable.
     pub(super) durable: u64,
+    /// The last durable position that was recorded in a notice.
     noticed: u64,
     step: Step,
     is_in_flight: bool,

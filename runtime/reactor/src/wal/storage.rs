@@ -134,7 +134,7 @@ impl Storage {
         (self.warn)(&format!("core {}: {sentence}", core.0));
     }
 
-    /// Logs why a snapshot was aborted, unless the previous one failed for the same cause.
+    /// Logs why a snapshot was aborted, unless the previous snapshot failed for the same reason.
     pub(super) fn warn_of_snapshot(&mut self, core: CoreId, cause: String) {
         if self.snapshot_failure.as_ref() != Some(&cause) {
             (self.warn)(&format!("core {}: {cause}", core.0));

@@ -86,8 +86,8 @@ fn stopped() {
     cluster.stop_all();
 }
 
-/// A regression test. `TCP_USER_TIMEOUT` also counts the time that the peer's window is closed, so while links used
-/// that option, a node that read nothing for three seconds lost all its links.
+/// A regression test. Links used to set `TCP_USER_TIMEOUT`, which also counts the time that the peer's window is
+/// closed. As a result, a node that read nothing for three seconds lost all its links.
 fn paused() {
     let mut cluster = Cluster::new(loopback(2), None);
     cluster.start_all();
@@ -138,7 +138,8 @@ fn outdated() {
     send(&mut new, [1, 2, 1]);
     cluster.wait(0, "the first message of the new link", |_| cluster.received(0, 1) == 2);
     send(&mut old, [1, 1, 2]);
-    // A dropped message cannot be waited for, so keep sending on the new link until the old one has surely been read.
+    // The test cannot observe when the node drops a message. So keep sending on the new link until the node has surely
+    // read the message on the old link.
     for number in 2..=40 {
         std::thread::sleep(Duration::from_millis(5));
         send(&mut new, [1, 2, number]);

@@ -1,6 +1,6 @@
 //! Measures delays that the machine causes. On each CPU, a thread sleeps for a millisecond at a time and records each
-//! sleep that takes too long, which shows that the host took the CPU away. Another thread reads the run delay of the
-//! client's and the server's threads from /proc/PID/schedstat, which shows that other programs used the CPU.
+//! sleep that takes too long. A long sleep shows that the host took the CPU away. Another thread reads the run delay of
+//! the client's and the server's threads from /proc/PID/schedstat. A run delay shows that other programs used the CPU.
 
 use crate::client::Slow;
 use std::collections::BTreeMap;

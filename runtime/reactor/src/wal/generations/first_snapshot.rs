@@ -1,7 +1,10 @@
 //! Gives a new data directory its initial contents, before the service starts.
 //!
-//! The contents are the snapshot of generation 0, which has one core. The snapshot gets its name only when it is complete, and
-//! cores create their logs before they serve. So a directory without logs has never been served, and is filled again.
+//! The contents are stored as the snapshot of generation 0, which has one core. The snapshot is written under a
+//! temporary name, and is renamed when it is complete.
+//!
+//! Cores create their logs before they serve clients. If a directory has no logs, no service has run on it yet, so its
+//! initial contents may safely be written again.
 
 use super::{Generation, directory_name, list, lock_directory};
 use crate::files::{create_private_folder, private_file};
@@ -14,20 +17,21 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The initial contents of a data directory, for a service that runs with [`RecoveryScope::All`](super::RecoveryScope::All).
-/// Dropping it without [`commit`](Self::commit) leaves the directory without data.
+/// The initial contents of a data directory, for a service that runs with
+/// [`RecoveryScope::All`](super::RecoveryScope::All). Dropping this value without calling [`commit`](Self::commit)
+/// leaves the directory without data.
 #[derive(Debug)]
 pub struct FirstSnapshot {
     /// The directory of the generation.
     path: PathBuf,
     file: File,
     snapshot: Snapshot,
-    /// The data directory, which is locked while it is open.
+    /// The open data directory. It stays locked until this handle is closed.
     data: File,
 }
 
 impl FirstSnapshot {
-    /// Begins the snapshot. Returns `None` if a service has already used the directory. This call blocks, as do all others.
+    /// Begins the snapshot. Returns `None` if a service has already used the directory. All methods of this type block.
     ///
     /// # Errors
     /// Returns exit status 5 if the directory cannot be written, or if another process uses it.
@@ -74,7 +78,7 @@ impl FirstSnapshot {
         self.flush().map_err(|error| unusable(&self.path, error))
     }
 
-    /// Makes the snapshot durable. The next start of the service recovers it.
+    /// Makes the snapshot durable. The service recovers the snapshot at its next startup.
     ///
     /// # Errors
     /// Returns exit status 5 if the file cannot be written.
@@ -104,7 +108,8 @@ impl FirstSnapshot {
 
 impl Drop for FirstSnapshot {
     fn drop(&mut self) {
-        // After a commit there is no such file. If the removal fails, the next attempt repeats it.
+        // Remove the unfinished snapshot. After a commit, that file no longer exists. If the removal fails, the next
+        // call of `begin` removes the file.
         if fs::remove_file(self.path.join(snapshot_name(0, true))).is_ok() {
             drop(fs::remove_dir(&self.path));
         }

@@ -156,7 +156,7 @@ fn is_memory(path: &Path) -> bool {
 const TRIES: usize = 100;
 
 #[test]
-fn start_evicts_logs_from_the_page_cache() {
+fn startup_evicts_logs_from_the_page_cache() {
     let data = Data::new("cached");
     data.append(1, b"a");
     let generation = data.0.join("era-0001-of-1");

@@ -187,7 +187,7 @@ fn failed_group_waits_for_a_spare_and_log_fails_if_none_can_be_created() {
 }
 
 #[test]
-fn failed_group_fails_the_log_if_spare_creation_has_already_failed() {
+fn log_fails_if_a_group_fails_after_spare_creation_has_failed() {
     let (_directory, mut log) = new_log();
     append(&mut log, 0..10);
     while !log.groups_are_done() {

@@ -133,8 +133,8 @@ fn with_lost_syncs(journal: &[u8], seed: u64, bug: Bug) -> Vec<u8> {
         let is_durable = matches!(call, calls::Call::Wrote(_, _, true) | calls::Call::Synced(_));
         let mut entry = rest[..used].to_vec();
         if is_durable && rng.below(8) == 0 {
-            // Use the non-durable variant of the entry. It must have the same length, because offsets identify points
-            // in time.
+            // Change the type of the entry to the variant that is not durable. The entry must keep its length, because
+            // the test identifies points in time by their offsets in the journal.
             entry[0] = match call {
                 calls::Call::Wrote(..) => 4,
                 _ => 6,

@@ -283,7 +283,7 @@ fn a_second_snapshot_can_begin_before_the_first_is_durable() {
 }
 
 #[test]
-fn reading_another_cores_log_does_not_modify_it() {
+fn reading_the_log_of_another_core_does_not_modify_it() {
     let (directory, mut log) = new_log();
     store(&mut log, 0..30);
     drop(log);
