@@ -143,8 +143,8 @@ impl<C: Clone + Send> Runtime<C> {
         let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
         self.settings.on_ready = Box::new(move || {
             log::info!("{} runs on {cores} cores", name::<S>());
-            // Start the thread only now. A thread that was started before the runtime blocked its signals would not
-            // inherit that mask, and could receive signals that are meant for the runtime.
+            // Start the metrics thread only now. A thread that was started before the runtime blocked its signals would
+            // not inherit that mask, and could receive signals that are meant for the runtime.
             if let Some(port) = metrics {
                 metrics_server::start(port, collector);
             }

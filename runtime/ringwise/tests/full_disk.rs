@@ -158,7 +158,8 @@ fn append_until_blocked(disk: &Path) {
 
 /// Appends every line, whatever the state of the disk, and sends a message for each.
 ///
-/// Its name is longer than the 16 bytes that the header of a log stores, which must not matter.
+/// The name of this type is deliberately long. The header of a log stores only 16 bytes of a service's name, and a
+/// longer name must work too.
 #[derive(Default)]
 struct DurableLineAppender {
     appended: LogPosition,

@@ -66,7 +66,7 @@ impl Service for WhoAmI {
 fn signal_first_process() {
     if std::env::var("TEST_PROCESS") == Ok(std::os::unix::process::parent_id().to_string()) {
         signal("-USR2", std::process::id());
-        // This gives the main thread time to receive the signal before this core reports its start.
+        // This gives the main thread time to receive the signal before this core reports that it has started.
         std::thread::sleep(Duration::from_millis(100));
     }
 }
