@@ -137,9 +137,9 @@ impl Log {
 
     /// Returns the log that survives a crash, and whether any records were lost.
     ///
-    /// If `power` is set, the machine loses power too, and each sector that was not yet durable may be lost. Otherwise
-    /// the kernel may still write a prefix of the submitted data. If `unchecked` is set, recovery ignores checksums and
-    /// accepts torn records.
+    /// If `power` is set, the crash is a power cut, and each sector that was not yet durable may be lost. Otherwise
+    /// only the process dies, and the kernel may still write a prefix of the submitted data. If `unchecked` is set,
+    /// recovery ignores checksums and accepts torn records.
     pub(crate) fn cut(self, power: bool, unchecked: bool, disk: &mut Rng) -> (Self, bool) {
         let mut records = self.records;
         let mut survives = self.durable;

@@ -9,8 +9,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 /// - `RINGWISE_SEED` runs a single seed, given in decimal or in hexadecimal with `0x`. Only the first 16 hexadecimal
 ///   digits are used, so a commit hash works.
 /// - `RINGWISE_SEEDS` sets the number of seeds, or a half-open range `FROM..TO` for splitting a long run. A number with
-///   the suffix `x` is multiplied by `count`, the test's usual number of seeds, which is lower for expensive tests. For
-///   example, `1x..3x` runs twice the usual number of seeds, starting after the usual ones.
+///   the suffix `x` is multiplied by `count`, so expensive tests with a low `count` still run fewer seeds than cheap
+///   tests. For example, if `count` is 100, then `1x..3x` runs the seeds `100..300`.
 ///
 /// A failure prints the seed and the command that repeats it. Any live `Simulation` also prints its last steps.
 ///

@@ -142,14 +142,15 @@ pub struct Faults {
     pub lose_dial: u64,
     /// The probability that bytes which have already arrived are still delivered after a connection is paused.
     pub slack: u64,
-    /// The probability that a short input that the service was waiting for is delivered in its own buffer. Normally
-    /// only long inputs are delivered that way.
+    /// The probability that a short value, which the service requested with `Input::require`, is delivered in its own
+    /// buffer. Normally only long values are delivered that way.
     pub hold: u64,
     /// The probability that a core is descheduled after a turn, for up to `slow_turn_max`.
     pub slow_turn: u64,
     /// The longest time for which a core is descheduled.
     pub slow_turn_max: Duration,
-    /// The probability that an event is reported as having taken up to `slow_event_max`. Nothing is actually delayed.
+    /// The probability that the service is given a long duration for an event, up to `slow_event_max`. The event is not
+    /// actually delayed.
     pub slow_event: u64,
     /// The longest duration reported for a slow event.
     pub slow_event_max: Duration,

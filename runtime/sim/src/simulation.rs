@@ -139,9 +139,9 @@ struct Core<S: Service> {
 impl<S: Service> Simulation<S> {
     /// Creates a simulation in which every core has started and every listener requested during startup is bound.
     ///
-    /// A simulation created here is stricter than the reactor and than one created by [`seeds`](crate::seeds()). It
-    /// panics when one event sends more than [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a
-    /// record after `DiskFull`.
+    /// A simulation created here enforces two rules that neither the reactor nor a simulation created by
+    /// [`seeds`](crate::seeds()) enforces. It panics when one event sends more than [`FANOUT_MAX`](machine::FANOUT_MAX)
+    /// messages, or when a service appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
         assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");

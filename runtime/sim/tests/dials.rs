@@ -68,7 +68,7 @@ fn a_dial_connects_if_any_address_serves() {
 }
 
 #[test]
-fn a_dial_fails_once_when_no_address_serves() {
+fn a_dial_reports_one_failure_if_no_address_serves() {
     check("refuses refuses", Err(DisconnectReason::Refused));
     check("hangs refuses", Err(DisconnectReason::TimedOut));
 }

@@ -167,7 +167,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Chooses how many bytes are still delivered after the service paused the connection.
+    /// Chooses the number of bytes that are still delivered although the service has paused the connection.
     fn draw_slack(&mut self, node: NodeId, core: CoreId, conn: ConnId, ends: Ends) {
         let has_slack = self.inject_fault(self.setup.faults.slack, "fault: slack after a pause");
         let arrived = self.wires.get(ends.wire).map_or(0, |wire| wire.flows[1 - ends.side].arrived.len());

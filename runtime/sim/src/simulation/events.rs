@@ -16,7 +16,7 @@ pub(super) type Generation = (NodeId, u64);
 pub(super) enum Event {
     /// An event for a node's process.
     Node(Generation, NodeEvent),
-    /// The oldest packet in flight arrives at this side of the wire.
+    /// The oldest in-flight packet arrives at this side of the wire.
     Arrive(Key, usize),
     /// A connection request arrives at this address.
     ConnectRequest(Owner, NodeId, Address),
@@ -67,9 +67,11 @@ pub(super) enum NodeEvent {
     Commit(CoreId),
     /// A commit that found the disk full is retried.
     Retry(CoreId),
-    /// The next three events start, wake and terminate a child.
+    /// A child process starts.
     ChildStarts(ChildId),
+    /// The timer of a child process expires.
     ChildWakes(ChildId, u64),
+    /// A child process terminates.
     ChildDies(ChildId),
 }
 

@@ -199,7 +199,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Closes one end of a connection after that end's node has gone down. The close is graceful only if the process
+    /// Closes a connection end that belonged to a node that has gone down. The close is graceful only if the process
     /// had closed the connection, all its output was delivered, and the machine still has power.
     fn leave(&mut self, key: Key, side: usize, power: bool) {
         let Some(wire) = self.wires.get_mut(key) else { return };

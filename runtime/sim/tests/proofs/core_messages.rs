@@ -19,7 +19,8 @@ const CLIENTS: usize = 6;
 const WRITE: u8 = b'w';
 /// Replies with the number stored on this core.
 const READ: u8 = b'r';
-/// Like `WRITE`, but a message is relayed through a second core to a third. The reply is the third core's stored number.
+/// Stores the number on every core like `WRITE`, and then sends a message through a second core to a third core. The
+/// reply is the number that the third core has stored when that message arrives.
 const RELAY: u8 = b'y';
 /// Sends the given number of messages and parcels to the next core, and replies with how many arrived in order.
 const MIX: u8 = b'm';

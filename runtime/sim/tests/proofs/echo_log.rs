@@ -130,7 +130,7 @@ fn line(client: Client, number: u64) -> Vec<u8> {
 
 pub(crate) fn setup(waits: bool) -> Setup<Config> {
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
-    // Full disks are common in this test. Resets are left out because they would only end the connection.
+    // Make the disk fill up often. Connection resets are not injected, because they would only end the connection.
     let faults = Faults { full: 20, full_max: Duration::from_millis(400), ..Faults::rough() };
     Setup::new(Config { listen, waits }).faults(faults)
 }

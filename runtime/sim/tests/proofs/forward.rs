@@ -93,7 +93,8 @@ pub(crate) fn trials() -> Vec<Trial> {
     ]
 }
 
-/// Returns bytes in which a shift, swap or loss is easy to detect. The period is prime, so it matches no buffer size.
+/// Returns bytes in which a shift, swap or loss is easy to detect. The pattern repeats after a prime number of bytes,
+/// so its period matches no buffer size.
 fn pattern(count: usize) -> Vec<u8> {
     const PERIOD: u64 = 65_521;
     (0..count as u64).map(|at| ((at % PERIOD).wrapping_mul(0x9e37_79b9) >> 16) as u8).collect()
