@@ -5,8 +5,8 @@
 //!
 //! Over plain HTTP to a non-local address, however, browsers omit those headers for links and images, and the linking
 //! page can also suppress `Referer`. If a browser sends neither `Origin` nor `Sec-Fetch-Site`, the server therefore
-//! requires a `Referer` that names this server. As a result, on such an address, a URL that changes state is refused
-//! when it is typed into the address bar.
+//! requires a `Referer` that names this server. A URL that is typed into the address bar has no `Referer`. On a
+//! non-local HTTP address, such a request is therefore refused if its route may change state.
 
 use crate::host::is_from_browser;
 use wire::http::RequestHead;

@@ -128,8 +128,8 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Refuses requests from other users of this machine, except on routes for which `but_for` returns true. This
-    /// applies only while no tokens are configured. Use it in a server that runs programs from clients under the
-    /// server's own user account.
+    /// applies only while no tokens are configured. Use this method if the server runs programs that clients submit,
+    /// and runs them under its own user account.
     pub fn refuse_other_users(&mut self, but_for: fn(R) -> bool) {
         self.guard.is_for_others = but_for;
     }

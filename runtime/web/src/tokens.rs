@@ -1,5 +1,5 @@
-//! Authentication by token. A server that runs clients' programs and has no tokens configured can instead check which
-//! local user the client runs as.
+//! Authentication by token. If no tokens are configured, a server can instead check which local user owns the client
+//! process. Servers that run programs submitted by clients use this check.
 //!
 //! Credentials are checked as soon as the head is parsed, so the body of an unauthenticated request is never buffered.
 //! Clients other than browsers send `Bearer TOKEN`. A browser prompts its user for a password (RFC 7617), and the user

@@ -157,8 +157,9 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Skips a request's body, and returns the id to respond with. If the body is long or the client may never send it,
-    /// the returned id is marked so that the connection closes after the response.
+    /// Skips a request's body, and returns the id to respond with. If the body is long, or if the client is waiting for
+    /// `100 Continue` and may never send the body, the returned id is marked so that the connection closes after the
+    /// response.
     pub(crate) fn skip_body<'i>(
         &self,
         session: &mut Session,

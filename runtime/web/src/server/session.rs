@@ -64,8 +64,8 @@ pub(crate) struct Session {
     pub(crate) reading: Reading,
     /// The time at which the current head or body started.
     pub(crate) began: Instant,
-    /// The number of body bytes received. For a buffered body, this and `received_at` are updated only when the timer
-    /// expires.
+    /// The number of body bytes received. For a buffered body, this field and `received_at` are updated only when the
+    /// timer expires.
     pub(crate) received: u64,
     pub(crate) received_at: Instant,
     /// The start of the idle timeout. This is when the last response was completed or, before the first response, when

@@ -13,8 +13,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Reserves and counts a place for a new session, but does not store the session. As after [`take`](Self::take),
-    /// the caller must pass the session to [`put_back`](Self::put_back) or [`forget`](Self::forget).
+    /// Reserves a slot for a new session and increments the session count, but does not store the session. The caller
+    /// must later pass the session to [`put_back`](Self::put_back) or [`forget`](Self::forget).
     pub(crate) fn add(&mut self, conn: ConnId) {
         if self.slots.len() <= conn.index() {
             self.slots.resize_with(conn.index() + 1, || None);
