@@ -229,8 +229,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Allows archives of 4 MiB and blobs of 17 MiB. The archive limit fits the largest ledger entry, and the blob
-    /// limit fits the largest value (16 MiB). Both leave room for metadata.
+    /// Allows archives of 4 MiB and blobs of 17 MiB. The archive limit is large enough for the largest entry of a
+    /// replicated log, and the blob limit for the largest value (16 MiB). Both leave room for metadata.
     fn default() -> Self {
         Limits { archive_max: 4 * 1024 * 1024, blob_max: 17 * 1024 * 1024 }
     }

@@ -18,8 +18,8 @@ pub enum Outcome<T, F> {
     /// The message is incomplete, and nothing was consumed.
     Partial {
         /// The total number of unconsumed bytes needed before another call can make progress. It is greater than the
-        /// current length of the input. With fewer bytes, the reader would return `Partial` again, so waiting for this
-        /// many bytes never delays an error.
+        /// current length of the input. With fewer bytes, the reader would always return `Partial` again. The caller
+        /// can therefore wait for this many bytes without detecting an error any later.
         need: usize,
     },
     /// The input is invalid. The caller should report the error to the peer and close the connection.

@@ -81,8 +81,9 @@ pub(super) struct KnownHeaders<'a> {
     expects_other: bool,
 }
 
-/// Compares the token `name` with a lowercase name, ignoring case. Setting bit 0x20 is enough, because it turns no
-/// other token character into a letter or a hyphen.
+/// Compares the token `name` with a lowercase name, ignoring case. Each byte is converted to lowercase by setting bit
+/// 0x20. This causes no false match, because setting that bit never turns a digit or a punctuation character of a token
+/// into a letter or a hyphen.
 #[inline(always)]
 fn is_name<const N: usize>(name: &[u8], lowercase: &[u8; N]) -> bool {
     match <&[u8; N]>::try_from(name) {

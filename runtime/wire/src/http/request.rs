@@ -1,8 +1,8 @@
 //! Parses request heads, from a request line such as `GET /a?b HTTP/1.1` to the empty line.
 //!
 //! Nothing is copied, and an ordinary head that arrives whole needs no allocation. A slow client cannot cause quadratic
-//! work, because the incremental parser examines each byte once, and once more when the head is complete. A syntax
-//! error is reported as soon as the offending byte arrives.
+//! work, because the incremental parser examines each byte only twice: when the byte arrives, and again when the head
+//! is complete. A syntax error is reported as soon as the offending byte arrives.
 
 use super::error::ParseError;
 use super::fast_path::{self, RequestParts};

@@ -6,14 +6,14 @@ use grisu::Decimal;
 
 /// Whole numbers up to this magnitude are written as integers.
 const INTEGER_MAX: f64 = (1_u64 << 62) as f64;
-/// Room for the longest text, which has a sign, 18 digits and 7 zeros.
+/// The size of the text buffer in bytes. The longest text has a sign, 18 digits and 7 zeros.
 const TEXT_MAX: usize = 32;
 
 /// Calls `write` with the text of `value`.
 #[inline]
 pub(super) fn with_text(value: f64, write: impl FnOnce(&[u8])) {
     let integer = value as i64;
-    // Comparing the bits excludes negative zero.
+    // Compare the bits and not the values, so that negative zero is not written as the integer 0.
     if (integer as f64).to_bits() == value.to_bits() && value.abs() <= INTEGER_MAX {
         write(itoa::Buffer::new().format(integer).as_bytes());
     } else {

@@ -45,7 +45,7 @@ impl ParseError {
         match self {
             ParseError::MultibulkLength => "invalid multibulk length",
             ParseError::BulkLength => "invalid bulk length",
-            // The byte and a quote follow.
+            // The unexpected byte and the closing quote are appended to this text.
             ParseError::NotABulk(_) => "expected '$', got '",
             ParseError::InlineTooBig => "too big inline request",
             ParseError::MultibulkCountTooBig => "too big mbulk count string",

@@ -1,6 +1,6 @@
 //! A fast parser for *plain* requests: a three-letter command, a short key and at most one short value, all received
-//! completely. Nearly all requests have this form. They are parsed at fixed offsets with a few comparisons, so a batch
-//! can be parsed ahead of its execution.
+//! completely. Nearly all requests have this form. They are parsed at fixed offsets with a few comparisons, which is
+//! cheap enough to parse a batch of requests in advance, before any of them is executed.
 //!
 //! Any other input is left to the [`Reader`](super::Reader). A test checks that both parsers agree on plain requests.
 

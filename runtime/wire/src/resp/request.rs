@@ -234,8 +234,9 @@ impl Reader {
         self.resume(bytes)
     }
 
-    /// Continues an incomplete request, or starts one that the fast path did not accept. Only the bytes that the fast
-    /// path examined in the first call are examined a second time.
+    /// Continues an incomplete request, or starts one that the fast path did not accept. The saved progress ensures
+    /// that this method does not rescan the input. A byte is examined twice only if the fast path has already examined
+    /// it before giving up.
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8]) -> Outcome<Request<'a>, ParseError> {
         let mut progress = self.partial.take().unwrap_or_default();

@@ -116,7 +116,8 @@ impl<'o> Writer<'o> {
         self.count(self.either(b"*", b">")[0], count);
     }
 
-    /// Writes a double with the text that Redis 7.4 gives it, which parses back to the same value. RESP2 gets a bulk string.
+    /// Writes a double, formatted as Redis 7.4 formats it. The text parses back to the same value. RESP2 gets a bulk
+    /// string.
     #[inline]
     pub fn double(&mut self, value: f64) {
         double::with_text(value, |text| match self.version {

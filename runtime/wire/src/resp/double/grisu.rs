@@ -1,7 +1,8 @@
 //! Converts a double to decimal with Loitsch's Grisu2 algorithm.
 //!
-//! The digits always parse back to the same double, but they are sometimes not the shortest or the closest. Redis uses Grisu2, so a
-//! better algorithm would give other replies. The spacing of the cached powers and the choice among them also affect the digits.
+//! The digits always parse back to the same double, but they are sometimes not the shortest or the closest. Redis uses
+//! Grisu2, so a better algorithm would make our replies differ from those of Redis. The digits also depend on which
+//! powers of ten are cached, and on how one of them is chosen.
 
 /// The number `significand` × 10^`exponent`.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +15,7 @@ pub(super) struct Decimal {
 const POWER_MIN: i32 = -348;
 const POWER_STEP: i32 = 8;
 const POWER_COUNT: usize = 87;
-/// Each power as a rounded 64-bit mantissa and a binary exponent.
+/// The cached powers of ten. Each is stored as a rounded 64-bit mantissa and a binary exponent.
 const POWERS: [(u64, i32); POWER_COUNT] = {
     let mut powers = [(0, 0); POWER_COUNT];
     let mut index = 0;
@@ -25,7 +26,8 @@ const POWERS: [(u64, i32); POWER_COUNT] = {
     powers
 };
 
-/// Computes with 120 bits, so that the errors of the steps do not reach the 64 bits of the result.
+/// Returns 10^`power` as a 64-bit mantissa and a binary exponent. The intermediate values have 120 bits, so that their
+/// accumulated rounding errors do not affect the 64 bits of the result.
 const fn power_of_ten(mut power: i32) -> (u64, i32) {
     let (mut mantissa, mut exponent) = (1_u128 << 119, -119);
     while power != 0 {
@@ -38,8 +40,9 @@ const fn power_of_ten(mut power: i32) -> (u64, i32) {
     (((mantissa + (1 << 55)) >> 56) as u64, exponent + 56)
 }
 
-/// Chooses a power of ten that leaves 32 to 60 fractional bits in its product with a 64-bit mantissa × 2^`exponent`. Returns the
-/// mantissa of the power, its decimal exponent, and the number of fractional bits.
+/// Chooses the cached power of ten by which to multiply a number with a 64-bit mantissa and the binary exponent
+/// `exponent`. The upper 64 bits of the product must have 32 to 60 fractional bits. Returns the mantissa of the power,
+/// its decimal exponent, and the number of fractional bits.
 fn scale_for(exponent: i32) -> (u64, i32, u32) {
     let estimate = (f64::from(-exponent - POWER_COUNT as i32) * core::f64::consts::LOG10_2) as i32;
     let mut index = (estimate - POWER_MIN) / POWER_STEP;
@@ -53,7 +56,7 @@ fn scale_for(exponent: i32) -> (u64, i32, u32) {
     }
 }
 
-/// `value` must be positive and finite.
+/// Converts `value`, which must be positive and finite, to decimal digits and a decimal exponent.
 pub(super) fn to_decimal(value: f64) -> Decimal {
     const LEADING_BIT: u64 = 1 << 52;
     let fraction = value.to_bits() % LEADING_BIT;
@@ -61,7 +64,8 @@ pub(super) fn to_decimal(value: f64) -> Decimal {
         0 => (fraction, -1074),
         biased => (LEADING_BIT + fraction, biased - 1075),
     };
-    // All numbers between the midpoints to the neighbouring doubles parse to `value`. They are counted in quarters of the last place.
+    // `below` and `above` lie halfway between `value` and its two neighbouring doubles. Every number between these
+    // bounds parses to `value`. To keep the bounds integers, their unit is a quarter of the mantissa's lowest bit.
     let middle = 4 * mantissa;
     let below = if mantissa == LEADING_BIT { middle - 1 } else { middle - 2 };
     let above = middle + 2;
@@ -74,8 +78,10 @@ pub(super) fn to_decimal(value: f64) -> Decimal {
     Decimal { exponent: digits.exponent - power_exponent, ..digits }
 }
 
-/// Truncates `upper` to the fewest digits that are within `width` of it, and then moves the last digit towards `upper - target`. All
-/// three are fixed-point numbers with `bits` fractional bits.
+/// Returns the decimal with the fewest digits in the interval from `upper - width` to `upper`. It first drops as many
+/// digits of `upper` as the interval allows. It then lowers the last digit to get as close as possible to
+/// `upper - target`, which is the value being converted. `upper`, `width` and `target` are fixed-point numbers with
+/// `bits` fractional bits.
 fn shortest(upper: u64, mut width: u64, mut target: u64, bits: u32) -> Decimal {
     let one = 1 << bits;
     let (mut significand, mut exponent) = (upper >> bits, 0);

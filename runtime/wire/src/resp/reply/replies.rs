@@ -107,9 +107,10 @@ impl Scan {
         }
     }
 
-    /// Pops the completed levels and returns whether the reply is complete. It is complete if no level is left and the
-    /// last item to end was not an attribute. `attribute` is whether the piece just parsed was an attribute, and is
-    /// used only if no level is popped.
+    /// Pops the completed levels and returns whether the reply is complete. The reply is complete if no level is left,
+    /// unless the item that has just ended is an attribute, which only precedes the reply. If levels are popped, that
+    /// item is the last popped level. Otherwise it is the piece that was just parsed, and `attribute` is true if that
+    /// piece is an attribute.
     fn close_levels(&mut self, mut attribute: bool) -> bool {
         while let Some(level) = self.levels.last()
             && level.left == 0

@@ -14,8 +14,8 @@ fn read_requests(bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     drive(&mut request_session(Limits::default()), bytes, ends, patient)
 }
 
-/// Parses responses to the kind of request in a row's first column. If that column ends in `end`, the connection closes
-/// after the input.
+/// Parses the responses in `bytes`. `asked` is a row's first column, which names the kind of request that the responses
+/// answer. If its second word is `end`, the connection closes after the input.
 fn read_responses(asked: &str, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     let (asked, end) = asked.split_once(' ').unwrap_or((asked, ""));
     let asked = match asked {
