@@ -1,6 +1,6 @@
 //! Checks loadgen's measurements against a server with known reply times. The server records its own timings, and a
-//! minimal client measures the round trip at the same time. Background load on the machine therefore delays the server,
-//! the minimal client and loadgen alike and does not fail the tests.
+//! minimal client measures the round trip at the same time. The tests compare loadgen with these two. Background load on the machine delays
+//! all three alike, so it does not make the tests fail.
 
 mod support;
 

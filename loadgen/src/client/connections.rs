@@ -1,6 +1,6 @@
 //! Tracks the connections of one core and the requests in flight on each. A request goes to the connection that has
-//! been free the longest. This rule spreads the load. It also ensures that a request uses a connection that was already
-//! free at the request's due time, if such a connection exists.
+//! been free the longest. This rule spreads the load. It also means that if any connection was already free when a request became due, the
+//! request uses such a connection.
 
 use super::protocol::ReplyReader;
 use super::request::Request;
@@ -207,16 +207,16 @@ impl Connections {
         self.queue_if_free(index);
     }
 
-    /// Records a sent request without changing the queue of free connections. This is used, for example, for the
-    /// `ASKING` that precedes the actual request.
+    /// Records a sent request without changing the queue of free connections. One such request is the `ASKING` command that precedes a
+    /// redirected request in a cluster.
     pub(super) fn on_sent_before(&mut self, index: u32, request: Request) {
         self.all[index as usize].in_flight.push_back(request);
         self.in_flight += 1;
     }
 
-    /// Removes and returns the request that a reply answers, or `None` if no request is in flight. `flushed` is when
-    /// the connection's output was last passed to the kernel. If no other request is in flight, `flushed` is the exact
-    /// send time of the answered request.
+    /// Removes and returns the request that a reply answers, or `None` if no request is in flight. `flushed` is the time at which the
+    /// connection's output was last passed to the kernel. If no other request is in flight, `flushed` is the exact send time of the
+    /// answered request.
     pub(super) fn on_reply(
         &mut self,
         index: u32,

@@ -98,8 +98,8 @@ impl Dialler {
 }
 
 /// Returns the dial parameters for connection `index`. The destination is `to` if given, or else the target that the
-/// index selects. Indices cycle through the targets first and then through the sources, so that every pair of source
-/// and target is used.
+/// index selects. Consecutive indices use consecutive targets, and each full round of the targets uses the next source address, so that
+/// every pair of source and target is used.
 pub(super) fn dial(load: &Load, index: u32, to: Option<SocketAddr>, by: Instant) -> Dial {
     let index = index as usize;
     let to = to.unwrap_or(load.targets[index % load.targets.len()]);

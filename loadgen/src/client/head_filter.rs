@@ -1,4 +1,4 @@
-//! Reads the response heads that curl and browsers accept but the strict parser of `wire` rejects. Such a head exceeds
+//! Reads response heads that the strict parser of `wire` rejects, although curl and browsers accept them. Such a head exceeds
 //! the parser's size limits, has lines that end with LF alone, or has folded headers.
 //!
 //! The filter copies the few lines that loadgen needs into a small, well-formed head, which the strict parser then

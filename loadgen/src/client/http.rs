@@ -137,8 +137,8 @@ impl HttpResponses {
         if head.is_interim() {
             return;
         }
-        // The parser marks a 204 with a Content-Length of 0 as not persistent, because a proxy must not trust such a
-        // response. These responses are common and loadgen is not a proxy, so loadgen keeps the connection open.
+        // After a 204 response with `Content-Length: 0`, the parser reports that the connection must not be reused, because a proxy must
+        // not trust such a response. These responses are common and loadgen is not a proxy, so loadgen keeps the connection open.
         let persists = head.persistent
             || head.framing == Framing::None
                 && head.length == Some(0)
@@ -177,8 +177,8 @@ impl HttpResponses {
         self.finish()
     }
 
-    /// Returns whether unanswered requests can be retried after an unannounced close. A retry assumes that the server
-    /// closed an idle keep-alive connection before reading the requests. The connection must therefore have received an
+    /// Returns whether unanswered requests can be retried after the server has closed the connection without announcing it. A retry assumes
+    /// that the server closed an idle keep-alive connection before reading the requests. The connection must therefore have received an
     /// earlier response, the requests must be idempotent, and no part of the next response may have arrived.
     pub(super) fn can_retry(&self) -> bool {
         let has_begun = self.heads.has_begun() || self.filter.is_some() || self.current.is_some();

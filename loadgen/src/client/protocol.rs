@@ -78,8 +78,8 @@ impl ReplyReader {
         }
     }
 
-    /// Returns the HTTP reader, if any. HTTP is the only protocol for which loadgen does not always count a close by
-    /// the server as an error.
+    /// Returns the HTTP reader, or `None` for other protocols. An HTTP server may close a connection during normal operation, whereas with
+    /// the other protocols a close always counts as an error.
     #[inline]
     pub(super) fn http(&mut self) -> Option<&mut HttpResponses> {
         match self {

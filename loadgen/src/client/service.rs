@@ -235,8 +235,8 @@ impl Service for Client {
         match message {
             ArchivedMessage::StageFinished { connections } => {
                 match self.barrier.core_finished(connections.to_native()) {
-                    // Other machines may not be ready yet. The agent installs a reload function that blocks until the
-                    // coordinator starts the run, so requesting a configuration reload waits for those machines.
+                    // The run must not start until the other machines are ready too. The agent implements that wait as a configuration
+                    // reload: its reload function blocks until the coordinator starts the run. The runtime then calls `on_reload`.
                     Some(Stage::Running) if self.load.core_range.is_some() => cx.reload_config(),
                     Some(stage) => self.begin_on_all_cores(stage, cx),
                     None => {}

@@ -10,8 +10,8 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Returns the statistics of each core and the utilization of the busiest core. If `when_prepared` is given, it is
-/// called after all cores have connected and preloaded their keys, and the run begins when it returns.
+/// Returns the statistics of each core and the utilization of the busiest core. If the function `when_prepared` is given, it is called
+/// after all cores have connected and preloaded their keys. The run begins when that function returns.
 pub(super) fn run_locally(
     plan: &RunPlan,
     when_prepared: Option<ReloadFn<Load>>,

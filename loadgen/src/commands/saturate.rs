@@ -1,6 +1,6 @@
-//! `loadgen saturate`: finds an interval for the highest rate at which a server meets a latency objective. If the
-//! generator could not send at the requested rate, or if it read the replies late, the server's limit was not reached
-//! and the result is a lower bound.
+//! `loadgen saturate`: finds a lower and an upper bound for the highest rate at which a server meets a latency objective. If the
+//! generator could not send at the requested rate, or if it read the replies late, the server's limit was not reached and the result has
+//! only a lower bound.
 
 mod search;
 
@@ -84,7 +84,7 @@ pub(super) fn saturate(args: &SeriesArgs, random_seed: u64) -> Result<u8, ExitEr
     Ok(if matches!(search.found(), Found::Between(..)) { 0 } else { STATUS_NOT_FOUND })
 }
 
-/// Returns the plan of a trial. Only the first trial preloads the keys. With `--no-preload`, no trial does.
+/// Returns the plan of a trial. Only the first trial preloads the keys, and it does so only if `--no-preload` was not given.
 fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> Result<RunPlan, ExitError> {
     let mut line = [arguments, &["--rate".to_owned(), format!("{rate:.0}")]].concat();
     line.extend(preloaded.then(|| "--no-preload".to_owned()));

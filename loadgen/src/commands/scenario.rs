@@ -43,7 +43,7 @@ pub(super) fn scenario(args: &ScenarioArgs, random_seed: u64) -> Result<u8, Exit
     Ok(status.max(requested))
 }
 
-/// Returns whether a signal has interrupted the series. If so, prints the number of the last run.
+/// Returns whether a signal has interrupted the series of runs. If so, prints the number of the run at which the series ended.
 pub(super) fn ends_early(index: usize, count: usize) -> bool {
     let ends = shutdown_requested();
     if ends {

@@ -31,8 +31,8 @@ error_kinds! {
     Closed = "closed",
     /// A connection broke in another way.
     Broken = "broken",
-    /// The request was pipelined behind another one on a connection that ended. Only the first request is counted with
-    /// the error that ended the connection.
+    /// The connection ended while this request was pipelined behind another one. The error that ended the connection is counted only once,
+    /// for the first request in the pipeline.
     Lost = "lost",
     /// The request timed out, or was pipelined behind a request that timed out.
     Timeout = "timeout",

@@ -7,7 +7,8 @@
 //!
 //! A second is good if it has no errors and its throughput is at least 95 % of the median throughput before the event.
 //! The server counts as recovered from the start of the first three consecutive good seconds. The recovery time
-//! therefore has a resolution of one second. It is unknown if the event came in the first three seconds.
+//! therefore has a resolution of one second. The recovery time cannot be determined for an event in the first three seconds of the run,
+//! because there is no baseline yet.
 
 use reactor::ExitError;
 use std::net::{SocketAddr, UdpSocket};

@@ -97,8 +97,8 @@ impl Latencies {
 /// exactly as it would merge local ones.
 type Counts = Vec<(u64, u64)>;
 
-/// The index of the generator delay histogram in the list that version 1 agents send. Those agents do not send
-/// `undelayed`.
+/// Agents of protocol version 1 send a histogram of the generator delay at this index of their list of histograms. They do not send the
+/// histogram `undelayed`.
 const RELEASED_GENERATOR_DELAY: usize = 3;
 
 impl Serialize for Latencies {

@@ -37,7 +37,8 @@ pub(crate) struct CounterReading {
 impl CounterReading {
     /// Reads the request counter. If `metric` (`http://host:port/path#name`) is given, the result is the sum of all
     /// series of that metric. Otherwise it is the sum over all targets. Returns `None` if the server does not provide a
-    /// counter. A missing password or a timeout is an error, because every request of the run would fail too.
+    /// counter. Fails if the server requires a password that was not given, or if the query times out, because every request of the run
+    /// would then fail too.
     pub(crate) fn read(load: &Load, metric: Option<&str>) -> Result<Option<Self>, String> {
         match (metric, &load.protocol) {
             (Some(metric), _) => scrape(metric).map(|requests| Some(Self { requests, own: 0 })),

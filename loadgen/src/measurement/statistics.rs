@@ -107,8 +107,8 @@ impl Statistics {
         Some(self.received - self.received_before?)
     }
 
-    /// Records the delay of a tick. The delay is capped at `measured`, the time since the measurement began, so that a
-    /// stall before the measurement does not count.
+    /// Records the delay of a tick. `measured` is the time since the measurement began. The delay is capped at that time, so that a stall
+    /// before the measurement does not count.
     pub(crate) fn record_tick(&mut self, delay: TickDelay, measured: Duration) {
         self.received_before.get_or_insert(self.received);
         self.latencies.hiccup.saturating_record(delay.late.min(measured).as_micros() as u64);

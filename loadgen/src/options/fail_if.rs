@@ -40,7 +40,8 @@ pub(super) fn parse(text: &str) -> Result<FailIf, String> {
     Ok(FailIf { figure, above: text[at..].starts_with('>'), or_equal, limit, typed: text.to_owned() })
 }
 
-/// Parses a figure and its limit. An empty error message makes the caller show the general usage.
+/// Parses a figure and its limit. If the returned error message is empty, the caller replaces it with a message that lists examples of
+/// valid conditions.
 fn figure(name: &str, limit: &str) -> Result<(Figure, f64), String> {
     let micros = || units::duration(limit).map(|limit| limit.as_secs_f64() * 1e6);
     let count = || units::count(limit).map(|limit| limit as f64);

@@ -142,7 +142,7 @@ fn scalar(name: &str, value: &toml::Value) -> Result<String, String> {
     }
 }
 
-/// Returns whether a repetition of this option would replace its earlier value.
+/// Returns whether this option takes a single value, so that repeating the option would replace the earlier value.
 fn takes_one_value(name: &str) -> bool {
     let command = RunArgs::augment_args(clap::Command::new("run"));
     let mut arguments = command.get_arguments();

@@ -29,7 +29,7 @@ fn body_lines(bytes: Vec<u8>) -> Result<Vec<Vec<u8>>, String> {
 /// Converts the contents of a file to a single request body. Line ends are kept, because multipart bodies depend on
 /// them.
 ///
-/// Most servers reject text with a byte order mark, which some editors add automatically. A UTF-8 byte order mark is
+/// Some editors automatically add a byte order mark, but most servers reject text that has one. A UTF-8 byte order mark is
 /// therefore removed. UTF-16 is refused rather than converted, because the text may declare its own encoding, as XML
 /// does.
 fn whole_body(mut bytes: Vec<u8>, content_type: &str) -> Result<Vec<u8>, String> {

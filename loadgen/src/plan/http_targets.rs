@@ -24,8 +24,8 @@ pub(super) fn http_request(
     let typed = as_typed(target, address, &args.http)?;
     let only = |path: String| vec![(1, path)];
     let options = match target.scheme {
-        // No Idempotency-Key is sent. With one, the scheduler would answer a repeated run with the same seed from its
-        // stored responses.
+        // No Idempotency-Key is sent. A second run with the same seed would repeat the keys of the first run, so the scheduler would return
+        // its stored responses instead of creating jobs.
         Scheme::Jobs => HttpOptions {
             method: args.http.method.clone().unwrap_or_else(|| "POST".to_owned()),
             paths: only(request_target(&format!("{}/api/v1/jobs", target.path.trim_end_matches('/')))?),

@@ -1,7 +1,7 @@
 //! Encodes URLs as browsers do (the WHATWG URL Standard), and decides whether a URL belongs to the server under test.
 //!
 //! Requests only ever go to the target's addresses. However, a server can have several names. With
-//! `-H 'Host: shop.test'`, the server uses `shop.test` in its redirects and sitemaps, and nginx also appends its
+//! `-H 'Host: shop.test'`, the server uses the name `shop.test` in its redirects and sitemaps. Some servers, such as nginx, append their
 //! listening port to that name.
 
 use super::template::KEY;

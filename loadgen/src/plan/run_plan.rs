@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an idle worker on a dedicated core spins. Wake-up latency matters only at high request rates. At those
-/// rates the next request is due within this time, so the worker never sleeps.
+/// How long an idle worker on a dedicated core spins. Spinning avoids the latency of waking up, which matters only at high request rates.
+/// At those rates, requests are due less than this time apart, so the worker never sleeps.
 const SPIN: Duration = Duration::from_millis(1);
 /// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);

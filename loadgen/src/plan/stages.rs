@@ -43,8 +43,8 @@ impl StageBarrier {
         Self { cores, finished: 0, connections: 0, stage: Stage::Connecting, preload }
     }
 
-    /// Records that a core has finished the stage. `connections` is the number of open connections on that core. If it
-    /// was the last core, returns the next stage. The run finishes if no core has an open connection.
+    /// Records that a core has finished the stage. `connections` is the number of open connections on that core. Returns the next stage if
+    /// all cores have now finished. If no core has an open connection, the next stage is `Finished`.
     pub(crate) fn core_finished(&mut self, connections: u64) -> Option<Stage> {
         self.finished += 1;
         self.connections += connections;

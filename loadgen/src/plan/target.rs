@@ -141,8 +141,8 @@ fn to_ascii(address: String) -> String {
     converted().unwrap_or(address)
 }
 
-/// Returns whether `address` starts with a scheme. The `//` after the scheme may be missing, because the caller treats
-/// everything from the first slash onwards as the path.
+/// Returns whether `address` starts with a scheme. The caller has already cut the target at its first slash, so a scheme can appear here as
+/// just `resp:`, without the `//`.
 fn has_scheme(address: &str) -> bool {
     let cut = address.strip_suffix(':');
     address.contains("://") || cut.is_some_and(|name| Scheme::parse(name).is_some())

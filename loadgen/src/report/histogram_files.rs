@@ -18,8 +18,8 @@ const LOG_BOUNDS: (u64, u8) = (300_000_000 * NANOS, 4);
 /// Earlier versions wrote `.hlog` files in microseconds. The first line of such a file ends with this text.
 const RELEASED_UNIT: &[u8] = b"in microseconds";
 
-/// Formats a percentile distribution in milliseconds, for HdrHistogram plotters. The output has five rows for each
-/// halving of the distance to the 100th percentile.
+/// Formats a percentile distribution in milliseconds, for HdrHistogram plotters. The rows get denser towards the tail: there are five rows
+/// from 0 to 50 %, five from 50 to 75 %, and so on.
 pub(super) fn hgrm(histogram: &Histogram<u64>) -> String {
     let mut text =
         format!("{:>12} {:>14} {:>10} {:>14}\n\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)");

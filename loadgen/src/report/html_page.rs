@@ -118,7 +118,7 @@ fn micros(value: f64) -> String {
     }
 }
 
-/// Formats the percentile for `inverse`, which is 1 / (1 - quantile).
+/// Formats a quantile as a percentage. The quantile is given as `inverse`, which is 1 / (1 - quantile).
 fn quantile(inverse: f64) -> String {
     let digits = (inverse.log10().round() as usize).saturating_sub(2);
     if inverse < 2.0 { "0".to_owned() } else { format!("{:.digits$}", 100.0 * (1.0 - 1.0 / inverse)) }

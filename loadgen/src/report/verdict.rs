@@ -1,8 +1,8 @@
 //! Decides whether a result is valid.
 //!
-//! If the generator cannot keep up or its machine stalls, the results reflect the generator rather than the server, yet
-//! they still look plausible. The generator's own delay is known for each request, so such delays invalidate a run only
-//! if they changed a reported figure. The verdict then shows that figure with and without the delays.
+//! If the generator cannot keep up or its machine stalls, the results reflect the generator rather than the server, yet they still look
+//! plausible. The generator measures its own delay for each request, so it can compute what each reported figure would have been without
+//! these delays. The delays invalidate a run only if they changed a figure. The verdict then shows that figure with and without the delays.
 
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
@@ -19,8 +19,8 @@ const CHANGE_MAX: f64 = 0.10;
 /// A percentile is checked only if at least this many requests lie above it. With fewer requests the percentile is too
 /// noisy, and a single late request would invalidate the run.
 const SLOWER_MIN: f64 = 5.0;
-/// The maximum utilization of a worker at a fixed rate. The limit applies only if the read delay is unknown or too many
-/// requests were not sent. In those cases the worker may have been the bottleneck.
+/// The maximum utilization of a worker at a fixed rate. The limit applies only if the read delay is unknown, or if too many requests
+/// remained unsent. In those cases the worker may have been the bottleneck.
 const BUSY_MAX: f64 = 0.85;
 /// The maximum utilization of a worker in a closed loop, if the read delay is unknown. If a worker is never idle,
 /// replies wait before it reads them, and that wait inflates the measured times.

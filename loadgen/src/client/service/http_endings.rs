@@ -1,9 +1,8 @@
 //! Handles HTTP redirects and graceful closes.
 //!
-//! A server may close a connection in three cases: a response has announced the close, the close marks the end of a
-//! body, or the connection has been idle for too long. None of these is an error, and unanswered requests are resent.
-//! As in a browser, the connection is reopened only when a request is due, because an idle connection could block a
-//! server that serves one connection at a time.
+//! A server may close a connection after a response that announced the close, in order to mark the end of a body, or because the connection
+//! has been idle for too long. None of these is an error, and unanswered requests are resent. As in a browser, the connection is reopened
+//! only when a request is due, because an idle connection could block a server that handles only one connection at a time.
 
 use super::Client;
 use crate::client::message::Message;
@@ -127,7 +126,7 @@ impl Client {
     /// request on this connection, so each new connection makes progress and resending cannot go on forever.
     fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
-        // A non-zero redirect count makes the request keep its original send time.
+        // Treat a resent request like a redirected one, because a request with a non-zero redirect count keeps its original send time.
         let again = |request: Request| Request { redirects: request.redirects.max(1), ..request };
         self.resend_queue.extend(unanswered.map(again));
         if !self.resend_queue.is_empty() || !self.connections.opens_after_thinking(index) {

@@ -11,7 +11,7 @@ use machine::{Context, CoreId, Instant};
 use std::time::Duration;
 
 /// The number of ticks between two timeout checks of a connection. Each tick checks only a share of the connections,
-/// because replacing fifty timed-out connections at once would delay other requests by milliseconds.
+/// because replacing many timed-out connections at once would delay other requests. Replacing fifty connections takes milliseconds.
 const OVERDUE_TICKS: u64 = 100;
 /// The delay between announcing a stage and beginning it, so that every core receives the message in time.
 const START_AHEAD: Duration = Duration::from_millis(10);
@@ -116,7 +116,7 @@ impl Client {
         self.result.cut_short = early;
         self.window.until = Some(until);
         self.stage = Stage::Draining;
-        // Wait for the full timeout of the last requests, plus the ticks that are needed to detect a timeout.
+        // Give the last requests their full timeout, plus the ticks that are needed to detect a timeout.
         let grace_period = self.load.timeout + TICK * (2 * OVERDUE_TICKS as u32);
         self.give_up_at = Some(self.give_up_at.unwrap_or(cx.now() + grace_period));
         self.advance(cx);

@@ -29,7 +29,7 @@ struct Server {
     /// A period and a stall length. The server stalls at the start of each period.
     stalls: Option<(Duration, Duration)>,
     delay: Duration,
-    /// The index of a connection on which only the ping is answered.
+    /// The index of a connection on which the server answers the initial ping and nothing else.
     silent: Option<usize>,
     /// If set, this function computes an incorrect reply to each GET.
     wrong_value: Option<WrongValue>,

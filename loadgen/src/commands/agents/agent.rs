@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use wire::cluster_auth::{End, Key};
 
-/// Serves until SIGTERM or SIGINT. The current run then ends early and sends its result.
+/// Serves runs until the agent receives SIGTERM or SIGINT. If a run is in progress then, it ends early and sends its result.
 pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
     let key = args.key_file.as_deref().map(read_key).transpose()?;
     if args.inherited {

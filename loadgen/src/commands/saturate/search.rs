@@ -33,7 +33,7 @@ pub(super) struct Search {
 pub(super) enum Found {
     /// All trials at the first rate met the objective, and a trial at the second rate missed it.
     Between(f64, f64),
-    /// Beyond this rate the generator was the limit.
+    /// This rate met the objective. At higher rates the generator was the bottleneck, so the server's limit is unknown.
     AtLeast(f64),
     Nothing,
 }

@@ -5,8 +5,8 @@
 //! percentiles estimates the error.
 //!
 //! Latency varies more between runs than between the seconds of one run, for example because of memory layout or
-//! temperature. If a side has several runs, the percentile is therefore also computed for each run, and the side's
-//! error is at least the standard error of those values.
+//! temperature. If a side has several runs, each percentile is therefore also computed separately for each run. The side's error is the
+//! larger of the bootstrap estimate and the standard error of these per-run values.
 //!
 //! With few seconds, the bootstrap underestimates the spread. The interval is therefore widened with Student's t
 //! quantile. The number of blocks determines the degrees of freedom. A test on generated pairs of runs checks that the
