@@ -1,9 +1,9 @@
-//! The HTTP interfaces of the balancer and the units, including the endpoints for the page.
+//! The HTTP interfaces of the units and of the balancer. The balancer's interface is served on the main port. It controls the whole
+//! network, and includes the endpoints for the web page.
 //!
-//! All listeners share the same [routes]. For paths that both interfaces have (`/echo`, `/ws`), the listener that
-//! accepted the connection determines which interface is meant. A unit without its own port is reached through the
-//! balancer, under `/units/{port}`. A request for a unit is sent to the unit's core, and the reply carries the
-//! request's id.
+//! All listeners share the same [routes]. The paths `/echo` and `/ws` exist in both interfaces, so their meaning depends on which listener
+//! accepted the connection. A unit without its own port is reached through the balancer, under `/units/{port}`. A request for a unit is
+//! sent to the unit's core, and the reply carries the request's id.
 
 mod echo_requests;
 pub(crate) mod live_events;
@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use web::{HttpEvent, HttpServer, Message as SocketMessage, RequestId, Response};
 
-/// The topic of live events among the server's event streams.
+/// The topic under which the HTTP server publishes live events to its event streams.
 const LIVE_EVENTS: u16 = 1;
 
 /// The interface that a listener serves.

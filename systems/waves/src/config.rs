@@ -23,7 +23,7 @@ pub struct Config {
     /// The listen addresses of units, indexed by unit. Units beyond the end of the list have no address of their own.
     /// Each address is served by its unit's core.
     pub units: Vec<SocketAddr>,
-    /// Other origins whose pages may start waves and read responses.
+    /// The origins of other web sites whose pages may start waves and read responses.
     pub origins: Vec<Box<str>>,
     /// Host names or addresses to which results may be delivered. Local clients may also have results delivered to this
     /// machine.

@@ -14,7 +14,7 @@
 //!
 //! Invariants:
 //!
-//! - Without failures, a wave stays within its algorithm's message bound, and its decision depends on every unit.
+//! - Without failures, a wave stays within its algorithm's message bound, and every unit takes part before the wave's result is decided.
 //!   [`wave::monitor`] checks this for each wave.
 //! - With failures, a wave still terminates, and its result lists the missing units.
 //! - Any number of waves may run at once.

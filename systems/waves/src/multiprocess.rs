@@ -4,7 +4,7 @@
 //! [`Waves`] service as if it were one core, and messages to other cores go to other processes instead. Wave messages
 //! arrive at the unit's `/ws` as JSON (`wave/json.rs`). All other messages use a binary format (`packet.rs`).
 //!
-//! Unlike a core, a process can die. Its outstanding requests are then answered on its behalf (`pending_replies.rs`).
+//! Unlike a core, a process can die. The requests that it had not answered yet are then answered on its behalf (`pending_replies.rs`).
 
 mod config;
 mod connections;
@@ -191,7 +191,7 @@ impl Service for MemberProcess {
     }
 }
 
-/// Returns the shard info with which process `member` appears to the service as a core. The core count is the maximum
+/// Returns a `ShardInfo` that makes process `member` look like a core to the service. The core count is the maximum
 /// number of processes, including the balancer's.
 fn shard(member: u16, cx: &impl Context) -> ShardInfo {
     ShardInfo { core: CoreId(member), cores: PROCESSES_MAX as u16 + 1, ..cx.shard() }

@@ -247,7 +247,7 @@ impl Waves {
         }
     }
 
-    /// Whether that core has listeners for live events.
+    /// Whether any client has a stream of live events open on `core`.
     pub(crate) fn has_listeners(&self, core: CoreId) -> bool {
         self.events.subscribers().any(|subscriber| subscriber == core)
     }

@@ -3,8 +3,8 @@
 //!
 //! Moving a task neither loses nor duplicates it. The task is removed from its unit before it is offered to another,
 //! and the source core keeps it until the reply arrives. A refused task returns to its unit, or counts as lost if the
-//! unit has died. Summed over all cores, `created = finished + lost + present + moving`. The only exception is while
-//! the reply to an accepted offer is in transit, because both cores then count the task.
+//! unit has died. Summed over all cores, `created = finished + lost + present + moving`. This equation is violated only while the reply to
+//! an accepted offer is in transit, because both cores then count the task.
 
 use crate::topology::partition::LocalId;
 use core::time::Duration;

@@ -1,8 +1,8 @@
 //! The graph: units, and the links between them, in the order in which they were added.
 //!
-//! Units and links are never removed. A killed unit or cut link keeps its number, so a wave that runs during a change
-//! cannot confuse two units. A link (a, b) makes b a child of a. All algorithms except `Directed` use links in both
-//! directions.
+//! Units and links are never removed. A unit keeps its number when it is killed, and a link stays in the graph when it is cut, so a wave
+//! that runs during a change cannot confuse two units. A link (a, b) makes b a child of a. All algorithms except `Directed` use links in
+//! both directions.
 
 pub mod change;
 pub mod file;
@@ -199,7 +199,7 @@ impl Network {
         self.by_port.get(&port).copied()
     }
 
-    /// Returns the port after the highest one in use, or `None` if that is 65535.
+    /// Returns the port after the highest one in use, or `None` if port 65535 is in use.
     pub(crate) fn next_port(&self) -> Option<u16> {
         self.by_port.last_key_value().and_then(|(port, _)| port.checked_add(1))
     }

@@ -3,9 +3,9 @@
 //! `echo` and `finn` implement the algorithms. One instance holds the state of one wave for the units of one core. A
 //! unit knows only its own links. A unit *decides* when it has learned the wave's result.
 //!
-//! The published algorithms assume that nothing fails. Here, a waiting unit sends heartbeats to the units that wait for
-//! it. It *gives up* on a neighbour that stays silent for too long, and the result lists the missing units, so every
-//! wave terminates. A wave that ends within one heartbeat interval sends no heartbeats.
+//! The published algorithms assume that nothing fails. This implementation tolerates failures. While a unit is waiting for messages, it
+//! sends heartbeats to the neighbours that are in turn waiting for it. A unit *gives up* on a neighbour that stays silent for too long, and
+//! the result lists the missing units, so every wave terminates. A wave that ends within one heartbeat interval sends no heartbeats.
 //!
 //! [`running`] tracks the waves that pass over a core, and `started` tracks the waves that the core's own units initiated.
 

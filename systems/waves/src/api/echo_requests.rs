@@ -10,7 +10,8 @@ use machine::{ConnId, Context};
 use serde_json::json;
 use web::RequestId;
 
-/// The maximum number of pending requests. At this limit, the oldest request is dropped, because its initiator has probably died.
+/// The maximum number of pending requests. At this limit, the oldest request is dropped, because the unit that started its wave has
+/// probably died.
 const ECHO_REQUESTS_MAX: usize = 4096;
 
 /// The HTTP request or WebSocket that receives the outcome of starting the wave.
@@ -47,8 +48,8 @@ impl Api {
     pub(super) fn destination(&self, text: &str, conn: ConnId) -> Destination {
         let Some(receiver) = Receiver::parse(text) else { return Destination::Nowhere };
         let is_listed = receiver.is_on(&self.receiver_hosts);
-        // This machine may have host names that the service does not know. An address with one of the balancer's ports
-        // is therefore assumed to be local, unless its host is listed in `receiver_hosts`.
+        // This machine may have host names that the service does not know. If an address has one of the balancer's ports, it is therefore
+        // assumed to refer to this machine, unless its host is listed in `receiver_hosts`.
         let is_here = !is_listed || receiver.is_local(&self.addresses) || receiver.is_on(&self.host_names);
         if is_here && self.balancer_ports.contains(&receiver.port()) {
             return Destination::Viewers;

@@ -1,8 +1,8 @@
 //! A core's live events for the page: loads, wave messages, task moves, reports and topology changes.
 //!
 //! Events are collected only while a client has an event stream open on some core, and are sent in bounded batches
-//! several times per second. If there are too many wave messages, a batch holds a sample of them and the number that
-//! were omitted. A wave over ten thousand units therefore costs the page no more than a wave over a hundred units.
+//! several times per second. If there are too many wave messages, a batch holds only a sample of them, together with a count of the omitted
+//! messages. A wave over ten thousand units therefore costs the page no more than a wave over a hundred units.
 
 use crate::topology::UnitId;
 use crate::wave::message::MessageKind;
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How often events are sent.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The maximum number of wave messages, and of task moves, in a batch. If there are more messages, only every second
-/// one is kept, then every fourth, and so on, so that the whole wave stays visible. Excess moves are only counted.
+/// The maximum number of wave messages, and of task moves, in a batch. If there are more messages, the batch keeps only every second
+/// message, or every fourth, and so on, so that the sample still covers the whole wave. Moves beyond the limit are counted but not listed.
 const LINES_MAX: usize = 1500;
 
 /// The maximum number of reports and changes in a batch. The newest are kept.
@@ -42,7 +42,7 @@ struct Pending {
 }
 
 impl LiveEvents {
-    /// Records whether a core has listeners.
+    /// Records whether any client has an event stream open on `core`.
     pub(crate) fn subscribe(&mut self, core: CoreId, has_listeners: bool) {
         if has_listeners {
             self.subscribers.insert(core);
@@ -55,7 +55,7 @@ impl LiveEvents {
         self.subscribers.iter().copied()
     }
 
-    /// Whether a core has listeners. Without any, events are not collected.
+    /// Whether any client has an event stream open, on any core. If none has, events are not collected.
     pub(crate) fn is_watched(&self) -> bool {
         !self.subscribers.is_empty()
     }

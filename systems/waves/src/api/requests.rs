@@ -184,7 +184,8 @@ fn unit_of(request: &Request<'_>, interface: Interface, network: &NetworkState) 
     Some(unit).filter(|unit| network.is_alive(*unit))
 }
 
-/// Returns the unit whose port appears in a query parameter, alone or in an address such as `ws://localhost:8003/ws`.
+/// Returns the unit that a query parameter names. The parameter holds either the unit's port, or an address with that port, such as
+/// `ws://localhost:8003/ws`.
 ///
 /// If the parameter is missing, or is an address that contains no unit's port, returns the first live unit. Returns
 /// `None` if the named unit is dead or does not exist.

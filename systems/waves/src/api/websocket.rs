@@ -51,8 +51,7 @@ impl Api {
         }
     }
 
-    /// Queues a binary message. Only the network's own processes send these, so they are ignored in single-process
-    /// mode.
+    /// Queues a binary message. Only the network's own processes send binary messages, so such messages are ignored in single-process mode.
     pub(super) fn on_binary(&mut self, data: &[u8]) {
         if self.is_multiprocess {
             self.member_messages.push(MemberMessage::Binary(data.to_vec()));

@@ -1,9 +1,9 @@
 //! Compares random matchings with the bound of Berenbrink et al. (2025, arXiv 2510.15473).
 //!
 //! The bound applies to any connected graph. With high probability, the discrepancy between units falls to at most 3
-//! tasks, even though tasks are indivisible. The number of rounds that this takes is of the same order as the number
-//! that arbitrarily divisible tasks would need to reach a discrepancy of 1. This module simulates both cases with the
-//! same matchings.
+//! tasks, even though tasks are indivisible. If tasks could be divided arbitrarily, some number of rounds would bring the discrepancy down
+//! to 1. Indivisible tasks reach the bound of 3 in a number of rounds of the same order. This module simulates both cases with the same
+//! matchings.
 
 use super::Load;
 use super::compare::{Scenario, initial_state};
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
     use crate::topology::generator::Family;
 
-    /// The test allows whole tasks to take this many times as many rounds as divisible tasks.
+    /// The highest accepted ratio between the rounds needed with whole tasks and the rounds needed with divisible tasks.
     const TIMES_MAX: usize = 3;
 
     #[test]

@@ -57,7 +57,8 @@ impl MemberProcess {
         }
     }
 
-    /// Kills a dead unit's process and answers its outstanding requests on its behalf.
+    /// Kills the process of a unit that has been marked as dead. Answers, on that process's behalf, the requests that it had not answered
+    /// yet.
     fn remove_unit(&mut self, unit: UnitId, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let member = unit.0 as u16 + 1;
         self.processes.kill(unit, cx);
@@ -99,8 +100,8 @@ impl MemberProcess {
         self.connections.send(member, to, Frame::Binary(bytes), cx);
     }
 
-    /// Starts or kills the process of unit `own` if the change adds, revives or kills that unit. Returns true in that
-    /// case, and the change then need not be sent to that process.
+    /// If the change adds or revives the unit `own`, starts that unit's process. If the change kills the unit, kills its process. Returns
+    /// true in these cases, which means that the change need not be sent to that process.
     fn apply_to_process(
         &mut self,
         own: UnitId,

@@ -1,7 +1,7 @@
 //! Tracks unanswered requests to other processes.
 //!
-//! A core always replies, but a process may die first. Requests to that process are then answered on its behalf, so that no
-//! requester waits forever.
+//! A core always replies to a request, but a process may die before it has replied. Requests to that process are then answered on its
+//! behalf, so that no requester waits forever.
 
 use crate::message::{ArchivedMessage, Message, Recipient, ReplyTo};
 use crate::wave::counts::WaveCounts;

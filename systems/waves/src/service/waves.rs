@@ -83,8 +83,8 @@ impl LocalWaves {
         broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx);
     }
 
-    /// Fails the requests that wait for the result of a wave that will never decide. They get the same error as if the
-    /// wave could not be started.
+    /// Sends an error to each requester whose wave will never produce a result. The error is the same as for a wave that could not be
+    /// started.
     pub(super) fn answer_undecided(&mut self, cx: &mut impl Cx) {
         for reply_to in self.started.take_unanswered() {
             if let Recipient::ResultRequest(_) | Recipient::Asker(_) = reply_to.recipient {

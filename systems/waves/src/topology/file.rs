@@ -3,8 +3,8 @@
 //! A tree is nested: `{"name","port","cpu","children":[…]}`. A graph is flat:
 //! `{"nodes":[{"name","port","cpu"},…],"links":[[a,b],…]}`.
 //!
-//! Each end of a link is a node's index, name or port. Numbers are normally read as indices. They are all read as ports
-//! if at least one number is not a valid index and at least one number is a node's port.
+//! Each end of a link is a node's index, name or port. Numbers are normally read as indices. However, all numbers in the links are read as
+//! ports if at least one number is not a valid index and at least one number is a node's port.
 //!
 //! By default, a node has the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors include a line number.
 

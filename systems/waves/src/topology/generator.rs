@@ -1,7 +1,7 @@
 //! Generates graphs of ten families from a seed, for `waves generate` and for the comparison of balancers.
 //!
-//! Every generated graph is connected, because a wave reaches one component only. Where a published model leaves
-//! several components, each additional component is linked to a random earlier unit.
+//! Every generated graph is connected, because a wave reaches one component only. Some of the published models can produce several
+//! components. In that case, each additional component is linked to a random unit with a lower number.
 
 use super::partition::{leader, leaders};
 use machine::{Rng, Seed};

@@ -1,4 +1,4 @@
-//! How units are distributed over cores, and the neighbours of the units of one core.
+//! Assigns units to cores. A partition holds the units of one core, together with their neighbours.
 //!
 //! A partition is immutable. A network change creates a new one, and running waves keep the old one. The neighbours of
 //! all units are stored in one array, so that a wave over a hundred thousand links reads memory sequentially.

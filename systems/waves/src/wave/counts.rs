@@ -17,7 +17,7 @@ pub struct WaveCounts {
     pub heartbeats: u64,
     /// Edges on which a unit gave up.
     pub gave_up: u32,
-    /// The highest number of messages sent on any one channel.
+    /// The highest number of messages sent on any one channel, which is one direction of a link.
     pub channel_max: u32,
     pub decided: u32,
     /// The smallest number of units that any decision covers. The monitor uses it to check that every unit took part

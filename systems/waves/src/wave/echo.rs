@@ -1,10 +1,11 @@
 //! The Echo algorithm: a wave spreads from the initiator over every link, and its results return to the initiator.
 //!
 //! Chang, *Echo Algorithms: Depth Parallel Operations on General Graphs*, 1982; Tel, *Introduction to Distributed
-//! Algorithms*, algorithm 6.5. The first message that a unit receives makes its sender the unit's parent. The unit
+//! Algorithms*, algorithm 6.5. When a unit receives its first message, the sender of that message becomes the unit's parent. The unit
 //! then sends a message to all other neighbours, waits for one from each of them, and answers its parent. So every
-//! link carries exactly one message in each direction, and the links to parents are a spanning tree. Answers carry
-//! the sums, readings and missing parts of a subtree.
+//! link carries exactly one message in each direction, and the links to parents are a spanning tree. A unit's answer describes its subtree:
+//! the total numbers of units, tasks and CPUs (the *sums*), the load of each unit (the *readings*), and the neighbours that units gave up
+//! on.
 
 use super::algorithm::{AlgorithmContext, WaveAlgorithm};
 use super::message::{MessageKind, WaveMessage, Word};

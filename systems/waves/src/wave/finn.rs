@@ -4,7 +4,8 @@
 //! Finn 1979; Tel, *Introduction to Distributed Algorithms*, algorithm 6.9. A unit keeps two sets. Inc holds the units
 //! known to take part. NInc holds the units known to be *complete*, meaning that they have received a message from
 //! every in-neighbour. Whenever a set grows, the unit sends an update to every out-neighbour. It decides when the two
-//! sets are equal. Each set grows at most N times, so a channel carries at most 2·N messages.
+//! sets are equal. Each set grows at most N times, where N is the number of units. A channel, which is one direction of a link, therefore
+//! carries at most 2·N messages.
 //!
 //! The published algorithm sends whole sets, but here a message holds only the new members. Messages must therefore
 //! arrive in order. They are numbered per channel, and a unit gives up on a sender if a number is skipped.
@@ -29,7 +30,7 @@ struct Unit {
     inc: UnitSet,
     ninc: UnitSet,
     given_up: UnitSet,
-    /// Units of Inc that are neither in NInc nor given up.
+    /// The number of units in Inc that are in neither NInc nor `given_up`.
     open: u32,
     /// The number of in-neighbours from which no message has arrived yet.
     waiting: u32,
@@ -67,7 +68,8 @@ impl Unit {
         }
     }
 
-    /// Returns the unit's decision. A unit that was given up on but later found complete does not count as missing.
+    /// Returns the unit's decision. A member of `given_up` does not count as missing if it is also in NInc, because it turned out to be
+    /// complete.
     fn decision(&self, by: UnitId) -> Decision {
         let lost = self.given_up.iter().filter(|unit| !self.ninc.contains(*unit));
         let missing = lost.map(|unit| Missing { by, unit, reason: MissingReason::Silent }).collect();
@@ -219,8 +221,8 @@ impl WaveAlgorithm for Finn {
         }
     }
 
-    /// Until it decides, a unit waits for each in-neighbour that has sent nothing yet. It also waits for each in-neighbour
-    /// that is neither complete nor given up on, because that neighbour may send more.
+    /// Until it decides, a unit waits for each in-neighbour that has sent nothing yet. It also waits for each in-neighbour that is in
+    /// neither NInc nor `given_up`, because that neighbour may send more.
     fn awaits(&self, local: LocalId, edge: usize, cx: &AlgorithmContext<'_>) -> bool {
         let neighbour = cx.partition.neighbour(edge);
         is_in(cx, edge)

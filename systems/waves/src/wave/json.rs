@@ -5,9 +5,9 @@
 //! and a bare port is also accepted. This implementation adds further fields: the unit's port, the wave id, sums and
 //! sequence numbers.
 //!
-//! Other implementations omit the additional fields, so their units can take part in only one wave at a time. A reply
-//! from such a unit belongs to the last wave that was sent to it, and any other message starts a new wave. Such a
-//! unit's sums are computed from its tree, and its Finn messages are numbered in order of arrival.
+//! Other implementations omit the additional fields, so their units can take part in only one wave at a time. A reply from such a unit is
+//! attributed to the wave of the last message that we sent to that unit. Any other message from it starts a new wave. Such a unit's sums
+//! are computed from its tree, and its Finn messages are numbered in order of arrival.
 
 use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
 use super::message::{MessageKind, WaveMessage, Word};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The first number for waves whose initiator supplied no id.
+/// If a wave arrives without an id, it is assigned a wave number above this value.
 const UNNAMED_FROM: u32 = 1 << 31;
 
 /// The maximum depth of a received tree.

@@ -10,8 +10,8 @@ pub struct WaveLimits {
     pub edge_timeout: Duration,
     /// The maximum duration of a wave. After it, every unit finishes with a partial result.
     pub wave_max: Duration,
-    /// A core's units cannot start a wave while this many waves are running on the core. The core still joins waves
-    /// that were started elsewhere, until four times this number are running.
+    /// A core's units cannot start a wave while this many waves are running on the core. The core still joins waves that were started
+    /// elsewhere, up to a total of `4 * waves_max` running waves.
     pub waves_max: usize,
 }
 

@@ -1,7 +1,7 @@
 //! Determines which units are missing from the result of a wave.
 //!
-//! It is not enough to list the neighbours that units gave up on. Such a neighbour may have been reached by another
-//! path, and the unreached units behind it would not be listed at all. The result is therefore compared with the whole
+//! Listing the neighbours that units gave up on would be wrong in two ways. The wave may have reached such a neighbour by another path. And
+//! if the wave did not reach the neighbour, the units behind it would not be listed at all. The result is therefore compared with the whole
 //! network.
 
 use super::result::{Missing, MissingReason};

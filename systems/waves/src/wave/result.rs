@@ -38,7 +38,7 @@ impl MissingReason {
     }
 }
 
-/// A missing part of the network: everything that `by` would have learned from `unit`.
+/// Records that the unit `by` gave up on its neighbour `unit`. The result of the wave lacks whatever that neighbour would have reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Missing {
     /// The unit that gave up.

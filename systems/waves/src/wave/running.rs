@@ -21,8 +21,8 @@ use machine::{CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A unit gives up on a neighbour after this many silent heartbeat intervals. The timeout is three intervals long. One
-/// more is counted, because the silence may have begun just before the end of the first interval.
+/// A unit gives up on a neighbour after this many silent heartbeat intervals. The timeout is three intervals long. The limit is one
+/// interval more than that, because the silence may have begun just before the end of the first interval.
 const SILENT_INTERVALS_MAX: u8 = 4;
 
 /// The maximum number of finished waves that are remembered, enough for a minute at a thousand waves per second.
@@ -184,7 +184,7 @@ impl RunningWaves {
         true
     }
 
-    /// Declines a message that arrives at a unit, or over a link, that is newer than the wave. If the sender would
+    /// Declines a message because the receiving unit, or the link to it, did not exist yet when the wave started. If the sender would
     /// otherwise wait for an answer, it gets a `Late` reply.
     fn decline(&mut self, message: &WaveMessage, partition: &Partition) {
         let waits = matches!(message.kind, MessageKind::Explore | MessageKind::Sets);

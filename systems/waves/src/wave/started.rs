@@ -1,4 +1,5 @@
-//! The waves that this core's units have initiated: their requesters, their results and the detection of their end.
+//! Tracks the waves that this core's units have initiated. This module records each wave's requester and result, and detects when the wave
+//! has ended.
 //!
 //! An echo ends when its initiator has decided, and a Finn wave ends when all units have decided. The counts of all cores are then
 //! collected, and the monitors check the sum. Messages may still be in transit, so the collection is repeated until two
@@ -122,8 +123,7 @@ impl StartedWaves {
         self.waves.get(&wave).map(|started| started.reply_to)
     }
 
-    /// Handles the death of `unit` by failing the requests for the waves that it initiated and that have not decided
-    /// yet.
+    /// Handles the death of `unit`. If a wave that this unit initiated has no decision yet, the request for that wave fails.
     pub(crate) fn kill(&mut self, unit: UnitId) {
         for (_, started) in self.waves.iter_mut().filter(|(wave, _)| wave.initiator == unit) {
             if started.decided_at.is_none() {
@@ -149,8 +149,8 @@ impl StartedWaves {
             return Some((network, Vec::new()));
         }
         let reached = if decision.readings.is_empty() {
-            // A wave with `Purpose::Count` does not list the units that it reached, so derive them: the wave crossed
-            // every link on which no unit gave up.
+            // A wave with `Purpose::Count` does not list the units that it reached, so compute them from the graph. The wave crossed every
+            // link, except where a unit gave up on the neighbour at the other end.
             let given_up =
                 decision.missing.iter().flat_map(|each| [(each.by, each.unit), (each.unit, each.by)]);
             let given_up: BTreeSet<(UnitId, UnitId)> = given_up.collect();
@@ -287,7 +287,8 @@ impl StartedWave {
         }
         let WaveInfo { algorithm, purpose, started_at } = self.info;
         let mut verdicts = evaluate(algorithm, self.reach, self.is_intact(intact_version), &self.sum);
-        // The monitors see only the initiator's component, but dependence is a statement about all units.
+        // The monitors see only the initiator's connected component. Dependence requires that all units of the network take part, so it is
+        // not guaranteed if the network has other components.
         if verdicts.dependence == Verdict::Satisfied
             && (self.reach.units as usize) < self.network.units().len()
         {

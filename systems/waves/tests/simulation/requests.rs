@@ -99,7 +99,7 @@ fn report_lists_exactly_the_unreached_units() {
 }
 
 /// The link is healed before the wave ends, so the final state of the network does not show which units were missed.
-/// Neither does the result, because a counting wave does not list the units that it reached.
+/// The wave's result does not show it either, because a counting wave does not list the units that it reached.
 #[test]
 fn unreached_units_stay_missing_after_the_link_is_healed() {
     let (mut sim, client) = network(LINE);
