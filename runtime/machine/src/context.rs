@@ -260,9 +260,11 @@ pub trait Context {
     /// receives the result on this core, together with `ticket`, which the service chooses.
     ///
     /// At most [`WORK_THREADS_MAX`](crate::WORK_THREADS_MAX) closures run at once. Further work waits, and starts in the
-    /// order of the requests. Results may arrive in any order. The runtime cannot cancel work, so give the closure an
-    /// atomic flag to check if it must stop early. A panic in the closure terminates the program, and the program exits
-    /// without waiting for unfinished work.
+    /// order of the requests. Results may arrive in any order. A core stops reading from its connections while
+    /// [`WORK_PENDING_MAX`](crate::WORK_PENDING_MAX) of its requests have no result.
+    ///
+    /// The runtime cannot cancel work, so give the closure an atomic flag to check if it must stop early. A panic in the
+    /// closure terminates the program. The program exits without waiting for unfinished work.
     ///
     /// # Panics
     /// Panics if the context does not implement this method. The reactor and the simulator implement it.

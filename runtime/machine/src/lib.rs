@@ -63,7 +63,7 @@ pub use slab::Slab;
 pub use time::{Instant, Now, WallTime};
 pub use timers::Timers;
 pub use timing::{Event, EventTiming};
-pub use work::{WORK_THREADS_MAX, Work};
+pub use work::{WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
 
 /// The maximum number of bytes that a service can still receive on a connection after [`Context::pause`].
 ///

@@ -30,7 +30,7 @@ pub enum Event {
     Child,
     /// `on_listen`.
     Listen,
-    /// `on_metrics` and `on_resolved`.
+    /// `on_metrics`, `on_resolved` and `on_work_done`.
     Gathered,
 }
 

@@ -8,6 +8,10 @@ use core::fmt;
 /// The bound does not depend on the number of CPUs, because work may wait as well as compute.
 pub const WORK_THREADS_MAX: usize = 64;
 
+/// The number of requests without a result at which a core stops reading from its connections. This back-pressure
+/// bounds the queue of waiting [`Work`]. A service whose work ends only after further input must stay below this number.
+pub const WORK_PENDING_MAX: usize = 4096;
+
 /// A closure for [`Context::run_blocking`](crate::Context::run_blocking). It owns the data that it needs, and returns
 /// them in its result if the service needs them again.
 pub struct Work(Box<dyn FnOnce() -> Parcel + Send>);

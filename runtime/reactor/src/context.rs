@@ -18,8 +18,8 @@ use machine::forward::ForwardedCall;
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
     DisconnectReason, Event, EventTiming, Instant, LinkEvent, ListenerId, Listening, LogPosition, Message,
-    Metrics, NodeId, Now, Opened, Peer, Progress, Seed, Service, ShardInfo, Signal, StorageEvent, Ticket,
-    TimerId, Timers, User,
+    Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, Seed, Service, ShardInfo, Signal, StorageEvent,
+    Ticket, TimerId, Timers, User, Work,
 };
 use socket2::SockRef;
 use std::collections::VecDeque;
@@ -45,6 +45,8 @@ pub(crate) struct CoreContext<M> {
     pub(crate) listeners: Listeners,
     pub(crate) children: Children,
     pub(crate) blob_store: BlobStore,
+    /// The number of requests for blocking work whose result has not arrived.
+    pub(crate) pending_work: usize,
     pub(crate) storage: Storage,
     pub(crate) links: Links,
     pub(crate) collections: Collections,
@@ -70,6 +72,7 @@ pub(crate) enum PendingEvent {
     Link(NodeId, LinkEvent),
     Metrics(Ticket, Vec<Metrics>),
     Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
+    WorkDone(Ticket, Parcel),
 }
 
 impl PendingEvent {
@@ -84,7 +87,7 @@ impl PendingEvent {
             Self::Storage(_) | Self::BlobStore(_) => Some(Event::Stored),
             Self::Child(..) => Some(Event::Child),
             Self::Link(..) => Some(Event::Link),
-            Self::Metrics(..) | Self::Resolved(..) => Some(Event::Gathered),
+            Self::Metrics(..) | Self::Resolved(..) | Self::WorkDone(..) => Some(Event::Gathered),
         }
     }
 }
@@ -200,7 +203,7 @@ impl<M: Message> Context for CoreContext<M> {
         }
     }
 
-    fn send_parcel(&mut self, core: CoreId, parcel: machine::Parcel) {
+    fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
         self.channels.send_parcel(core, parcel);
     }
 
@@ -246,6 +249,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn blob_store(&mut self, request: BlobRequest) {
         self.blob_store.request(request);
+    }
+
+    fn run_blocking(&mut self, ticket: Ticket, work: Work) {
+        self.queue_work(ticket, work);
     }
 
     fn spawn(&mut self, command: Command) -> ChildId {

@@ -26,10 +26,12 @@ mod stall_detector;
 mod stand_in;
 pub mod supervisor;
 mod syscall;
+mod thread_pool;
 mod timers;
 mod turn;
 mod unpin;
 pub mod wal;
+mod work;
 
 pub use cluster::ClusterConfig;
 pub use config::{Limits, MetricsHook, ReloadFn, RuntimeConfig};

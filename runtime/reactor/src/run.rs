@@ -243,6 +243,7 @@ async fn serve<S: Service>(
         listeners: Listeners::new(start.listen),
         children: Children::new(start.supervisor),
         blob_store: start.blob_store,
+        pending_work: 0,
         storage: Storage::new(start.generations.clone(), start.warn),
         links: Links::new(start.name, start.cluster, start.warn),
         collections: Collections::default(),

@@ -19,13 +19,15 @@ pub(crate) enum RuntimeTimer {
     Links,
     /// Check whether all output has been delivered during a shutdown.
     Delivery,
+    /// Retry starting threads for blocking work.
+    WorkThreads,
     /// A connection's dial timeout, link handshake timeout, or progress check during a close.
     Connection(ConnId),
 }
 
 impl RuntimeTimer {
     /// Returns the timer's ID. A connection's timer uses the connection's key, whose upper 32 bits are never 0, so it
-    /// cannot collide with the fixed IDs 1 to 6.
+    /// cannot collide with the fixed IDs 1 to 7.
     fn id(self) -> TimerId {
         TimerId(match self {
             Self::Accept => 1,
@@ -34,6 +36,7 @@ impl RuntimeTimer {
             Self::Metrics => 4,
             Self::Links => 5,
             Self::Delivery => 6,
+            Self::WorkThreads => 7,
             Self::Connection(id) => id.0.to_bits(),
         })
     }
@@ -46,6 +49,7 @@ impl RuntimeTimer {
             4 => Self::Metrics,
             5 => Self::Links,
             6 => Self::Delivery,
+            7 => Self::WorkThreads,
             key => Self::Connection(ConnId(Key::from_bits(key))),
         }
     }

@@ -35,7 +35,7 @@ pub(crate) struct Core<S: Service> {
     pub(crate) buffers: ReceiveBuffers,
     pub(crate) pipe_buffer: Vec<u8>,
     completions: Vec<Completion>,
-    /// Input completions that are held back until the queues to other cores and the disk have drained.
+    /// Input completions that are held back until the queues to other cores, the disk and the thread pool have drained.
     pub(crate) held: VecDeque<Completion>,
     pub(crate) commands: Receiver<CoreCommand>,
     /// Reloaded configurations. Each is announced by a `Reload` command.
@@ -147,6 +147,7 @@ impl<S: Service> Core<S> {
                 RuntimeTimer::Disk => self.cx.retry_disk(),
                 RuntimeTimer::Redial => self.cx.redial_links(),
                 RuntimeTimer::Metrics => self.cx.finish_collections(),
+                RuntimeTimer::WorkThreads => self.cx.start_work_threads(),
                 RuntimeTimer::Links => self.cx.check_links(),
                 // This timer only wakes the core. `report` checks for delivery at the end of the turn.
                 RuntimeTimer::Delivery => {}

@@ -1,5 +1,5 @@
 //! Backpressure. Output is queued until the kernel has room for it. A connection is not read while the service has
-//! paused it, and no connection is read while too much data is queued for another core or for the disk.
+//! paused it, and no connection is read while too much data is queued for another core, the disk or the thread pool.
 //!
 //! A client that half-closes its connection and keeps reading needs care. io_uring adds POLLRDHUP to every poll (see
 //! IO_POLL_UNMASK in Linux's io_uring/poll.c), so after the client's FIN every one-shot poll completes immediately. We
@@ -91,10 +91,10 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
-    /// Whether input must be held back because too much data is queued for another core or the disk. Held input stays
-    /// in the receive buffers, so the kernel stops receiving once all those buffers are in use.
+    /// Whether input must be held back because too much data is queued for another core, the disk or the thread pool.
+    /// Held input stays in the receive buffers, so the kernel stops receiving once all those buffers are in use.
     pub(crate) fn must_hold_input(&mut self) -> bool {
-        self.cx.channels.is_full() || self.cx.storage.is_full()
+        self.cx.channels.is_full() || self.cx.storage.is_full() || self.cx.has_too_much_work()
     }
 
     /// Delivers the input that arrived while a connection was paused.

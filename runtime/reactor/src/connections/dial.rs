@@ -8,7 +8,8 @@ use super::socket::{disconnect_reason, new_client_socket};
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use crate::lifecycle::commands::{CoreCommand, Requester};
-use crate::timers::RuntimeTimer;
+use crate::thread_pool::SYSTEM_CALLS;
+use crate::timers::{RuntimeTimer, clock};
 use machine::address_race::AddressRace;
 use machine::id::Key;
 use machine::{Address, ConnId, Dial, DisconnectReason, Opened, Ticket, distinct_addresses};
@@ -89,14 +90,17 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Resolves a host name on a new thread, because the library call blocks. The result arrives as a core command.
+    /// Resolves a host name on a pool thread, because the library call blocks. The result arrives as a core command.
     fn start_lookup(&self, requester: Requester, host: Box<str>, port: u16) -> io::Result<()> {
         let (cores, core) = (self.channels.handles().clone(), self.shard.core);
-        let look_up = move || {
+        SYSTEM_CALLS.try_run(move || {
+            // A dial may time out while its lookup waits for a thread. The connection's timer reports that.
+            if matches!(requester, Requester::Dial(_, _, deadline) if deadline <= clock::instant()) {
+                return;
+            }
             let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
             cores.command(core, CoreCommand::Resolved(requester, found));
-        };
-        std::thread::Builder::new().name("resolve".into()).spawn(look_up).map(drop)
+        })
     }
 
     pub(crate) fn resolved(&mut self, requester: Requester, found: io::Result<Vec<SocketAddr>>) {

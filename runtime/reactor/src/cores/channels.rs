@@ -95,6 +95,10 @@ impl CoreHandles {
         &self.0[core.index()].state
     }
 
+    pub(crate) fn has_exited(&self, core: CoreId) -> bool {
+        self.0[core.index()].commands.is_disconnected()
+    }
+
     pub(crate) fn command(&self, core: CoreId, command: CoreCommand) {
         let handle = &self.0[core.index()];
         // The send fails only if the core has exited.

@@ -68,7 +68,9 @@ fn collect_input<S: Service>(core: &mut Core<S>, delay: Duration) {
 
 /// Blocks in the ring until something completes or is due.
 fn sleep<S: Service>(core: &mut Core<S>) {
-    let most = if core.held.is_empty() { SLEEP_MAX } else { SLEEP_WITH_HELD_INPUT };
+    // Input that waits for blocking work needs no polling, because each result wakes the core.
+    let must_poll = !core.held.is_empty() && !core.cx.has_too_much_work();
+    let most = if must_poll { SLEEP_WITH_HELD_INPUT } else { SLEEP_MAX };
     let span = core.next_timer().map_or(most, |due| due.min(most));
     if span.is_zero() {
         // Still enter the ring, so that a timer that is always due cannot starve the sockets.

@@ -2,7 +2,7 @@
 
 use super::fatal::ExitError;
 use flume::Sender;
-use machine::{BlobEvent, ConnId, CoreId, Instant, Metrics, Ticket};
+use machine::{BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -31,6 +31,8 @@ pub(crate) enum CoreCommand {
     Resolved(Requester, io::Result<Vec<SocketAddr>>),
     /// The result of a blob store request.
     BlobStore(BlobEvent),
+    /// The result of blocking work, or its panic.
+    WorkDone(Ticket, std::thread::Result<Parcel>),
     /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(SocketAddr, OwnedFd),
 }

@@ -92,6 +92,7 @@ impl<S: Service> Core<S> {
             CoreCommand::Stop => self.stop(),
             CoreCommand::BlobStore(event) => cx.pending.push_back(PendingEvent::BlobStore(event)),
             CoreCommand::Resolved(requester, found) => cx.resolved(requester, found),
+            CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(at, fd),
         }
     }

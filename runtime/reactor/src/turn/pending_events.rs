@@ -44,6 +44,7 @@ impl<S: Service> Core<S> {
             PendingEvent::Link(node, event) => service.on_link(node, event, cx),
             PendingEvent::Metrics(ticket, cores) => service.on_metrics(ticket, &cores, cx),
             PendingEvent::Resolved(ticket, found) => service.on_resolved(ticket, found, cx),
+            PendingEvent::WorkDone(ticket, result) => service.on_work_done(ticket, result, cx),
         }
         if let Some(event) = timed {
             report_timing(&mut self.service, &mut self.cx, event, 1);

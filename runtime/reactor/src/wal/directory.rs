@@ -18,7 +18,7 @@ use super::operation::{DiskError, file_error};
 use super::recovery::Source;
 use crate::files::{create_private_folder, private_file, retry_lock};
 use crate::lifecycle::fatal::ExitError;
-use crate::unpin::unpin_this_thread;
+use crate::thread_pool::SYSTEM_CALLS;
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -216,12 +216,8 @@ fn free_in_background(path: &Path, unlink: impl FnOnce() -> io::Result<()>) -> i
         File::open(path).ok().filter(|file| file.metadata().is_ok_and(|found| found.len() >= BYTES_MIN));
     unlink()?;
     if let Some(file) = file {
-        let close = move || {
-            unpin_this_thread();
-            drop(file);
-        };
-        // If the thread cannot be started, the file is closed here.
-        let _ = std::thread::Builder::new().name("free-file".to_owned()).spawn(close);
+        // If the pool refuses the job, the file is closed here.
+        let _ = SYSTEM_CALLS.try_run(move || drop(file));
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use super::{Log, Opening, Replayed, WalOptions};
 use crate::cores::barrier::Barrier;
 use crate::files::{create_private_folder, make_files_private, retry_lock};
 use crate::lifecycle::fatal::ExitError;
+use crate::thread_pool::SYSTEM_CALLS;
 use machine::{CoreId, NodeId, Recovered, ShardInfo};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
@@ -158,8 +159,7 @@ impl Generations {
     /// removal is finished at the next startup.
     pub(super) fn core_has_snapshot(self: Arc<Self>) {
         if self.without_snapshot.fetch_sub(1, Ordering::AcqRel) == 1 {
-            let work = move || remove(&self.earlier, &self.data);
-            let _ = std::thread::Builder::new().name("remove-earlier".to_owned()).spawn(work);
+            let _ = SYSTEM_CALLS.try_run(move || remove(&self.earlier, &self.data));
         }
     }
 

@@ -1,0 +1,52 @@
+//! Runs a service's blocking [`Work`] on the process's thread pool. The result returns to the core as a command.
+//!
+//! A request cannot fail, so back-pressure bounds the pool's queue: a core stops reading from sockets while it has
+//! [`WORK_PENDING_MAX`] requests without a result.
+
+use crate::context::{CoreContext, PendingEvent};
+use crate::lifecycle::commands::CoreCommand;
+use crate::thread_pool::ThreadPool;
+use crate::timers::RuntimeTimer;
+use machine::{Parcel, Ticket, WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+
+/// The usual stack size of a main thread on Linux, which interpreters and other C libraries expect.
+const STACK_BYTES: usize = 8 << 20;
+/// The interval between attempts to start a thread while the system refuses, for example at a limit on processes.
+const START_RETRY_EVERY: Duration = Duration::from_millis(100);
+
+static POOL: ThreadPool = ThreadPool::new("work", WORK_THREADS_MAX, STACK_BYTES);
+
+impl<M> CoreContext<M> {
+    pub(crate) fn queue_work(&mut self, ticket: Ticket, work: Work) {
+        let (cores, core) = (self.channels.handles().clone(), self.shard.core);
+        self.pending_work += 1;
+        POOL.queue(move || {
+            // The pool outlives the cores if the program continues after `run` has returned.
+            let run = || (!cores.has_exited(core)).then(|| work.run());
+            if let Some(result) = catch_unwind(AssertUnwindSafe(run)).transpose() {
+                cores.command(core, CoreCommand::WorkDone(ticket, result));
+            }
+        });
+        self.start_work_threads();
+    }
+
+    pub(crate) fn start_work_threads(&mut self) {
+        if POOL.start_threads().is_err() {
+            self.runtime_timers.set(RuntimeTimer::WorkThreads, self.now.at + START_RETRY_EVERY);
+        }
+    }
+
+    /// Queues the result for the service. If the work panicked, the panic continues on this core.
+    pub(crate) fn work_done(&mut self, ticket: Ticket, result: std::thread::Result<Parcel>) {
+        let result = result.unwrap_or_else(|panic| resume_unwind(panic));
+        self.pending_work -= 1;
+        self.pending.push_back(PendingEvent::WorkDone(ticket, result));
+    }
+
+    /// Whether this core must stop reading from sockets until more of its work is done.
+    pub(crate) fn has_too_much_work(&self) -> bool {
+        self.pending_work >= WORK_PENDING_MAX
+    }
+}
