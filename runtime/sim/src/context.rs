@@ -14,6 +14,7 @@ use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
     DisconnectReason, Instant, LinkEvent, ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened,
     Parcel, Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId, Timers,
+    WORK_PENDING_MAX, Work,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -65,6 +66,7 @@ pub(crate) enum CoreReport {
     Reload,
     Gathered(Ticket, Vec<Metrics>),
     Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
+    WorkDone(Ticket, Parcel),
 }
 
 /// A request that the simulation carries out as soon as the service's callback returns.
@@ -77,6 +79,7 @@ pub(crate) enum Request {
     Gather(Ticket),
     BlobStore(BlobRequest),
     Resolve(Ticket, Box<str>),
+    Work(Ticket, Work),
     /// The service closed a connection. The fields are the service's end of the wire and the output that is not yet flushed.
     Close(Option<Ends>, Vec<u8>),
     Abort(Option<Ends>),
@@ -149,6 +152,8 @@ pub(crate) struct SimContext<M> {
     /// processed.
     pub(crate) lane_waiting: Vec<usize>,
     pub(crate) backlog: bool,
+    /// The number of requests for blocking work whose result has not been delivered.
+    pub(crate) pending_work: usize,
     /// Received messages, by sending core.
     pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
     /// The sender of each message in `inbox`, in the order in which the messages were published. This is used only with
@@ -187,6 +192,7 @@ impl<M> SimContext<M> {
             lanes: (0..cores).map(|_| Vec::new()).collect(),
             lane_waiting: vec![0; cores],
             backlog: false,
+            pending_work: 0,
             published: VecDeque::new(),
             inbox: (0..cores).map(|_| VecDeque::new()).collect(),
             sends: Vec::new(),
@@ -223,12 +229,12 @@ impl<M> SimContext<M> {
         }
     }
 
-    /// Returns whether socket reads must wait for a lane to drain. The backlog begins when any lane reaches the high
-    /// watermark, and ends when all lanes are below the low watermark.
+    /// Returns whether socket reads must wait for blocking work, or for a lane to drain. The backlog of the lanes begins
+    /// when any lane reaches the high watermark, and ends when all lanes are below the low watermark.
     pub(crate) fn is_backlogged(&mut self) -> bool {
         let mark = if self.backlog { self.limits.lane_low } else { self.limits.lane_high };
         self.backlog = self.lane_waiting.iter().any(|waiting| *waiting >= mark);
-        self.backlog
+        self.backlog || self.pending_work >= WORK_PENDING_MAX
     }
 
     /// Records that `bytes` bytes were handed to the peer's kernel.
@@ -435,6 +441,11 @@ impl<M: Message> Context for SimContext<M> {
 
     fn blob_store(&mut self, request: BlobRequest) {
         self.requests.push(Request::BlobStore(request));
+    }
+
+    fn run_blocking(&mut self, ticket: Ticket, work: Work) {
+        self.pending_work += 1;
+        self.requests.push(Request::Work(ticket, work));
     }
 
     fn spawn(&mut self, command: Command) -> ChildId {

@@ -16,6 +16,7 @@ mod service_calls;
 mod storage;
 mod streams;
 mod turn;
+mod work;
 
 pub use client::Listener;
 
@@ -30,17 +31,20 @@ use crate::server::Server;
 use crate::setup::Setup;
 use crate::trace::{Step, Trace};
 use client::ClientState;
+use core::ops::RangeInclusive;
 use core::time::Duration;
 use events::Event;
 use machine::{
     Address, Blob, BlobKey, ChildId, CoreId, Instant, ListenerId, NodeId, Now, Rng, Seed, Service, Slab,
-    WallTime,
+    Ticket, WallTime, Work,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 
 /// The wall-clock time at the start of a simulation, 2026-01-01T00:00:00Z.
 const WALL_AT_START: WallTime = WallTime::from_millis(1_767_225_600_000);
+/// The default duration of blocking work.
+const WORK_DURATION: RangeInclusive<Duration> = Duration::from_micros(10)..=Duration::from_millis(20);
 
 /// A deterministic simulation of a service, with one shard on each core of each node.
 pub struct Simulation<S: Service> {
@@ -58,6 +62,7 @@ pub struct Simulation<S: Service> {
     /// Addresses at which dials get no answer.
     unresponsive: BTreeSet<IpAddr>,
     scripts: Option<ScriptFor>,
+    work_duration: RangeInclusive<Duration>,
     trace: Trace,
     counts: Counts,
     rngs: RandomStreams,
@@ -76,15 +81,16 @@ struct RandomStreams {
     faults: Rng,
     workload: Rng,
     spent: Rng,
+    work: Rng,
 }
 
 impl RandomStreams {
     fn new(seed: u64) -> Self {
         let seed = Seed::new(seed);
-        let [schedule, network, disk, children, faults, workload, spent] =
-            ["schedule", "network", "disk", "children", "faults", "workload", "spent"]
+        let [schedule, network, disk, children, faults, workload, spent, work] =
+            ["schedule", "network", "disk", "children", "faults", "workload", "spent", "work"]
                 .map(|name| seed.stream(name));
-        Self { seed, schedule, network, disk, children, faults, workload, spent }
+        Self { seed, schedule, network, disk, children, faults, workload, spent, work }
     }
 }
 
@@ -113,12 +119,21 @@ struct Node<S: Service> {
     /// The lanes between the node's cores, indexed by `from * cores + to`.
     lanes: Vec<Lane>,
     children_spawned: Vec<u64>,
+    pool: ThreadPool,
+}
+
+/// A process's threads for blocking work.
+#[derive(Default)]
+struct ThreadPool {
+    /// The number of threads in use. The work of each is in a scheduled event.
+    busy: usize,
+    waiting: VecDeque<(CoreId, Ticket, Work)>,
 }
 
 /// The message batches in flight from one core to another.
 #[derive(Default)]
 struct Lane {
-    in_flight: std::collections::VecDeque<Vec<crate::context::MessageBytes>>,
+    in_flight: VecDeque<Vec<crate::context::MessageBytes>>,
     last_at: Instant,
 }
 
@@ -157,6 +172,7 @@ impl<S: Service> Simulation<S> {
             names: BTreeMap::new(),
             unresponsive: BTreeSet::new(),
             scripts: None,
+            work_duration: WORK_DURATION,
             trace: Trace::default(),
             counts: Counts::new(),
             rngs: RandomStreams::new(seed),

@@ -5,7 +5,7 @@ use super::Simulation;
 use crate::net::Owner;
 use machine::id::Key;
 use machine::{
-    Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Service, Ticket,
+    Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Service, Ticket, Work,
 };
 
 /// A node and its generation, which together identify one run of its process.
@@ -63,6 +63,8 @@ pub(super) enum NodeEvent {
     Resolved(CoreId, Ticket, Box<str>),
     /// The blob store carries out a request.
     BlobStore(CoreId, BlobRequest),
+    /// The duration of blocking work has passed, so its closure runs.
+    WorkEnds(CoreId, Ticket, Work),
     /// A commit ends.
     Commit(CoreId),
     /// A commit that found the disk full is retried.
@@ -126,6 +128,7 @@ impl<S: Service> Simulation<S> {
             NodeEvent::Count(asker, ticket, core) => self.report_metrics(node, asker, ticket, core),
             NodeEvent::Resolved(core, ticket, host) => self.resolved(node, core, ticket, &host),
             NodeEvent::BlobStore(core, request) => self.carry_out_blob_request(node, core, request),
+            NodeEvent::WorkEnds(core, ticket, work) => self.finish_work(node, core, ticket, work),
             NodeEvent::Commit(core) => self.commit_ends(node, core),
             NodeEvent::Retry(core) => self.commit_begins(node, core),
             NodeEvent::ChildStarts(child) => self.child_starts(node, child),

@@ -2,7 +2,7 @@
 //! all durable data and a random part of the rest.
 
 use super::events::{Event, NodeEvent};
-use super::{Core, Lane, Node, Simulation};
+use super::{Core, Lane, Node, Simulation, ThreadPool};
 use crate::context::{CoreReport, SimContext};
 use crate::disk::Log;
 use crate::net::Owner;
@@ -39,6 +39,7 @@ impl<S: Service> Simulation<S> {
             pids: 100,
             lanes: Vec::new(),
             children_spawned: vec![0; cores],
+            pool: ThreadPool::default(),
         });
         self.start(node);
     }
@@ -166,6 +167,7 @@ impl<S: Service> Simulation<S> {
         let found = self.node_mut(node);
         found.alive = false;
         found.children.clear();
+        found.pool = ThreadPool::default();
         found.listeners.clear();
         for core in self.core_ids(node) {
             let context = &mut self.core_mut(node, core).context;

@@ -1,0 +1,50 @@
+//! The simulated thread pool for blocking work. Work occupies one of its node's threads for a random duration. The
+//! closure runs at the end of that duration, so it sees a flag that the service has set in the meantime. Work is dropped
+//! without running if its process ends first.
+
+use super::Simulation;
+use super::events::NodeEvent;
+use crate::context::CoreReport;
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use machine::time::nanos;
+use machine::{CoreId, NodeId, Service, Ticket, WORK_THREADS_MAX, Work};
+
+impl<S: Service> Simulation<S> {
+    /// Sets the range from which the duration of [blocking work](machine::Context::run_blocking) is drawn. It applies
+    /// to work that gets a thread after this call. The default is 10 µs to 20 ms.
+    ///
+    /// The closure runs on the test's own thread when the duration has passed. The service cannot run meanwhile, so a
+    /// closure that waits for a flag never returns unless the flag is already set.
+    ///
+    /// # Panics
+    /// If the range is empty.
+    pub fn set_work_duration(&mut self, range: RangeInclusive<Duration>) {
+        assert!(!range.is_empty(), "the range {range:?} contains no duration");
+        self.work_duration = range;
+    }
+
+    pub(super) fn queue_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, work: Work) {
+        self.node_mut(node).pool.waiting.push_back((core, ticket, work));
+        self.start_next_work(node);
+    }
+
+    fn start_next_work(&mut self, node: NodeId) {
+        let pool = &mut self.node_mut(node).pool;
+        if pool.busy < WORK_THREADS_MAX
+            && let Some((core, ticket, work)) = pool.waiting.pop_front()
+        {
+            pool.busy += 1;
+            let (shortest, longest) = self.work_duration.clone().into_inner();
+            let duration = Duration::from_nanos(self.rngs.work.between(nanos(shortest), nanos(longest)));
+            self.schedule_on(node, self.time + duration, NodeEvent::WorkEnds(core, ticket, work));
+        }
+    }
+
+    pub(super) fn finish_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, work: Work) {
+        self.core_mut(node, core).context.reports.push_back(CoreReport::WorkDone(ticket, work.run()));
+        self.wake_soon(node, core);
+        self.node_mut(node).pool.busy -= 1;
+        self.start_next_work(node);
+    }
+}
