@@ -25,7 +25,7 @@ use connections::{Connections, Frame};
 use context::MemberContext;
 use delivery::{Deliveries, Delivery};
 use machine::{
-    ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened,
+    ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Parcel,
     PipeKind, Service, ShardInfo, Ticket, TimerId,
 };
 use packet::Packet;
@@ -174,6 +174,10 @@ impl Service for MemberProcess {
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Cx) {
         self.run(cx, |waves, cx| waves.on_metrics(ticket, cores, cx));
+    }
+
+    fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Cx) {
+        self.run(cx, |waves, cx| waves.on_work_done(ticket, result, cx));
     }
 
     fn on_reload(&mut self, config: &MemberConfig, cx: &mut impl Cx) {

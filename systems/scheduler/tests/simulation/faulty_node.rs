@@ -3,7 +3,7 @@
 use machine::message::{Batch, Message as _};
 use machine::{
     ChildEvent, ChildId, ConnId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening, Metrics,
-    NodeId, Opened, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use scheduler::job::JobId;
 use scheduler::message::{ArchivedMessage, Cx, Message};
@@ -116,6 +116,7 @@ impl Service for FaultyNode {
         on_child(child: ChildId, event: ChildEvent);
         on_listen(listener: ListenerId, event: Listening);
         on_metrics(ticket: Ticket, cores: &[Metrics]);
+        on_work_done(ticket: Ticket, result: Parcel);
         on_shutdown(by: Instant);
     }
 

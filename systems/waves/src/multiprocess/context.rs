@@ -5,7 +5,7 @@ use super::packet::Packet;
 use crate::message::{Cx, Message};
 use machine::{
     Address, Blob, ChildId, Command, ConnId, Context, CoreId, Dial, Instant, ListenerId, LogPosition, Now,
-    Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, User,
+    Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, User, Work,
 };
 
 /// The context of one process, as if it were one core of many.
@@ -90,6 +90,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         write_snapshot(part: &[u8]);
         commit_snapshot(upto: LogPosition);
         abort_snapshot();
+        run_blocking(ticket: Ticket, work: Work);
         spawn(command: Command) -> ChildId;
         signal(child: ChildId, signal: Signal);
         adopt(child: ChildId);
