@@ -16,6 +16,7 @@ pub(crate) mod list;
 pub(crate) mod long_double;
 pub(crate) mod set;
 pub(crate) mod set_algebra;
+mod signed;
 mod sorted_integers;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;

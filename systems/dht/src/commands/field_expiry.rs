@@ -2,6 +2,7 @@
 
 use crate::commands::args::{Args, MILLIS, SECONDS, TIME_OPTIONS, TimeUnit, UNIX_MILLIS, UNIX_SECONDS};
 use crate::commands::expiry::CONDITIONS;
+use crate::commands::lists::write_element;
 use crate::commands::row::*;
 use crate::keyspace::Keyspace;
 use crate::keyspace::hashes::HashEditor;
@@ -134,7 +135,7 @@ fn hgetdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         let names = field_names(args, 2, NOT_POSITIVE)?;
         reply.array(names.len());
         for name in names {
-            reply.optional(hash.get(name).map(|field| field.value));
+            write_element(hash.get(name).map(|field| field.value), reply);
             hash.remove(name);
         }
         Ok(())
@@ -200,13 +201,14 @@ fn hgetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
         let options = Options::parse(args, false, now_ms)?;
         // Check the length of the reply before changing any field, because an error would not undo the changes.
-        let length = options.words.iter().filter_map(|name| hash.get(name)).map(|field| field.value.len());
+        let length =
+            options.words.iter().filter_map(|name| hash.get(name)).map(|field| field.value.text_length());
         if length.sum::<usize>() > args.limits.reply_max {
             return Err(Error::REPLY_TOO_LONG);
         }
         reply.array(options.words.len());
         for name in options.words {
-            reply.optional(hash.get(name).map(|field| field.value));
+            write_element(hash.get(name).map(|field| field.value), reply);
             if let Some(at_ms) = options.expiry {
                 expire_field(hash, name, at_ms, now);
             } else if options.has_flag {
@@ -234,7 +236,7 @@ fn hsetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
             if expiry.is_some_and(|at_ms| at_ms <= now.millis()) {
                 hash.remove(name);
             } else {
-                hash.set(Field { name, value, expiry });
+                hash.set(Field::new(name, value, expiry));
             }
         }
         true

@@ -1,6 +1,7 @@
 //! The commands on hashes, except those about the expiry of fields.
 
 use crate::commands::args::Args;
+use crate::commands::lists::write_element;
 use crate::commands::long_replies::continue_later;
 use crate::commands::random_elements::{Population, Selection};
 use crate::commands::row::*;
@@ -9,6 +10,7 @@ use crate::keyspace::Keyspace;
 use crate::protocol::continuation::{Portable, STEP_BYTES};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::element::Element;
 use crate::values::hash::{Field, Hash, HashRef};
 use crate::values::long_double::LongDouble;
 use machine::Rng;
@@ -23,7 +25,7 @@ pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"],
     on_keys("hincrby", 4, WRITE | DENYOOM | FAST | ON_FIELD, READS_AND_UPDATES, hincrby, "Adds a number to the integer in a field."),
     on_keys("hincrbyfloat", 4, WRITE | DENYOOM | FAST | ON_FIELD, READS_AND_UPDATES, hincrbyfloat,
         "Increments the floating-point number in a field."),
-    on_keys("hkeys", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.name), "Returns the names of all fields."),
+    on_keys("hkeys", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| Element::Text(field.name)), "Returns the names of all fields."),
     on_keys("hlen", 2, READONLY | FAST, INSPECTS, hlen, "Returns the number of fields."),
     on_keys("hmget", -3, READONLY | FAST | ON_FIELD | COPIES, READS, hmget, "Returns the values of several fields."),
     on_keys("hmset", -4, WRITE | DENYOOM | FAST | ON_FIELD, UPDATES, hmset, "Sets fields of a hash, as HSET does."),
@@ -37,12 +39,12 @@ pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"],
 
 /// Returns the value of the field that word 2 names.
 #[inline]
-fn value<'k>(args: &Args<'_>, keyspace: &'k mut Keyspace<'_>) -> Result<Option<&'k [u8]>> {
+fn value<'k>(args: &Args<'_>, keyspace: &'k mut Keyspace<'_>) -> Result<Option<Element<'k>>> {
     Ok(keyspace.hash(args.key(1, keyspace))?.get(args.at(2)).map(|field| field.value))
 }
 
 fn hget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    reply.optional(value(args, keyspace)?);
+    write_element(value(args, keyspace)?, reply);
     Ok(())
 }
 
@@ -52,7 +54,7 @@ fn hexists(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
 }
 
 fn hstrlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    reply.count(value(args, keyspace)?.map_or(0, <[u8]>::len));
+    reply.count(value(args, keyspace)?.map_or(0, Element::text_length));
     Ok(())
 }
 
@@ -65,7 +67,7 @@ fn hmget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     let hash = keyspace.hash(args.key(1, keyspace))?;
     reply.array(args.len() - 2);
     args.from(2).try_for_each(|name| {
-        reply.optional(hash.get(name).map(|field| field.value));
+        write_element(hash.get(name).map(|field| field.value), reply);
         reply.check_length(args.limits.reply_max)
     })
 }
@@ -78,7 +80,7 @@ fn hgetall(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         |count, into| into.map(count),
         |field, into| {
             into.bulk(field.name);
-            into.bulk(field.value);
+            field.value.with_bytes(|value| into.bulk(value));
         },
     )
 }
@@ -87,14 +89,14 @@ fn all_fields(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-    part: fn(Field<'_>) -> &[u8],
+    part: fn(Field<'_>) -> Element<'_>,
 ) -> Result {
     write_fields(
         args,
         keyspace,
         reply,
         |count, into| into.array(count),
-        move |field, into| into.bulk(part(field)),
+        move |field, into| part(field).with_bytes(|bytes| into.bulk(bytes)),
     )
 }
 
@@ -140,12 +142,12 @@ fn hmset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
 fn set_fields(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> Result<usize> {
     let (pairs, []) = args.words[2..].as_chunks() else { return Err(args.wrong_arity()) };
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
-        pairs.iter().filter(|[name, value]| hash.set(Field { name, value, expiry: None })).count()
+        pairs.iter().filter(|[name, value]| hash.set(Field::new(name, value, None))).count()
     })
 }
 
 fn hsetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let field = Field { name: args.at(2), value: args.at(3), expiry: None };
+    let field = Field::new(args.at(2), args.at(3), None);
     reply.integer(
         keyspace
             .edit_hash(args.key(1, keyspace), |hash| hash.get(field.name).is_none() && hash.set(field))?,
@@ -166,12 +168,12 @@ fn hincrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     let by = args.integer(3)?;
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
         let old = hash.get(name);
-        let number = old
-            .map_or(Some(0), |old| wire::resp::integer(old.value))
-            .ok_or("ERR hash value is not an integer")?;
+        let Element::Integer(number) = old.map_or(Element::Integer(0), |old| old.value) else {
+            return Err("ERR hash value is not an integer".into());
+        };
         let sum = number.checked_add(by).ok_or(Error::OVERFLOW)?;
         let expiry = old.and_then(|old| old.expiry);
-        hash.set(Field { name, value: itoa::Buffer::new().format(sum).as_bytes(), expiry });
+        hash.set(Field { name, value: Element::Integer(sum), expiry });
         reply.integer(sum);
         Ok(())
     })?
@@ -185,11 +187,11 @@ fn hincrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
         let old = hash.get(name);
         let number = old
-            .map_or(Some(zero), |old| LongDouble::parse(old.value))
+            .map_or(Some(zero), |old| old.value.with_bytes(LongDouble::parse))
             .ok_or("ERR hash value is not a float")?;
         let sum = number.plus(by).ok_or(Error::NOT_FINITE)?.text();
         let expiry = old.and_then(|old| old.expiry);
-        hash.set(Field { name, value: sum.as_bytes(), expiry });
+        hash.set(Field::new(name, sum.as_bytes(), expiry));
         reply.bulk(sum.as_bytes());
         Ok(())
     })?
@@ -203,11 +205,13 @@ fn hscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     let mut found = Vec::new();
     let next = hash.scan(cursor, options.count, |field| {
         if options.matches(field.name) {
-            found.push(field.name);
+            found.push(Element::Text(field.name));
             found.extend((!options.without_values).then_some(field.value));
         }
     });
-    ScanOptions::write_page(next, &found, reply);
+    ScanOptions::write_cursor(next, reply);
+    reply.array(found.len());
+    found.into_iter().for_each(|element| write_element(Some(element), reply));
     Ok(())
 }
 
@@ -243,7 +247,7 @@ impl<'a> Population for HashRef<'a> {
     fn write(field: Field<'a>, with_value: bool, reply: &mut Reply<'_>) {
         reply.bulk(field.name);
         if with_value {
-            reply.bulk(field.value);
+            write_element(Some(field.value), reply);
         }
     }
 }

@@ -51,8 +51,9 @@ fn range(first: i64, last: i64, length: usize) -> Range<usize> {
     start..position(last, length).map_or(0, |last| last + 1).clamp(start, length)
 }
 
+/// Writes an element or null.
 #[inline]
-fn write_element(element: Option<Element<'_>>, reply: &mut Reply<'_>) {
+pub(super) fn write_element(element: Option<Element<'_>>, reply: &mut Reply<'_>) {
     match element {
         Some(element) => element.with_bytes(|bytes| reply.bulk(bytes)),
         None => reply.null(),

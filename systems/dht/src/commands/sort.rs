@@ -12,6 +12,7 @@ use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::ValueRef;
+use crate::values::element::Element;
 use crate::values::list::End;
 use core::cmp::Ordering;
 use core::ops::Range;
@@ -206,11 +207,12 @@ fn parse_weight(text: &[u8]) -> Option<f64> {
     if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()).map(|weight| weight + 0.0) }
 }
 
-/// Returns the value that a pattern names for an element. A key of the wrong type counts as missing. `name` is a buffer for the key.
+/// Returns the value that a pattern names for an element. A key of the wrong type counts as missing. `name` is a buffer for the key,
+/// and for the digits of a value that is stored as an integer.
 fn look_up<'a>(
     pattern: Pattern<'_>,
     element: &'a [u8],
-    name: &mut Vec<u8>,
+    name: &'a mut Vec<u8>,
     keyspace: &'a mut Keyspace<'_>,
 ) -> Option<&'a [u8]> {
     let (prefix, suffix, field) = match pattern {
@@ -222,7 +224,14 @@ fn look_up<'a>(
     [prefix, element, suffix].iter().for_each(|part| name.extend_from_slice(part));
     let key = keyspace.key(name);
     match field {
-        Some(field) => Some(keyspace.hash(key).ok()?.get(field)?.value),
+        Some(field) => match keyspace.hash(key).ok()?.get(field)?.value {
+            Element::Text(value) => Some(value),
+            integer @ Element::Integer(_) => {
+                name.clear();
+                integer.with_bytes(|digits| name.extend_from_slice(digits));
+                Some(name)
+            }
+        },
         None => Some(keyspace.string(key).ok()??.as_bytes()),
     }
 }

@@ -98,7 +98,8 @@ impl<'a> Effect<'a> {
             Self::Set { value, expiry } => write(&[SET], &[micros(expiry)], &[value], into),
             Self::Patch { offset, bytes } => write(&[PATCH], &[offset], &[bytes], into),
             Self::SetField(field) => {
-                write(&[SET_FIELD], &[field.expiry.unwrap_or(0)], &[field.name, field.value], into)
+                let expiry = field.expiry.unwrap_or(0);
+                field.value.with_bytes(|value| write(&[SET_FIELD], &[expiry], &[field.name, value], into))
             }
             Self::RemoveField(name) => write(&[REMOVE_FIELD], &[], &[name], into),
             Self::FieldExpiry { name, expiry } => {
@@ -135,11 +136,10 @@ impl<'a> Effect<'a> {
                 Self::Set { expiry: reader.optional()?.map(WallTime::from_micros), value: reader.bytes()? }
             }
             PATCH => Self::Patch { offset: reader.number()?, bytes: reader.bytes()? },
-            SET_FIELD => Self::SetField(Field {
-                expiry: reader.optional()?,
-                name: reader.bytes()?,
-                value: reader.bytes()?,
-            }),
+            SET_FIELD => {
+                let expiry = reader.optional()?;
+                Self::SetField(Field::new(reader.bytes()?, reader.bytes()?, expiry))
+            }
             REMOVE_FIELD => Self::RemoveField(reader.bytes()?),
             FIELD_EXPIRY => Self::FieldExpiry { expiry: reader.optional()?, name: reader.bytes()? },
             PUSH => Self::Push(reader.end()?, reader.bytes()?),
@@ -204,7 +204,7 @@ mod tests {
             Effect::Expiry(None),
             Effect::Set { value: &[7; 300], expiry },
             Effect::Patch { offset: 1 << 20, bytes: b"" },
-            Effect::SetField(Field { name: b"name", value: b"value", expiry: Some(5) }),
+            Effect::SetField(Field::new(b"name", b"value", Some(5))),
             Effect::RemoveField(b"name"),
             Effect::FieldExpiry { name: b"name", expiry: None },
             Effect::Push(End::Back, b"element"),

@@ -155,6 +155,6 @@ async fn write_hash(hash: HashRef<'_>, encoder: &mut Encoder<'_>) {
             encoder.number(field.expiry.map_or(0, |expiry| expiry - earliest + 1));
         }
         encoder.string(field.name).await;
-        encoder.string(field.value).await;
+        write_element(field.value, encoder).await;
     }
 }

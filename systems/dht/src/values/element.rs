@@ -1,19 +1,19 @@
 //! The encoding of a member of a packed set or an element of a list. The text of an integer is stored in binary.
 //!
-//! ```text
-//! text of up to 119 bytes   its length, its bytes
-//! longer text               120 + length % 8, length / 8 as a varint, its bytes
-//! integer                   1wwwaaaa, w bytes, 1wwwbbbb: the zigzag number, with `aaaa` as its lowest bits and `bbbb` next
-//! ```
+//! An element consists of a one-byte *mark* and a *body*. Given the mark, the body can be read from either end. Sets and lists each store
+//! the marks in their own way.
 //!
-//! An encoded integer can be read from either end. Text can be read from either end only if it is *mirrored*, which means that its prefix
-//! is repeated after it in reverse order.
+//! ```text
+//!                           mark                body
+//! text of up to 239 bytes   its length          its bytes
+//! longer text               240 + length % 8    length / 8 as a varint, its bytes, the varint in reverse order
+//! integer                   248 + width - 1     the signed integer
+//! ```
 
-use crate::values::varint;
+use crate::values::{signed, varint};
 
-/// Text of this length or more has a prefix of several bytes.
-const LONG: u8 = 120;
-const INTEGER: u8 = 0x80;
+const LONG: u8 = 240;
+const INTEGER: u8 = 248;
 const VALID: &str = "a stored element is valid";
 
 /// A byte string that may be stored as a number. Two elements are comparable only if both are canonical or both are text.
@@ -21,20 +21,6 @@ const VALID: &str = "a stored element is valid";
 pub(crate) enum Element<'a> {
     Text(&'a [u8]),
     Integer(i64),
-}
-
-/// The bytes that precede an element's text, or all bytes of an integer.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Prefix {
-    bytes: [u8; 1 + varint::LENGTH_MAX],
-    length: usize,
-}
-
-impl Prefix {
-    #[inline]
-    pub(super) fn as_bytes(&self) -> &[u8] {
-        &self.bytes[..self.length]
-    }
 }
 
 impl<'a> Element<'a> {
@@ -60,88 +46,80 @@ impl<'a> Element<'a> {
         })
     }
 
+    /// The length of the element as the client sent it.
+    pub(crate) fn text_length(self) -> usize {
+        self.with_bytes(<[u8]>::len)
+    }
+
     pub(crate) fn to_vec(self) -> Vec<u8> {
         self.with_bytes(<[u8]>::to_vec)
     }
 
-    /// Returns the two parts of the encoding. The second is empty for an integer.
+    /// Returns the mark and the length of the body.
     #[inline]
-    pub(super) fn encode(self) -> (Prefix, &'a [u8]) {
-        let mut bytes = [0; _];
+    pub(super) fn measure(self) -> (u8, usize) {
         match self {
-            Self::Text(text) if text.len() < usize::from(LONG) => {
-                bytes[0] = text.len() as u8;
-                (Prefix { bytes, length: 1 }, text)
-            }
+            Self::Text(text) if text.len() < usize::from(LONG) => (text.len() as u8, text.len()),
             Self::Text(text) => {
-                let (eighths, length) = varint::encode(text.len() as u64 / 8);
-                bytes[0] = LONG + text.len() as u8 % 8;
-                bytes[1..].copy_from_slice(&eighths);
-                (Prefix { bytes, length: 1 + length }, text)
+                (LONG + text.len() as u8 % 8, text.len() + 2 * varint::length(text.len() as u64 / 8))
             }
             Self::Integer(number) => {
-                let zigzag = (number << 1 ^ number >> 63) as u64;
-                let width = (zigzag | 1).ilog2() as usize / 8;
-                let mark = INTEGER | (width as u8) << 4;
-                bytes[0] = mark | zigzag as u8 & 15;
-                bytes[1..9].copy_from_slice(&(zigzag >> 8).to_le_bytes());
-                bytes[1 + width] = mark | zigzag as u8 >> 4;
-                (Prefix { bytes, length: 2 + width }, &[])
+                let width = signed::width(number);
+                (INTEGER + (width - 1) as u8, width)
             }
         }
     }
 
-    /// Returns the element at the front of `bytes` and the rest, or `None` if there are no bytes. Text is followed by its reversed
-    /// prefix if `IS_MIRRORED`.
-    #[inline(always)]
-    pub(super) fn decode<const IS_MIRRORED: bool>(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let first = *bytes.first()?;
-        if first >= INTEGER {
-            let (integer, rest) = bytes.split_at(integer_length(first));
-            return Some((decode_integer(integer), rest));
-        }
-        let (length, prefix) = text_length(first, &bytes[1..]);
-        let (text, rest) = bytes[prefix..].split_at(length);
-        Some((Self::Text(text), if IS_MIRRORED { &rest[prefix..] } else { rest }))
-    }
-
-    /// Returns the mirrored element at the end of `bytes` and the rest, or `None` if there are no bytes.
+    /// Fills `body`, which has the length that [`measure`](Self::measure) returns.
     #[inline]
-    pub(super) fn decode_last(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (&last, before) = bytes.split_last()?;
-        if last >= INTEGER {
-            let (rest, integer) = bytes.split_at(bytes.len() - integer_length(last));
-            return Some((decode_integer(integer), rest));
+    pub(super) fn write_body(self, body: &mut [u8]) {
+        match self {
+            Self::Text(text) if text.len() == body.len() => body.copy_from_slice(text),
+            Self::Text(text) => {
+                let (eighths, length) = varint::encode(text.len() as u64 / 8);
+                body[..length].copy_from_slice(&eighths[..length]);
+                body[length..][..text.len()].copy_from_slice(text);
+                body.iter_mut().rev().zip(&eighths[..length]).for_each(|(place, byte)| *place = *byte);
+            }
+            Self::Integer(number) => signed::write(number, body),
         }
-        let (length, suffix) = text_length(last, before.iter().rev());
-        let end = bytes.len() - suffix;
-        let (rest, text) = bytes[..end].split_at(end - length);
-        Some((Self::Text(text), &rest[..rest.len() - suffix]))
+    }
+
+    /// Removes the body of an element with this mark from the front of `bytes`, and returns the element.
+    #[inline(always)]
+    pub(super) fn take_first(mark: u8, bytes: &mut &'a [u8]) -> Self {
+        let (length, margin) = body_length(mark, *bytes);
+        Self::from_body(mark, bytes.split_off(..length).expect(VALID), margin)
+    }
+
+    /// Like [`take_first`](Self::take_first), but removes the body from the end.
+    #[inline(always)]
+    pub(super) fn take_last(mark: u8, bytes: &mut &'a [u8]) -> Self {
+        let (length, margin) = body_length(mark, bytes.iter().rev());
+        Self::from_body(mark, bytes.split_off(bytes.len() - length..).expect(VALID), margin)
+    }
+
+    #[inline(always)]
+    fn from_body(mark: u8, body: &'a [u8], margin: usize) -> Self {
+        match mark {
+            ..LONG => Self::Text(body),
+            LONG..INTEGER => Self::Text(&body[margin..body.len() - margin]),
+            INTEGER.. => Self::Integer(signed::read(body)),
+        }
     }
 }
 
-/// Decodes the prefix of a text element, and returns the lengths of the text and of the prefix. `first` is the first byte of the prefix,
-/// and any further bytes are read from `more`.
+/// Returns the length of a body, and the length of the varint at each of its ends. `bytes` begins at either end of the body.
 #[inline(always)]
-fn text_length<'a>(first: u8, more: impl IntoIterator<Item = &'a u8>) -> (usize, usize) {
-    if first < LONG {
-        return (usize::from(first), 1);
+fn body_length<'a>(mark: u8, bytes: impl IntoIterator<Item = &'a u8>) -> (usize, usize) {
+    match mark {
+        ..LONG => (mark.into(), 0),
+        LONG..INTEGER => {
+            let (eighths, margin) = varint::read(bytes).expect(VALID);
+            (eighths as usize * 8 + usize::from(mark - LONG) + 2 * margin, margin)
+        }
+        INTEGER.. => (usize::from(mark - INTEGER) + 1, 0),
     }
-    let (eighths, length) = varint::read(more).expect(VALID);
-    (eighths as usize * 8 + usize::from(first - LONG), 1 + length)
-}
-
-#[inline(always)]
-fn integer_length(mark: u8) -> usize {
-    2 + usize::from(mark >> 4 & 7)
-}
-
-#[inline(always)]
-fn decode_integer(bytes: &[u8]) -> Element<'static> {
-    let [first, middle @ .., last] = bytes else { unreachable!("{VALID}") };
-    let high = middle.iter().rev().fold(0, |high, byte| high << 8 | u64::from(*byte));
-    let zigzag = high << 8 | u64::from(last << 4 | first & 15);
-    Element::Integer((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
 }
 
 #[cfg(test)]
@@ -152,19 +130,19 @@ mod tests {
     fn an_element_is_decoded_from_either_end_as_it_was_sent() {
         let powers =
             (0..64).flat_map(|bits| [(1_i128 << bits) - 1, 1 << bits, -(1 << bits), -(1 << bits) - 1]);
-        let texts = (0..130).chain([1023, 1024, 200_000]).map(|length| "0".repeat(length));
+        let texts = (0..260).chain([1023, 1024, 200_000]).map(|length| "0".repeat(length));
         let others = ["-0", "+1", "01", "1 ", "-"].map(String::from);
         for sent in powers.map(|number| number.to_string()).chain(texts).chain(others) {
             let element = Element::new(sent.as_bytes());
             assert_eq!(element.to_vec(), sent.as_bytes());
-            let (prefix, text) = element.encode();
-            let mut bytes = [prefix.as_bytes(), text].concat();
-            assert_eq!(Element::decode::<false>(&bytes), Some((element, &[][..])));
-            if let Element::Text(_) = element {
-                bytes.extend(prefix.as_bytes().iter().rev());
-            }
-            assert_eq!(Element::decode::<true>(&bytes), Some((element, &[][..])));
-            assert_eq!(Element::decode_last(&bytes), Some((element, &[][..])));
+            let (mark, length) = element.measure();
+            let mut body = vec![0; length];
+            element.write_body(&mut body);
+            let twice = body.repeat(2);
+            let mut bytes = &twice[..];
+            assert_eq!(Element::take_first(mark, &mut bytes), element);
+            assert_eq!(Element::take_last(mark, &mut bytes), element);
+            assert!(bytes.is_empty());
         }
     }
 }

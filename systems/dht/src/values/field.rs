@@ -1,101 +1,133 @@
-//! The encoding of one field of a hash.
+//! The encoding of one field of a hash, which is called a *record*.
 //!
 //! ```text
-//! varint    twice the length of the name, plus 1 if the field has an expiry
-//! varint    the length of the value
+//! 1 byte    the flags `HAS_EXPIRY` and `IS_INTEGER`, and the length of the name up to `LONG_NAME`
 //! 8 bytes   the expiry, if there is one
-//! name, value
+//! varint    the rest of the name's length, if the name is long
+//! name
+//! value     text or a signed integer
 //! ```
 //!
-//! A large hash stores the total length of each field separately. It therefore uses a shorter encoding, called a *record*, which omits the
-//! length of the value.
+//! The value extends to the end of the record, so the owner of a record must store its length.
 
-use crate::values::varint;
+use crate::values::element::Element;
+use crate::values::{signed, varint};
 
+const HAS_EXPIRY: u8 = 0x80;
+const IS_INTEGER: u8 = 0x40;
+/// A name of this length or more is long. This is also the mask for the length in the first byte.
+const LONG_NAME: usize = 0x3f;
+const EXPIRY_BYTES: usize = size_of::<u64>();
 const VALID: &str = "a stored field is valid";
 
 /// A field of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Field<'a> {
     pub(crate) name: &'a [u8],
-    pub(crate) value: &'a [u8],
+    /// A hash stores and returns the canonical element.
+    pub(crate) value: Element<'a>,
     /// The Unix time in milliseconds at which the field expires.
     pub(crate) expiry: Option<u64>,
 }
 
 impl<'a> Field<'a> {
-    pub(super) fn encode(&self, into: &mut Vec<u8>) {
-        into.reserve(self.name.len() + self.value.len() + 16);
-        varint::write(self.head(), into);
-        varint::write(self.value.len() as u64, into);
-        if let Some(expiry) = self.expiry {
-            into.extend_from_slice(&expiry.to_le_bytes());
-        }
-        into.extend_from_slice(self.name);
-        into.extend_from_slice(self.value);
-    }
-
-    /// Returns the field at the front of `bytes`, and the rest.
+    /// Returns a field whose value is text.
     #[inline]
-    pub(super) fn decode(bytes: &'a [u8]) -> (Self, &'a [u8]) {
-        let (head, first) = varint::read(bytes).expect(VALID);
-        let (value_length, second) = varint::read(&bytes[first..]).expect(VALID);
-        let Self { name, value: rest, expiry } = Self::after_lengths(head, &bytes[first + second..]);
-        let (value, rest) = rest.split_at(value_length as usize);
-        (Self { name, value, expiry }, rest)
+    pub(crate) fn new(name: &'a [u8], value: &'a [u8], expiry: Option<u64>) -> Self {
+        Self { name, value: Element::Text(value), expiry }
     }
 
     #[inline]
     pub(super) fn from_record(record: &'a [u8]) -> Self {
-        let (head, length) = varint::read(record).expect(VALID);
-        Self::after_lengths(head, &record[length..])
-    }
-
-    /// Decodes the expiry and the name. The value is everything after them.
-    #[inline]
-    fn after_lengths(head: u64, mut rest: &'a [u8]) -> Self {
-        let expiry = (head & 1 == 1).then(|| {
-            let (expiry, after) = rest.split_first_chunk().expect(VALID);
-            rest = after;
-            u64::from_le_bytes(*expiry)
-        });
-        let (name, value) = rest.split_at((head >> 1) as usize);
+        let (name, value, expiry) = split(record);
+        let is_integer = record[0] & IS_INTEGER != 0;
+        let value = if is_integer { Element::Integer(signed::read(value)) } else { Element::Text(value) };
         Self { name, value, expiry }
     }
 
+    /// Returns the name in a record without decoding the value.
     #[inline]
-    fn head(&self) -> u64 {
-        (self.name.len() as u64) << 1 | u64::from(self.expiry.is_some())
+    pub(super) fn name_in(record: &[u8]) -> &[u8] {
+        split(record).0
     }
 
     #[inline]
     pub(super) fn record_length(&self) -> usize {
-        varint::encode(self.head()).1 + self.expiry.map_or(0, |_| 8) + self.name.len() + self.value.len()
+        let value = match self.value {
+            Element::Text(text) => text.len(),
+            Element::Integer(number) => signed::width(number),
+        };
+        let long = self.name.len().checked_sub(LONG_NAME).map_or(0, |more| varint::length(more as u64));
+        1 + self.expiry.map_or(0, |_| EXPIRY_BYTES) + long + self.name.len() + value
     }
 
     /// Fills `record`, which has [`record_length`](Self::record_length) bytes.
     #[inline]
     pub(super) fn write_record(&self, record: &mut [u8]) {
-        let (rest, value) = record.split_at_mut(record.len() - self.value.len());
-        let (rest, name) = rest.split_at_mut(rest.len() - self.name.len());
-        value.copy_from_slice(self.value);
-        name.copy_from_slice(self.name);
-        match (varint::encode(self.head()), self.expiry) {
-            ((head, 1), None) => rest[0] = head[0],
-            ((head, length), expiry) => {
-                rest[..length].copy_from_slice(&head[..length]);
-                expiry.inspect(|expiry| rest[length..].copy_from_slice(&expiry.to_le_bytes()));
+        let (head, mut rest) = record.split_first_mut().expect(VALID);
+        let mut append = |part: &[u8]| rest.split_off_mut(..part.len()).expect(VALID).copy_from_slice(part);
+        *head = self.name.len().min(LONG_NAME) as u8;
+        if let Some(expiry) = self.expiry {
+            *head |= HAS_EXPIRY;
+            append(&expiry.to_le_bytes());
+        }
+        if let Some(more) = self.name.len().checked_sub(LONG_NAME) {
+            let (bytes, length) = varint::encode(more as u64);
+            append(&bytes[..length]);
+        }
+        append(self.name);
+        match self.value {
+            Element::Text(text) => rest.copy_from_slice(text),
+            Element::Integer(number) => {
+                *head |= IS_INTEGER;
+                signed::write(number, rest);
             }
         }
     }
 
     /// Replaces the expiry in a record that has one.
     pub(super) fn overwrite_expiry(record: &mut [u8], expiry: u64) {
-        let (_, start) = varint::read(&*record).expect(VALID);
-        record[start..start + 8].copy_from_slice(&expiry.to_le_bytes());
+        record[1..][..EXPIRY_BYTES].copy_from_slice(&expiry.to_le_bytes());
     }
 
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         self.expiry.is_some_and(|expiry| expiry <= now_ms)
+    }
+}
+
+/// Returns the name, the encoded value and the expiry in a record.
+#[inline(always)]
+fn split(record: &[u8]) -> (&[u8], &[u8], Option<u64>) {
+    let (&head, mut rest) = record.split_first().expect(VALID);
+    let expiry = (head & HAS_EXPIRY != 0).then(|| {
+        let (expiry, after) = rest.split_first_chunk().expect(VALID);
+        rest = after;
+        u64::from_le_bytes(*expiry)
+    });
+    let mut name_length = usize::from(head) & LONG_NAME;
+    if name_length == LONG_NAME {
+        name_length += varint::take(&mut rest) as usize;
+    }
+    let (name, value) = rest.split_at(name_length);
+    (name, value, expiry)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_round_trips_with_names_of_every_length() {
+        let integers = [0, -129, i64::MAX].map(Element::Integer);
+        for name in (0..200).map(|length| vec![0xff; length]) {
+            for value in integers.into_iter().chain([Element::Text(b""), Element::Text(b"text")]) {
+                for expiry in [None, Some(u64::MAX - 1)] {
+                    let field = Field { name: &name, value, expiry };
+                    let mut record = vec![0xff; field.record_length()];
+                    field.write_record(&mut record);
+                    assert_eq!((Field::from_record(&record), Field::name_in(&record)), (field, field.name));
+                }
+            }
+        }
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! A look-up compares eight tags at a time and adds up eight lengths at a time. It reads about two cache lines and then the record.
 
-use crate::values::block_size::size_class;
+use crate::values::block_size::{ARC_OVERHEAD, size_class};
 use crate::values::field::Field;
 use core::ops::Range;
 use prefetch_index::prefetch_index;
@@ -23,8 +23,6 @@ const RECORD_BYTES_MAX: usize = 3 * 1024;
 const INLINE_MAX: usize = u8::MAX as usize;
 /// The number of slots is a multiple of this.
 const GROUP: usize = 8;
-/// The reference counts in front of the contents of an `Arc`.
-pub(super) const ARC_HEADER: usize = 2 * size_of::<usize>();
 const CACHE_LINE: usize = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -45,7 +43,7 @@ struct LongRecords {
 }
 
 fn long_cost(record: &[u8]) -> usize {
-    size_of::<Arc<[u8]>>() + ARC_HEADER + record.len()
+    size_of::<Arc<[u8]>>() + ARC_OVERHEAD + record.len()
 }
 
 /// The place of a field. It is valid until a field is added or removed.
@@ -127,8 +125,8 @@ impl Segment {
     /// The heap memory of the segment, in bytes.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        let long = self.long.as_ref().map_or(0, |long| ARC_HEADER + size_of::<LongRecords>() + long.bytes);
-        ARC_HEADER + self.block.len() + long
+        let long = self.long.as_ref().map_or(0, |long| ARC_OVERHEAD + size_of::<LongRecords>() + long.bytes);
+        ARC_OVERHEAD + self.block.len() + long
     }
 
     pub(super) fn address(&self) -> usize {
@@ -178,7 +176,7 @@ impl Segment {
         }
         candidates.truncate(count);
         candidates.into_iter().filter_map(move |index| {
-            let name = Field::from_record(self.record(self.slot(index.into()))).name;
+            let name = Field::name_in(self.record(self.slot(index.into())));
             other.find(self.block[usize::from(index)], name).map(|_| name)
         })
     }
@@ -375,5 +373,5 @@ impl Segment {
 
 /// The length of a block for this many fields and bytes of records. It includes the bytes that the allocator would waste anyway.
 fn block_length(len: usize, record_bytes: usize) -> usize {
-    size_class(ARC_HEADER + 2 * len.next_multiple_of(GROUP) + record_bytes) - ARC_HEADER
+    size_class(ARC_OVERHEAD + 2 * len.next_multiple_of(GROUP) + record_bytes) - ARC_OVERHEAD
 }

@@ -9,9 +9,9 @@
 //! also contains a fingerprint of the hash seed. If RENAME or a restart has replaced the table with a table that has another seed and thus
 //! another order, the fingerprint differs and the scan starts again.
 
-use crate::values::block_size::BlockSize;
+use crate::values::block_size::{ARC_OVERHEAD, BlockSize};
 use crate::values::field::Field;
-use crate::values::field_segment::{ARC_HEADER, FIELDS_MAX, Record, Segment};
+use crate::values::field_segment::{FIELDS_MAX, Record, Segment};
 use crate::values::hash_ranges::{HashRanges, NEVER};
 use ahash::RandomState;
 use machine::Rng;
@@ -103,7 +103,7 @@ impl FieldSearch<'_> {
 impl FieldTable {
     /// Clients choose the names, so `seed` must be unknown to them.
     pub(super) fn new(seed: u64) -> Self {
-        let segment = Segment::default();
+        let segment = Segment::gather(core::iter::empty());
         let mut totals = Totals::default();
         totals.add(&segment);
         Self {
@@ -123,7 +123,7 @@ impl FieldTable {
 
     /// The heap memory of the table, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.totals.bytes + self.root.len() * (Root::ENTRY_BYTES + ARC_HEADER + size_of::<Page>())
+        self.totals.bytes + self.root.len() * (Root::ENTRY_BYTES + ARC_OVERHEAD + size_of::<Page>())
     }
 
     #[inline]

@@ -1,11 +1,12 @@
 //! Hashes. A small hash is packed and keeps the insertion order, as in Redis. A larger one is a [`FieldTable`].
 //!
-//! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the fields.
+//! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the fields. Each field is
+//! a record, preceded by its length as a varint. In both forms, a value that is the text of an integer is stored in binary.
 
 pub(crate) use crate::values::field::Field;
 pub(crate) use crate::values::field_table::FieldSearch;
 use crate::values::field_table::FieldTable;
-use crate::values::{Collection, Type};
+use crate::values::{Collection, Type, varint};
 use core::ops::Range;
 use machine::Rng;
 use state::table::{Object, Relocator};
@@ -25,16 +26,22 @@ pub(crate) enum HashRef<'a> {
     Table(&'a FieldTable),
 }
 
-/// Returns the fields of a packed hash with their byte ranges.
+/// Returns the records of a packed hash with their byte ranges, which include the lengths.
 #[inline]
-fn packed_fields(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, Field<'_>)> {
-    let mut start = HEADER;
+fn packed_records(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, &[u8])> {
+    let mut rest = bytes.get(HEADER..).unwrap_or_default();
     core::iter::from_fn(move || {
-        let (field, rest) = Field::decode(bytes.get(start..).filter(|rest| !rest.is_empty())?);
-        let range = start..bytes.len() - rest.len();
-        start = range.end;
-        Some((range, field))
+        let start = bytes.len() - rest.len();
+        let length = (!rest.is_empty()).then(|| varint::take(&mut rest))?;
+        let record = rest.split_off(..length as usize)?;
+        Some((start..bytes.len() - rest.len(), record))
     })
+}
+
+#[inline]
+fn find_packed<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Field<'a>)> {
+    let (range, record) = packed_records(bytes).find(|(_, record)| Field::name_in(record) == name)?;
+    Some((range, Field::from_record(record)))
 }
 
 impl<'a> HashRef<'a> {
@@ -51,9 +58,7 @@ impl<'a> HashRef<'a> {
     #[inline]
     pub(crate) fn get(self, name: &[u8]) -> Option<Field<'a>> {
         match self {
-            Self::Packed(bytes) => {
-                packed_fields(bytes).map(|(_, field)| field).find(|field| field.name == name)
-            }
+            Self::Packed(bytes) => find_packed(bytes, name).map(|(_, field)| field),
             Self::Table(table) => table.get(name),
         }
     }
@@ -63,7 +68,8 @@ impl<'a> HashRef<'a> {
             Self::Packed(bytes) => (bytes, None),
             Self::Table(table) => (&[][..], Some(table)),
         };
-        packed_fields(bytes).map(|(_, field)| field).chain(table.into_iter().flat_map(FieldTable::iter))
+        let packed = packed_records(bytes).map(|(_, record)| Field::from_record(record));
+        packed.chain(table.into_iter().flat_map(FieldTable::iter))
     }
 
     /// Visits about `count` fields, or all fields of a packed hash. Returns the next cursor, or 0 at the end.
@@ -123,15 +129,16 @@ impl Hash {
     /// Stores a field and returns whether it is new. `seed` is the table's hash seed, used if the hash outgrows the packed form.
     #[inline]
     pub(crate) fn set(&mut self, field: Field<'_>, seed: u64) -> bool {
+        let field = Field { value: field.value.canonical(), ..field };
         let bytes = match self {
             Self::Table(table) => return Arc::make_mut(table).set(field),
             Self::Packed(bytes) => bytes,
         };
-        let old = packed_fields(bytes).find(|(_, old)| old.name == field.name);
-        let old = old.map(|(range, old)| (range, old.expiry.is_some()));
+        let old = find_packed(bytes, field.name).map(|(range, old)| (range, old.expiry.is_some()));
         let is_new = old.is_none();
+        let record_length = field.record_length();
         if (is_new && usize::from(bytes[0]) == PACKED_FIELDS_MAX)
-            || bytes.len() + field.name.len() + field.value.len() > PACKED_BYTES_MAX
+            || bytes.len() + record_length > PACKED_BYTES_MAX
         {
             let mut table = FieldTable::new(seed);
             for field in HashRef::Packed(bytes).iter().chain([field]) {
@@ -141,7 +148,10 @@ impl Hash {
             return is_new;
         }
         let end = bytes.len();
-        field.encode(bytes);
+        varint::write(record_length as u64, bytes);
+        let start = bytes.len();
+        bytes.resize(start + record_length, 0);
+        field.write_record(&mut bytes[start..]);
         bytes[1] += u8::from(field.expiry.is_some());
         match old {
             None => bytes[0] += 1,
@@ -164,7 +174,7 @@ impl Hash {
             return true;
         }
         let Some(value) = self.as_ref().get(name).map(|field| field.value.to_vec()) else { return false };
-        self.set(Field { name, value: &value, expiry }, seed);
+        self.set(Field::new(name, &value, expiry), seed);
         true
     }
 
@@ -174,7 +184,7 @@ impl Hash {
             Self::Table(table) => return Arc::make_mut(table).remove(name),
             Self::Packed(bytes) => bytes,
         };
-        let Some((range, field)) = packed_fields(bytes).find(|(_, field)| field.name == name) else {
+        let Some((range, field)) = find_packed(bytes, name) else {
             return false;
         };
         bytes[1] -= u8::from(field.expiry.is_some());
@@ -292,12 +302,19 @@ mod tests {
     }
 
     #[test]
+    fn an_integer_value_is_stored_in_binary() {
+        let mut hash = Hash::default();
+        hash.set(Field::new(b"time", b"1700000000000", None), 0);
+        assert_eq!(hash.packed().map(<[u8]>::len), Some(HEADER + 2 + "time".len() + 6));
+    }
+
+    #[test]
     fn a_scan_misses_no_field_when_the_table_is_replaced() {
         let names: Vec<String> = (0..1000).map(|number| number.to_string()).collect();
         let [old, new] = [1, 2].map(|seed| {
             let mut hash = Hash::default();
             for name in &names {
-                hash.set(Field { name: name.as_bytes(), value: b"", expiry: None }, seed);
+                hash.set(Field::new(name.as_bytes(), b"", None), seed);
             }
             hash
         });
@@ -322,15 +339,15 @@ mod tests {
                         assert_eq!(hash.remove(&name), model.remove(&name).is_some());
                         continue;
                     }
-                    let value =
-                        vec![random.below(256) as u8; [0, 3, 3, 130, 245, 300][random.below(6) as usize]];
+                    let byte = b"019-\xff"[random.below(5) as usize];
+                    let value = vec![byte; [0, 3, 3, 19, 130, 245, 300][random.below(7) as usize]];
                     let expiry = (random.below(3) == 0).then(|| round + random.below(5));
                     if random.below(4) == 0 {
                         let stored = model.get_mut(&name).map(|(_, stored)| *stored = expiry);
                         assert_eq!(hash.set_expiry(&name, expiry, seed), stored.is_some());
                         continue;
                     }
-                    let is_new = hash.set(Field { name: &name, value: &value, expiry }, seed);
+                    let is_new = hash.set(Field::new(&name, &value, expiry), seed);
                     assert_eq!(is_new, model.insert(name, (value, expiry)).is_none());
                 }
                 while hash.next_expiry().is_some_and(|expiry| expiry <= round) {

@@ -1,6 +1,7 @@
 //! Lists: a queue of copy-on-write chunks. A short list is packed, which means that it is stored as the bytes of one chunk.
 //!
-//! A chunk is a sequence of mirrored [`Element`]s, so it can be read from either end.
+//! A chunk holds the bodies of its [`Element`]s, with a one-byte *link* between neighbours and at both ends. A link is the XOR of the marks
+//! on its two sides, and the mark beyond an end is 0. One byte for each element thus suffices to read a chunk from either end.
 
 use crate::values::block_size::{BlockSize, size_class};
 use crate::values::element::Element;
@@ -13,11 +14,14 @@ use std::sync::Arc;
 const PACKED_BYTES_MAX: usize = 1024;
 /// The maximum size of a chunk, in bytes. A longer element has a chunk of its own.
 const CHUNK_BYTES_MAX: usize = 4096;
-/// The size of the smallest buffer of a chunk, in bytes.
-const CAPACITY_MIN: usize = 256;
+/// The smallest step by which the buffer of a chunk grows, in bytes.
+const CAPACITY_STEP: usize = 64;
 /// In a list with fewer chunks than this, a chunk's buffer grows in small steps. In a longer list the unused bytes hardly matter, so a new
 /// chunk is allocated at its full size.
 const GROWING_CHUNKS_MAX: usize = 8;
+/// The size at which a growing chunk stops taking short elements. Above it, the allocator's size classes are so far apart that they waste
+/// more than another chunk costs.
+const GROWING_BYTES_MAX: usize = 2048;
 /// The bytes that a chunk costs besides its buffer.
 const CHUNK_OVERHEAD: usize = 72;
 
@@ -32,25 +36,40 @@ pub(crate) enum End {
 
 /// Iterates over encoded elements.
 #[derive(Clone, Debug)]
-struct Elements<'a>(&'a [u8]);
+struct Elements<'a> {
+    /// The remaining bodies, with the links between and around them.
+    bytes: &'a [u8],
+    /// The marks of the elements before and after `bytes`.
+    before: u8,
+    after: u8,
+}
+
+impl<'a> Elements<'a> {
+    #[inline]
+    fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, before: 0, after: 0 }
+    }
+}
 
 impl<'a> Iterator for Elements<'a> {
     type Item = Element<'a>;
 
     #[inline(always)]
     fn next(&mut self) -> Option<Element<'a>> {
-        let element;
-        (element, self.0) = Element::decode::<true>(self.0)?;
-        Some(element)
+        let (link, rest) = self.bytes.split_first().filter(|(_, rest)| !rest.is_empty())?;
+        self.bytes = rest;
+        self.before ^= link;
+        Some(Element::take_first(self.before, &mut self.bytes))
     }
 }
 
 impl DoubleEndedIterator for Elements<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        let element;
-        (element, self.0) = Element::decode_last(self.0)?;
-        Some(element)
+        let (link, rest) = self.bytes.split_last().filter(|(_, rest)| !rest.is_empty())?;
+        self.bytes = rest;
+        self.after ^= link;
+        Some(Element::take_last(self.after, &mut self.bytes))
     }
 }
 
@@ -63,16 +82,22 @@ struct Chunk {
     len: usize,
 }
 
+/// The bytes that an element adds to a chunk: its body and one link.
 #[inline]
 fn encoded_length(element: Element<'_>) -> usize {
-    let (prefix, text) = element.encode();
-    text.len() + prefix.as_bytes().len() * if let Element::Text(_) = element { 2 } else { 1 }
+    element.measure().1 + 1
 }
 
 impl Chunk {
     #[inline]
     fn elements(&self) -> Elements<'_> {
-        Elements(&self.buffer[self.start..self.end])
+        Elements::new(&self.buffer[self.start..self.end])
+    }
+
+    /// The used bytes. They include the first link, even if the chunk has no buffer yet.
+    #[inline]
+    fn size(&self) -> usize {
+        (self.end - self.start).max(1)
     }
 
     fn cost(&self) -> usize {
@@ -80,8 +105,8 @@ impl Chunk {
     }
 
     #[inline]
-    fn has_room(&self, element: Element<'_>) -> bool {
-        self.len == 0 || self.end - self.start + encoded_length(element) <= CHUNK_BYTES_MAX
+    fn has_room(&self, element: Element<'_>, size_max: usize) -> bool {
+        self.len == 0 || self.size() + encoded_length(element) <= size_max
     }
 
     #[inline]
@@ -91,39 +116,41 @@ impl Chunk {
         if free < length {
             self.make_room(end, length);
         }
-        let start = match end {
+        let (body, inner_link, outer_link) = match end {
             End::Front => {
                 self.start -= length;
-                self.start
+                (self.start + 1, self.start + length, self.start)
             }
             End::Back => {
                 self.end += length;
-                self.end - length
+                (self.end - length, self.end - length - 1, self.end - 1)
             }
         };
-        let place = &mut self.buffer[start..start + length];
-        let (prefix, text) = element.encode();
-        // Write the reversed prefix at the end first. An integer has no reversed prefix, but its own prefix fills the whole place and
-        // overwrites these bytes.
-        place.iter_mut().rev().zip(prefix.as_bytes()).for_each(|(place, byte)| *place = *byte);
-        place.iter_mut().zip(prefix.as_bytes()).for_each(|(place, byte)| *place = *byte);
-        place[prefix.as_bytes().len()..][..text.len()].copy_from_slice(text);
+        let (mark, body_length) = element.measure();
+        self.buffer[inner_link] ^= mark;
+        self.buffer[outer_link] = mark;
+        element.write_body(&mut self.buffer[body..body + body_length]);
         self.len += 1;
     }
 
     /// Moves the elements to a new buffer that has at least `length` free bytes at `end`.
     fn make_room(&mut self, end: End, length: usize) {
-        let needed = self.end - self.start + length;
-        let capacity = if needed > CHUNK_BYTES_MAX { needed } else { size_class(needed.max(CAPACITY_MIN)) };
+        let needed = self.size() + length;
+        let capacity = if needed > CHUNK_BYTES_MAX {
+            needed
+        } else {
+            size_class(needed.next_multiple_of(CAPACITY_STEP))
+        };
         self.resize(end, capacity);
     }
 
     /// Moves the elements to a new buffer whose free bytes are at `end`.
     fn resize(&mut self, end: End, capacity: usize) {
-        let used = self.end - self.start;
+        let used = self.size();
         let start = if end == End::Front { capacity - used } else { 0 };
         let mut buffer = vec![0; capacity].into_boxed_slice();
-        buffer[start..start + used].copy_from_slice(self.elements().0);
+        let bytes = self.elements().bytes;
+        buffer[start..start + bytes.len()].copy_from_slice(bytes);
         *self = Self { buffer, start, end: start + used, len: self.len };
     }
 
@@ -131,10 +158,14 @@ impl Chunk {
         let mut elements = self.elements();
         if end == End::Front {
             elements.nth(count - 1).expect(VALID);
-            self.start = self.end - elements.0.len();
+            let Elements { bytes, before, .. } = elements;
+            self.start = self.end - bytes.len();
+            self.buffer[self.start] ^= before;
         } else {
             elements.nth_back(count - 1).expect(VALID);
-            self.end = self.start + elements.0.len();
+            let Elements { bytes, after, .. } = elements;
+            self.end = self.start + bytes.len();
+            self.buffer[self.end - 1] ^= after;
         }
         self.len -= count;
     }
@@ -153,7 +184,7 @@ impl<'a> ListRef<'a> {
 
     pub(crate) fn len(self) -> usize {
         match self {
-            Self::Packed(bytes) => Elements(bytes).count(),
+            Self::Packed(bytes) => Elements::new(bytes).count(),
             Self::Chunked(list) => list.len,
         }
     }
@@ -190,7 +221,7 @@ impl<'a> ListRef<'a> {
             Self::Packed(bytes) => (bytes, Default::default()),
             Self::Chunked(list) => (&[][..], list.chunks.range(first..)),
         };
-        Elements(packed).chain(chunks.flat_map(|chunk| chunk.elements()))
+        Elements::new(packed).chain(chunks.flat_map(|chunk| chunk.elements()))
     }
 }
 
@@ -225,8 +256,11 @@ impl List {
     #[inline]
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
         let element = Element::new(element);
-        if !self.chunks.get(self.chunk_at(end)).is_some_and(|chunk| chunk.has_room(element)) {
-            self.add_chunk(end, encoded_length(element));
+        let length = encoded_length(element);
+        let is_small = self.chunks.len() < GROWING_CHUNKS_MAX && length <= CAPACITY_STEP;
+        let size_max = if is_small { GROWING_BYTES_MAX } else { CHUNK_BYTES_MAX };
+        if !self.chunks.get(self.chunk_at(end)).is_some_and(|chunk| chunk.has_room(element, size_max)) {
+            self.add_chunk(end, length);
         }
         let number = self.chunk_at(end);
         let chunk = Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[number]);
@@ -242,7 +276,7 @@ impl List {
         let number = self.chunk_at(end);
         let chunks = Arc::make_mut(&mut self.chunks);
         if let Some(full) = chunks.get_mut(number).and_then(Arc::get_mut) {
-            let (used, capacity) = (full.end - full.start, full.buffer.len());
+            let (used, capacity) = (full.size(), full.buffer.len());
             if used < capacity - capacity / 8 {
                 full.resize(end, used);
                 self.bytes -= capacity - used;
@@ -331,11 +365,11 @@ impl List {
         let elements =
             old.elements().take(offset).chain([element]).chain(old.elements().skip(offset + removed));
         // A chunk that overflows is split evenly, so that repeated insertions do not leave a trail of tiny chunks.
-        let is_split = !old.has_room(element) && removed == 0;
+        let is_split = !old.has_room(element, CHUNK_BYTES_MAX) && removed == 0;
         let mut new = vec![Chunk::default()];
         for (position, element) in elements.enumerate() {
             let is_middle = is_split && position == old.len.div_ceil(2);
-            if is_middle || new.last().is_some_and(|last| !last.has_room(element)) {
+            if is_middle || new.last().is_some_and(|last| !last.has_room(element, CHUNK_BYTES_MAX)) {
                 new.push(Chunk::default());
             }
             new.last_mut().expect("there is a chunk").push(End::Back, element);
@@ -374,7 +408,8 @@ impl Collection for List {
     }
 
     fn unpack(bytes: &[u8]) -> Self {
-        let chunk = Chunk { buffer: bytes.into(), start: 0, end: bytes.len(), len: Elements(bytes).count() };
+        let chunk =
+            Chunk { buffer: bytes.into(), start: 0, end: bytes.len(), len: Elements::new(bytes).count() };
         Self {
             len: chunk.len,
             bytes: chunk.cost(),
@@ -385,7 +420,7 @@ impl Collection for List {
 
     fn packed(&self) -> Option<&[u8]> {
         let only = self.chunks.front().filter(|_| self.chunks.len() == 1)?;
-        Some(only.elements().0).filter(|bytes| bytes.len() <= PACKED_BYTES_MAX)
+        Some(only.elements().bytes).filter(|bytes| bytes.len() <= PACKED_BYTES_MAX)
     }
 
     fn is_empty(&self) -> bool {

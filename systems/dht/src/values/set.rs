@@ -1,7 +1,10 @@
 //! Sets. The members of a small set have the same order as in Redis, because applications come to rely on that order.
 //!
 //! A small set of integers is packed as [`SortedIntegers`]. Any other small set is packed as a sequence in insertion order: a zero byte,
-//! one byte for the number of members, and then the members as [`Element`]s. A large set is a [`FieldTable`] with empty values.
+//! one byte for the number of members, one byte for their shared mark, and then the members as [`Element`]s. Members such as UUIDs all have
+//! the same mark, so only their bodies are stored. Otherwise the shared mark is [`MIXED`], and each body is preceded by its own mark.
+//!
+//! A large set is a [`FieldTable`] with empty values.
 
 use crate::values::element::Element;
 use crate::values::field::Field;
@@ -23,7 +26,9 @@ const SEQUENCE_MAX: usize = 128;
 const LISTPACK_MEMBER_MAX: usize = 64;
 const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LISTPACK_MEMBER_MAX);
 
-const EMPTY_SEQUENCE: &[u8] = &[0, 0];
+/// The shared mark of a sequence whose members have their own marks. It equals the mark of the empty string, which is never shared.
+const MIXED: u8 = 0;
+const EMPTY_SEQUENCE: &[u8] = &[0, 0, MIXED];
 
 /// Members whose look-ups are done together, so that their cache misses overlap.
 pub(crate) type Batch<'a> = SmallVec<[Element<'a>; BATCH_MAX]>;
@@ -39,9 +44,29 @@ pub(crate) enum SetRef<'a> {
 /// The representations of a set, with the two packed forms distinguished.
 enum Form<'a> {
     Integers(SortedIntegers<'a>),
-    /// The encoded members, without the header.
-    Sequence(&'a [u8]),
+    Sequence(Sequence<'a>),
     Table(&'a FieldTable),
+}
+
+/// Iterates over the members of a sequence.
+#[derive(Clone, Copy)]
+struct Sequence<'a> {
+    shared_mark: u8,
+    members: &'a [u8],
+}
+
+impl<'a> Iterator for Sequence<'a> {
+    type Item = Element<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Element<'a>> {
+        let mark = match self.shared_mark {
+            _ if self.members.is_empty() => return None,
+            MIXED => *self.members.split_off_first()?,
+            shared => shared,
+        };
+        Some(Element::take_first(mark, &mut self.members))
+    }
 }
 
 impl<'a> SetRef<'a> {
@@ -51,7 +76,9 @@ impl<'a> SetRef<'a> {
     #[inline]
     fn form(self) -> Form<'a> {
         match self {
-            Self::Packed([0, _, members @ ..]) => Form::Sequence(members),
+            Self::Packed([0, _, mark, members @ ..]) => {
+                Form::Sequence(Sequence { shared_mark: *mark, members })
+            }
             Self::Packed(bytes) => Form::Integers(SortedIntegers::new(bytes)),
             Self::Table(table) => Form::Table(table),
         }
@@ -59,7 +86,7 @@ impl<'a> SetRef<'a> {
 
     /// The name that OBJECT ENCODING returns.
     pub(crate) fn encoding(self) -> &'static str {
-        let is_short = |member: Element<'_>| member.with_bytes(<[u8]>::len) <= LISTPACK_MEMBER_MAX;
+        let is_short = |member: Element<'_>| member.text_length() <= LISTPACK_MEMBER_MAX;
         match self.form() {
             Form::Integers(_) => "intset",
             Form::Sequence(_) if self.iter().all(is_short) => "listpack",
@@ -124,10 +151,7 @@ impl<'a> SetRef<'a> {
                 index += 1;
                 Element::Integer(integers.at(index - 1))
             }),
-            Form::Sequence(members) => Element::decode::<false>(members).map(|(member, rest)| {
-                *members = rest;
-                member
-            }),
+            Form::Sequence(members) => members.next(),
             Form::Table(_) => fields.as_mut()?.next().map(|field| Element::Text(field.name)),
         })
     }
@@ -163,38 +187,62 @@ impl<'a> SetRef<'a> {
 
 /// Returns the range of a canonical element among the encoded members of a sequence.
 #[inline]
-fn find(members: &[u8], wanted: Element<'_>) -> Option<Range<usize>> {
-    let mut rest = members;
+fn find(mut sequence: Sequence<'_>, wanted: Element<'_>) -> Option<Range<usize>> {
+    let length = sequence.members.len();
     loop {
-        let (member, after) = Element::decode::<false>(rest)?;
+        let start = length - sequence.members.len();
+        let member = sequence.next()?;
         let is_equal = match (member, wanted) {
             // Members often share their length and a prefix, so comparing the last byte first avoids most calls of `memcmp`.
             (Element::Text(one), Element::Text(other)) => one.last() == other.last() && one == other,
             _ => member == wanted,
         };
         if is_equal {
-            return Some(members.len() - rest.len()..members.len() - after.len());
+            return Some(start..length - sequence.members.len());
         }
-        rest = after;
     }
 }
 
 /// Appends a canonical element to a sequence. Returns false, and changes nothing, if the sequence has no room.
 fn push(sequence: &mut Vec<u8>, member: Element<'_>) -> bool {
-    let (prefix, text) = member.encode();
-    let has_room = usize::from(sequence[1]) < SEQUENCE_MAX
-        && sequence.len() + prefix.as_bytes().len() + text.len() <= SEQUENCE_BYTES_MAX;
-    if has_room {
-        sequence[1] += 1;
-        sequence.extend_from_slice(prefix.as_bytes());
-        sequence.extend_from_slice(text);
+    let (mark, body_length) = member.measure();
+    let [_, len, shared_mark, ref members @ ..] = sequence[..] else {
+        unreachable!("a sequence has a header")
+    };
+    // The limit applies to the size with all marks, so that it does not depend on whether the mark is shared.
+    let omitted_marks = if shared_mark == MIXED { 0 } else { usize::from(len) };
+    if usize::from(len) == SEQUENCE_MAX
+        || sequence.len() + omitted_marks + 1 + body_length > SEQUENCE_BYTES_MAX
+    {
+        return false;
     }
-    has_room
+    if len == 0 {
+        sequence[2] = mark;
+    } else if shared_mark != MIXED && shared_mark != mark {
+        let mut mixed = Vec::with_capacity(sequence.capacity() + omitted_marks);
+        mixed.extend_from_slice(EMPTY_SEQUENCE);
+        Sequence { shared_mark, members }.for_each(|member| append(&mut mixed, member));
+        *sequence = mixed;
+    }
+    append(sequence, member);
+    true
+}
+
+/// Appends an element to a sequence whose shared mark is that of the element or [`MIXED`].
+fn append(sequence: &mut Vec<u8>, member: Element<'_>) {
+    let (mark, body_length) = member.measure();
+    sequence[1] += 1;
+    if sequence[2] == MIXED {
+        sequence.push(mark);
+    }
+    let start = sequence.len();
+    sequence.resize(start + body_length, 0);
+    member.write_body(&mut sequence[start..]);
 }
 
 #[inline]
 fn insert_in_table(table: &mut FieldTable, member: Element<'_>) -> bool {
-    member.with_bytes(|name| table.set(Field { name, value: b"", expiry: None }))
+    member.with_bytes(|name| table.set(Field::new(name, b"", None)))
 }
 
 /// A set that can be changed.

@@ -3,6 +3,8 @@
 //! All integers are stored with the same width of 1 to 8 bytes, which is the width of the widest integer ever added. They are little-endian
 //! and signed.
 
+use crate::values::signed;
+
 /// The packed form without integers.
 pub(super) const EMPTY: &[u8] = &[1];
 
@@ -56,8 +58,7 @@ impl<'a> SortedIntegers<'a> {
 /// Inserts an integer at the index that [`SortedIntegers::search`] has returned.
 pub(super) fn insert(packed: &mut Vec<u8>, index: usize, number: i64) {
     let old = SortedIntegers::new(packed);
-    let magnitude = (number ^ number >> 63) as u64;
-    let width = old.width.max((magnitude << 1 | 1).ilog2() as usize / 8 + 1);
+    let width = old.width.max(signed::width(number));
     if width > old.width {
         let wider = (0..old.len).flat_map(|index| old.at(index).to_le_bytes().into_iter().take(width));
         *packed = [width as u8].into_iter().chain(wider).collect();

@@ -38,3 +38,32 @@ pub(crate) fn read<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> Option<(u64, 
     }
     None
 }
+
+/// Reads a number from trusted bytes in memory, and advances past it.
+#[inline(always)]
+pub(super) fn take(bytes: &mut &[u8]) -> u64 {
+    let (number, length) = match bytes[0] {
+        short @ ..0x80 => (short.into(), 1),
+        _ => read(*bytes).expect("a stored number is valid"),
+    };
+    *bytes = &bytes[length..];
+    number
+}
+
+/// Returns the encoded length of a number.
+#[inline]
+pub(super) fn length(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
+/// Maps 0, -1, 1, -2 and so on to 0, 1, 2, 3 and so on, so that a small negative number has a short encoding.
+#[inline]
+pub(crate) fn zigzag(number: i64) -> u64 {
+    (number << 1 ^ number >> 63) as u64
+}
+
+/// The inverse of [`zigzag`].
+#[inline]
+pub(crate) fn unzigzag(number: u64) -> i64 {
+    (number >> 1) as i64 ^ -((number & 1) as i64)
+}

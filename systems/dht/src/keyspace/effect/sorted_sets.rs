@@ -8,8 +8,8 @@
 //! | 23, remove a range | the first rank in ascending order, the number of elements |
 
 use super::encoding::{Reader, write};
-use crate::values::Collection;
 use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
+use crate::values::{Collection, varint};
 
 // These numbers are stored on disk, so they never change.
 const INSERT_INTEGER: u8 = 20;
@@ -41,7 +41,7 @@ impl<'a> SortedSetEffect<'a> {
             Self::Insert(Element { score, member }) => {
                 let integer = score as i64;
                 if integer as f64 == score {
-                    write(&[INSERT_INTEGER], &[((integer << 1) ^ (integer >> 63)) as u64], &[member], into);
+                    write(&[INSERT_INTEGER], &[varint::zigzag(integer)], &[member], into);
                 } else {
                     into.push(INSERT_FLOAT);
                     write(&score.to_le_bytes(), &[], &[member], into);
@@ -55,8 +55,7 @@ impl<'a> SortedSetEffect<'a> {
     pub(super) fn read(kind: u8, reader: &mut Reader<'a>) -> Option<Self> {
         match kind {
             INSERT_INTEGER => {
-                let zigzag = reader.number()?;
-                let score = ((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)) as f64;
+                let score = varint::unzigzag(reader.number()?) as f64;
                 Some(Self::Insert(Element { score, member: reader.bytes()? }))
             }
             INSERT_FLOAT => {

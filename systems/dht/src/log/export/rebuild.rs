@@ -29,8 +29,12 @@ pub(crate) fn rebuild(
             return visit(&[b"SET", key, value.as_bytes(), b"PXAT", at.as_bytes()]);
         }
         _ if !visit(&[b"DEL", key]) => false,
-        (ValueRef::List(list), _) => add_elements(b"RPUSH", key, list.iter().map(words_of), visit),
-        (ValueRef::Set(set), _) => add_elements(b"SADD", key, set.iter().map(words_of), visit),
+        (ValueRef::List(list), _) => {
+            add_elements(b"RPUSH", key, list.iter().map(|element| [word_of(element)]), visit)
+        }
+        (ValueRef::Set(set), _) => {
+            add_elements(b"SADD", key, set.iter().map(|element| [word_of(element)]), visit)
+        }
         (ValueRef::SortedSet(set), _) => {
             // The debug format is the shortest that keeps the exact value, and uses an exponent for extreme numbers.
             let pairs = set
@@ -43,7 +47,7 @@ pub(crate) fn rebuild(
             add_elements(
                 b"HSET",
                 key,
-                hash.iter().map(|field| [field.name.into(), field.value.into()]),
+                hash.iter().map(|field| [field.name.into(), word_of(field.value)]),
                 visit,
             ) && expiring.all(|(name, at)| visit(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", name]))
         }
@@ -106,10 +110,10 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
     has_entries && requests.finish(visit)
 }
 
-fn words_of(element: Element<'_>) -> [Cow<'_, [u8]>; 1] {
+fn word_of(element: Element<'_>) -> Cow<'_, [u8]> {
     match element {
-        Element::Text(bytes) => [bytes.into()],
-        Element::Integer(number) => [decimal(number)],
+        Element::Text(bytes) => bytes.into(),
+        Element::Integer(number) => decimal(number),
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn store(
             for (index, expiry) in expiries.iter().enumerate() {
                 let expiry = expiry.map(|at_ms| at_ms.clamp(1, FIELD_EXPIRY_MAX_MS) as u64);
                 if expiry.is_none_or(|at_ms| at_ms > now.millis()) {
-                    hash.set(Field { name: fields.get(2 * index), value: fields.get(2 * index + 1), expiry });
+                    hash.set(Field::new(fields.get(2 * index), fields.get(2 * index + 1), expiry));
                 }
             }
         }),

@@ -11,7 +11,7 @@ fn filled(count: u32, value_length: usize) -> FieldTable {
     let mut table = FieldTable::new(7);
     for number in 0..count {
         let expiry = (value_length > 0).then_some(u64::from(number));
-        assert!(table.set(Field { name: &number.to_le_bytes(), value: &vec![1; value_length], expiry }));
+        assert!(table.set(Field::new(&number.to_le_bytes(), &vec![1; value_length], expiry)));
     }
     table
 }

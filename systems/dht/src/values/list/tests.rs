@@ -25,7 +25,7 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
         let mut model: Vec<Vec<u8>> = Vec::new();
         for _ in 0..400 {
             let copy = (random.below(10) == 0).then(|| (list.clone(), model.clone()));
-            let length = [0, 1, 12, 119, 120, 900, 5_000][random.below(3 + seed % 5) as usize];
+            let length = [0, 1, 12, 239, 240, 900, 5_000][random.below(3 + seed % 5) as usize];
             let element = vec![b"01"[random.below(2) as usize]; length];
             let end = if random.below(2) == 0 { End::Front } else { End::Back };
             let index = random.below(model.len() as u64 + 1) as usize;
@@ -63,6 +63,13 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
             list = list.packed().map(List::unpack).unwrap_or(list);
         }
     }
+}
+
+#[test]
+fn short_elements_cost_less_than_two_bytes_each() {
+    let mut list = List::default();
+    (0..10_000).for_each(|_| list.push(End::Back, &[b'a'; 20]));
+    assert!(list.bytes < 10_000 * 22, "{} bytes", list.bytes);
 }
 
 #[test]

@@ -68,3 +68,17 @@ fn a_set_changes_its_form_where_redis_does() {
     assert_eq!([encoding(127, &["a"]), encoding(128, &["a"])], ["listpack", "hashtable"]);
     assert_eq!([encoding(0, &[&"a".repeat(64)]), encoding(0, &[&"a".repeat(65)])], ["listpack", "hashtable"]);
 }
+
+#[test]
+fn a_sequence_stores_a_shared_mark_once_and_keeps_its_order_when_the_marks_differ() {
+    for other in ["", "7", "longer"] {
+        let mut set = Set::default();
+        for member in ["bb", "aa", "cc"] {
+            set.insert(Element::new(member.as_bytes()), 0);
+        }
+        assert!(set.remove(Element::Text(b"aa")));
+        assert_eq!(set.packed().map(<[u8]>::len), Some(EMPTY_SEQUENCE.len() + 4));
+        assert!(set.insert(Element::new(other.as_bytes()), 0));
+        assert!(set.as_ref().iter().eq(["bb", "cc", other].map(|member| Element::new(member.as_bytes()))));
+    }
+}

@@ -1,15 +1,14 @@
 //! The allocations of the tree's leaves. A leaf is a [run](super::packed_run) with a little spare capacity, directly after its reference counts.
 
 use super::packed_run::{self, Run};
+use crate::values::block_size::ARC_OVERHEAD;
 use core::ops::Range;
 use prefetch_index::prefetch_index;
 use std::sync::Arc;
 
-/// The reference counts at the front of each allocation.
-pub(super) const ARC_HEADER: usize = 2 * size_of::<usize>();
 /// A leaf with more bytes than this is split. A leaf fits in 1 KiB even with the element that causes the split. An element takes at least
 /// four bytes, so the number of elements in a leaf fits in one byte.
-pub(super) const LEAF_BYTES_MAX: usize = 1024 - ARC_HEADER - 64;
+pub(super) const LEAF_BYTES_MAX: usize = 1024 - ARC_OVERHEAD - 64;
 /// The allocation of a leaf is a multiple of this size, which matches the allocator's size classes.
 const LEAF_STEP: usize = 128;
 const CACHE_LINE: usize = 64;
@@ -26,7 +25,7 @@ pub(super) fn new_leaf(run: &[u8], size: usize) -> Arc<[u8]> {
     let mut buffer = [0; LEAF_BYTES_MAX + LEAF_STEP];
     let used = Run::new(run).size();
     buffer[..used].copy_from_slice(&run[..used]);
-    Arc::from(&buffer[..(ARC_HEADER + size).next_multiple_of(LEAF_STEP) - ARC_HEADER])
+    Arc::from(&buffer[..(ARC_OVERHEAD + size).next_multiple_of(LEAF_STEP) - ARC_OVERHEAD])
 }
 
 /// Moves a leaf to an allocation of at least `size` bytes, and updates the total in `bytes`.

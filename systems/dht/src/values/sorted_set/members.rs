@@ -7,6 +7,7 @@
 
 use super::packed_run::Element;
 use super::score::{self, EncodedScore};
+use crate::values::element;
 use crate::values::field::Field;
 use crate::values::field_table::{FieldSearch, FieldTable};
 use ahash::RandomState;
@@ -60,9 +61,9 @@ fn handle(hash: u64) -> [u8; 8] {
 /// Returns the element that a field of the map stores.
 #[inline]
 pub(super) fn element_of(field: Field<'_>) -> Element<'_> {
-    let member =
-        if is_handle(field.name) { &field.value[score::length(field.value[0])..] } else { field.name };
-    Element { score: score::decode(field.value), member }
+    let element::Element::Text(value) = field.value else { unreachable!("the map stores only text") };
+    let member = if is_handle(field.name) { &value[score::length(value[0])..] } else { field.name };
+    Element { score: score::decode(value), member }
 }
 
 impl Members {
@@ -76,7 +77,7 @@ impl Members {
     #[inline]
     pub(super) fn get<'m>(&self, member: &'m [u8]) -> Option<(Alias<'m>, f64)> {
         if is_short(member) {
-            return Some((Alias::Member(member), score::decode(self.table.get(member)?.value)));
+            return Some((Alias::Member(member), element_of(self.table.get(member)?).score));
         }
         let hash = self.hash(member);
         (hash..=hash + self.displacement_max).map(handle).find_map(|handle| {
@@ -121,7 +122,7 @@ impl Members {
             Alias::Member(_) => score.as_bytes(),
             Alias::Handle(_) => &[score.as_bytes(), member].concat(),
         };
-        self.table.set(Field { name: alias.as_bytes(), value, expiry: None });
+        self.table.set(Field::new(alias.as_bytes(), value, None));
     }
 
     fn hash(&self, member: &[u8]) -> u64 {

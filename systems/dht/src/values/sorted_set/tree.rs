@@ -4,10 +4,11 @@
 //! of elements for each child, so one descent finds a rank. Leaves are not linked, because linked leaves could not be shared between copies
 //! of the tree.
 
-use super::leaf::{ARC_HEADER, LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
+use super::leaf::{LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
 use super::packed_run::{self, Element, Run};
 use super::score::EncodedScore;
+use crate::values::block_size::ARC_OVERHEAD;
 use core::ops::Range;
 use state::table::Relocator;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Bound {
     }
 
     fn bytes(&self) -> usize {
-        self.prefix.as_ref().map_or(0, |prefix| ARC_HEADER + prefix.len())
+        self.prefix.as_ref().map_or(0, |prefix| ARC_OVERHEAD + prefix.len())
     }
 }
 
@@ -108,7 +109,7 @@ impl Node {
             Self::Leaf(leaf) => leaf.len(),
             Self::Branch(_) => size_of::<Vec<Subtree>>(),
         };
-        size_of::<Subtree>() + ARC_HEADER + content
+        size_of::<Subtree>() + ARC_OVERHEAD + content
     }
 
     /// How full the node is, rounded up. Above 100 it must be split.

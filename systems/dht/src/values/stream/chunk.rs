@@ -10,8 +10,9 @@
 //! stream node with the same entries would be full.
 
 use super::id::Id;
-use super::tree::{ARC_BYTES, Item};
-use super::word::{Word, number_length, take_number};
+use super::tree::Item;
+use super::word::Word;
+use crate::values::block_size::ARC_OVERHEAD;
 use crate::values::varint;
 use core::iter::from_fn;
 use smallvec::SmallVec;
@@ -37,7 +38,7 @@ impl<'a> Entry<'a> {
     #[inline]
     pub(crate) fn fields(self) -> impl ExactSizeIterator<Item = [Word<'a>; 2]> {
         let Self { mut names, mut body, .. } = self;
-        let count = take_number(names.as_mut().unwrap_or(&mut body)) as usize;
+        let count = varint::take(names.as_mut().unwrap_or(&mut body)) as usize;
         (0..count).map(move |_| [Word::take(names.as_mut().unwrap_or(&mut body)), Word::take(&mut body)])
     }
 }
@@ -109,12 +110,12 @@ impl Chunk {
     pub(super) fn push(&mut self, id: Id, words: &[Word<'_>]) {
         let count = words.len() as u64 / 2;
         let mut names = &self.buffer[..];
-        let has_own_names = take_number(&mut names) != count
+        let has_own_names = varint::take(&mut names) != count
             || words.chunks_exact(2).any(|field| field[0] != Word::take(&mut names));
         // `stored` counts the words that are stored, and `listpack_bytes` starts at 2 for the flags that Redis stores with each entry.
         let (mut length, mut listpack_bytes, mut stored) = (0, 2, 0);
         if has_own_names {
-            length += number_length(count);
+            length += varint::length(count);
             listpack_bytes += listpack_integer(count);
             stored += 1;
         }
@@ -133,7 +134,7 @@ impl Chunk {
         let header =
             [(length as u64) << 1 | u64::from(has_own_names), ms, if ms == 0 { seq } else { id.seq }];
         let buffer = Arc::make_mut(&mut self.buffer);
-        let needed = buffer.len() + header.map(number_length).iter().sum::<usize>() + length;
+        let needed = buffer.len() + header.map(varint::length).iter().sum::<usize>() + length;
         if needed > buffer.capacity() {
             buffer.reserve_exact(capacity_for(needed) - buffer.len());
         }
@@ -160,7 +161,7 @@ impl Chunk {
     /// Decodes the entry at the front of `rest` and advances past it.
     #[inline(always)]
     fn take_entry<'a>(&'a self, rest: &mut &'a [u8]) -> Entry<'a> {
-        let (head, ms, seq) = (take_number(rest), take_number(rest), take_number(rest));
+        let (head, ms, seq) = (varint::take(rest), varint::take(rest), varint::take(rest));
         Entry {
             id: Id { ms: self.base.ms + ms, seq: if ms == 0 { self.base.seq + seq } else { seq } },
             names: (head & 1 == 0).then_some(&self.buffer[..]),
@@ -228,6 +229,6 @@ impl Item for Chunk {
 
     #[inline]
     fn heap_bytes(&self) -> usize {
-        ARC_BYTES + size_of::<Vec<u8>>() + self.buffer.capacity()
+        ARC_OVERHEAD + size_of::<Vec<u8>>() + self.buffer.capacity()
     }
 }

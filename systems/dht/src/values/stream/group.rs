@@ -1,7 +1,8 @@
 //! A consumer group: its position in the stream, its consumers, and the entries that they have not acknowledged.
 
 use super::id::Id;
-use super::tree::{ARC_BYTES, Item, Tree};
+use super::tree::{Item, Tree};
+use crate::values::block_size::ARC_OVERHEAD;
 use std::sync::Arc;
 
 /// How far a group has read.
@@ -174,7 +175,7 @@ impl Item for Consumer {
     }
 
     fn heap_bytes(&self) -> usize {
-        ARC_BYTES + self.name.len() + self.pending.bytes()
+        ARC_OVERHEAD + self.name.len() + self.pending.bytes()
     }
 
     fn free(&mut self, budget: &mut usize) -> bool {
@@ -190,7 +191,7 @@ impl Item for Group {
     }
 
     fn heap_bytes(&self) -> usize {
-        ARC_BYTES + self.name.len() + self.consumers.bytes() + self.pending.bytes()
+        ARC_OVERHEAD + self.name.len() + self.consumers.bytes() + self.pending.bytes()
     }
 
     fn free(&mut self, budget: &mut usize) -> bool {

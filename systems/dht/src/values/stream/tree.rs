@@ -3,6 +3,7 @@
 //! A clone shares all nodes, and a change copies only the shared nodes on its path. Streams mostly add at the end and remove at the
 //! front, so nodes are never merged: a sparse node releases its unused capacity, and an empty node is removed.
 
+use crate::values::block_size::ARC_OVERHEAD;
 use core::borrow::Borrow;
 use core::fmt::Debug;
 use core::iter::successors;
@@ -10,8 +11,6 @@ use std::sync::Arc;
 
 /// The maximum number of items or children of a node. Tests use a small number to get deep trees.
 const WIDTH: usize = if cfg!(test) { 4 } else { 64 };
-/// The bytes of the reference counts in an `Arc`.
-pub(super) const ARC_BYTES: usize = 2 * size_of::<usize>();
 
 pub(super) trait Item: Clone + Debug {
     type Key: Ord + Clone + Debug;
@@ -224,7 +223,7 @@ impl<T: Item> Node<T> {
             Self::Leaf(items) => capacity_bytes(items),
             Self::Branch(children) => capacity_bytes(children),
         };
-        ARC_BYTES + size_of::<Self>() + elements
+        ARC_OVERHEAD + size_of::<Self>() + elements
     }
 
     fn allocate(self, bytes: &mut usize) -> Arc<Self> {

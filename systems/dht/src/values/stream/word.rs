@@ -12,22 +12,6 @@ pub(crate) enum Word<'a> {
     Integer(i64),
 }
 
-/// Reads a varint that this module or a chunk has written, and advances past it.
-#[inline(always)]
-pub(super) fn take_number(bytes: &mut &[u8]) -> u64 {
-    let (number, length) = match bytes[0] {
-        short @ ..0x80 => (short.into(), 1),
-        _ => varint::read(*bytes).expect("a stored number is valid"),
-    };
-    *bytes = &bytes[length..];
-    number
-}
-
-#[inline]
-pub(super) fn number_length(number: u64) -> usize {
-    (number | 1).ilog2() as usize / 7 + 1
-}
-
 impl<'a> Word<'a> {
     #[inline]
     pub(super) fn new(bytes: &'a [u8]) -> Self {
@@ -50,9 +34,9 @@ impl<'a> Word<'a> {
 
     #[inline(always)]
     pub(super) fn take(bytes: &mut &'a [u8]) -> Self {
-        let head = take_number(bytes);
+        let head = varint::take(bytes);
         if head & 1 == 1 {
-            return Self::Integer((head >> 2) as i64 ^ -((head >> 1 & 1) as i64));
+            return Self::Integer(varint::unzigzag(head >> 1));
         }
         Self::Bytes(bytes.split_off(..(head >> 1) as usize).expect("a stored word is valid"))
     }
@@ -61,7 +45,7 @@ impl<'a> Word<'a> {
     fn parts(self) -> (u64, &'a [u8]) {
         match self {
             Self::Bytes(bytes) => ((bytes.len() as u64) << 1, bytes),
-            Self::Integer(integer) => (((integer << 1 ^ integer >> 63) as u64) << 1 | 1, &[]),
+            Self::Integer(integer) => (varint::zigzag(integer) << 1 | 1, &[]),
         }
     }
 
@@ -75,7 +59,7 @@ impl<'a> Word<'a> {
     #[inline]
     pub(super) fn encoded_length(self) -> usize {
         let (head, bytes) = self.parts();
-        number_length(head) + bytes.len()
+        varint::length(head) + bytes.len()
     }
 
     /// The size of the word in a Redis listpack, in bytes. The result can be too low for a very long word. That is harmless, because such a
