@@ -28,7 +28,7 @@ const TABLE: &[Row] = &[
     Row { name: "ringwise-macros", may: &[], in_tests: &[] },
     Row { name: "manual", may: &[], in_tests: &[] },
     Row { name: "ringwise", may: &["machine", "reactor", "ringwise-macros", "sim", "web"], in_tests: &[] },
-    Row { name: "scripting", may: &["wire"], in_tests: &[] },
+    Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
     Row {
         name: "dht",
         may: &["machine", "state", "wire", "web", "consensus", "scripting"],

@@ -1,0 +1,107 @@
+//! Registers native functions, and checks their arguments with the conversions and error messages of Lua's C API.
+
+use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
+use std::fmt::Display;
+
+/// One call of a native function. Positions of arguments start at 1.
+pub(super) struct Call<'a> {
+    pub(super) lua: &'a Lua,
+    pub(super) arguments: MultiValue,
+}
+
+/// Adds a native function to a library.
+pub(super) fn register<R: IntoLuaMulti>(
+    lua: &Lua,
+    library: &Table,
+    name: &str,
+    function: impl Fn(Call<'_>) -> Result<R> + Send + 'static,
+) -> Result<()> {
+    library.raw_set(name, lua.create_function(move |lua, arguments| function(Call { lua, arguments }))?)
+}
+
+impl Call<'_> {
+    /// Returns an argument, unless it is absent or nil.
+    pub(super) fn optional(&self, position: usize) -> Option<&Value> {
+        self.arguments.get(position - 1).filter(|value| !value.is_nil())
+    }
+
+    /// Returns an argument that is a number, or a string that contains a number.
+    pub(super) fn number(&self, position: usize) -> Result<f64> {
+        let number = match self.optional(position) {
+            Some(Value::Integer(integer)) => Some(*integer as f64),
+            Some(value) => self.lua.coerce_number(value.clone())?,
+            None => None,
+        };
+        number.ok_or_else(|| self.wrong_type(position, "number"))
+    }
+
+    /// Returns a numeric argument without its fraction.
+    pub(super) fn integer(&self, position: usize) -> Result<i64> {
+        self.number(position).map(truncate)
+    }
+
+    /// Like [`Self::integer`], but returns `default` if the argument is absent or nil.
+    pub(super) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
+        self.optional(position).map_or(Ok(default), |_| self.integer(position))
+    }
+
+    /// Returns an argument that is a string or a number, as a string.
+    pub(super) fn bytes(&self, position: usize) -> Result<BorrowedBytes> {
+        let string = match self.optional(position) {
+            Some(value) => self.lua.coerce_string(value.clone())?,
+            None => None,
+        };
+        string.map(|string| string.as_bytes()).ok_or_else(|| self.wrong_type(position, "string"))
+    }
+
+    /// Returns the error for an invalid argument. It names the function as the script did.
+    #[cold]
+    pub(super) fn bad_argument(&self, position: usize, reason: impl Display) -> Error {
+        let names = self.lua.inspect_stack(0, |frame| {
+            let names = frame.names();
+            (names.name.map(String::from), names.name_what == Some("method"))
+        });
+        let (name, is_method) = names.unwrap_or_default();
+        let name = name.as_deref().unwrap_or("?");
+        if is_method && position == 1 {
+            return error(self.lua, format_args!("calling '{name}' on bad self ({reason})"));
+        }
+        let position = position.saturating_sub(usize::from(is_method));
+        error(self.lua, format_args!("bad argument #{position} to '{name}' ({reason})"))
+    }
+
+    #[cold]
+    fn wrong_type(&self, position: usize, expected: &str) -> Error {
+        let found = self.arguments.get(position - 1).map_or("no value", type_name);
+        self.bad_argument(position, format_args!("{expected} expected, got {found}"))
+    }
+}
+
+/// Returns an error whose message begins with the script's name and line, if Lua code has called the running function directly.
+#[cold]
+pub(super) fn error(lua: &Lua, message: impl Display) -> Error {
+    let location = lua.inspect_stack(1, |caller| {
+        let line = caller.current_line()?;
+        Some(format!("{}:{line}: ", caller.source().short_src?))
+    });
+    Error::runtime(format!("{}{message}", location.flatten().unwrap_or_default()))
+}
+
+/// Returns the name that Lua's `type` gives a value.
+pub(super) fn type_name(value: &Value) -> &'static str {
+    match value.type_name() {
+        "integer" => "number",
+        "lightuserdata" | "error" | "other" => "userdata",
+        name => name,
+    }
+}
+
+/// Converts like a cast in C on x86-64, where NaN and all numbers out of range become `i64::MIN`.
+pub(super) fn truncate(number: f64) -> i64 {
+    if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
+}
+
+/// Returns the part of a string that a C function would see.
+pub(super) fn until_zero(bytes: &[u8]) -> &[u8] {
+    &bytes[..memchr::memchr(0, bytes).unwrap_or(bytes.len())]
+}

@@ -1,0 +1,37 @@
+//! The `cjson` library, which converts between values and JSON. Strings are bytes, so invalid UTF-8 passes through unchanged.
+
+mod decode;
+mod encode;
+mod numbers;
+mod settings;
+mod tokens;
+
+pub(super) use settings::SharedSettings;
+
+use super::call::{Call, register};
+use mlua::{Lua, Result, Table, Value};
+
+/// Creates an instance of the library whose functions use `settings`.
+pub(super) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
+    let library = lua.create_table_from([("_NAME", "cjson"), ("_VERSION", "2.1.0")])?;
+    library.raw_set("null", Value::NULL)?;
+    let shared = settings.clone();
+    register(lua, &library, "encode", move |call| {
+        encode::encode(call.lua, shared.get(), only_argument(&call)?)
+    })?;
+    let shared = settings.clone();
+    register(lua, &library, "decode", move |call| {
+        only_argument(&call)?;
+        decode::decode(call.lua, shared.get(), &call.bytes(1)?)
+    })?;
+    register(lua, &library, "new", |call| create(call.lua, &SharedSettings::default()))?;
+    settings.register_functions(lua, &library)?;
+    Ok(library)
+}
+
+fn only_argument<'a>(call: &'a Call<'_>) -> Result<&'a Value> {
+    if call.arguments.len() != 1 {
+        return Err(call.bad_argument(1, "expected 1 argument"));
+    }
+    Ok(&call.arguments[0])
+}

@@ -1,0 +1,168 @@
+//! Encodes Lua values as JSON. Metamethods are ignored, and the keys of an object are in the order of `next`.
+//!
+//! The encoder is recursive, because an iterator borrows its table. All other work is kept out of line, so that a level of nesting needs
+//! little stack.
+
+use super::numbers;
+use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
+use crate::libraries::call::{error, type_name};
+use crate::libraries::limits::{NESTING_MAX, Output};
+use crate::libraries::tables::{Indexes, indexes};
+use mlua::{Error, Lua, LuaString, Result, Table, Value};
+
+pub(super) fn encode(lua: &Lua, settings: Settings, value: &Value) -> Result<LuaString> {
+    let mut encoder = Encoder { lua, settings, output: Output::new(lua) };
+    encoder.write_value(value, 0)?;
+    encoder.output.finish()
+}
+
+struct Encoder<'a> {
+    lua: &'a Lua,
+    settings: Settings,
+    output: Output<'a>,
+}
+
+impl Encoder<'_> {
+    #[inline(always)]
+    fn write_value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        let Value::Table(table) = value else { return self.write_scalar(value) };
+        match self.array_len(table, depth + 1)? {
+            Some(len) => self.write_array(table, len, depth + 1),
+            None => self.write_object(table, depth + 1),
+        }
+    }
+
+    #[inline(never)]
+    fn write_scalar(&mut self, value: &Value) -> Result<()> {
+        match value {
+            Value::String(string) => self.write_string(string),
+            Value::Integer(integer) => self.write_integer(*integer),
+            Value::Number(number) => self.write_number(*number),
+            Value::Boolean(boolean) => self.output.write(if *boolean { b"true" } else { b"false" }),
+            _ if value.is_nil() || value.is_null() => self.output.write(b"null"),
+            _ => Err(self.refuse(type_name(value), "type not supported")),
+        }
+    }
+
+    /// Checks that a table can be encoded. Returns `None` if it is to be encoded as an object, as an empty table is.
+    #[inline(never)]
+    fn array_len(&self, table: &Table, depth: usize) -> Result<Option<usize>> {
+        if depth > self.settings.encode_depth_max.min(NESTING_MAX) {
+            return Err(error(self.lua, format_args!("Cannot serialise, excessive nesting ({depth})")));
+        }
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get(ARRAY_MARKER)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
+        let Some(Indexes { count: count @ 1.., highest }) = indexes(self.lua, table)? else {
+            return Ok(None);
+        };
+        let Settings { sparse_ratio, sparse_safe, converts_sparse, .. } = self.settings;
+        if sparse_ratio == 0 || highest <= sparse_safe.max(count * sparse_ratio) {
+            Ok(Some(highest))
+        } else if converts_sparse {
+            Ok(None)
+        } else {
+            Err(self.refuse("table", "excessively sparse array"))
+        }
+    }
+
+    #[inline(never)]
+    fn write_array(&mut self, table: &Table, len: usize, depth: usize) -> Result<()> {
+        self.output.write(b"[")?;
+        for index in 1..=len {
+            if index > 1 {
+                self.output.write(b",")?;
+            }
+            self.write_value(&table.raw_get(index)?, depth)?;
+        }
+        self.output.write(b"]")
+    }
+
+    #[inline(never)]
+    fn write_object(&mut self, table: &Table, depth: usize) -> Result<()> {
+        self.output.write(b"{")?;
+        for (index, entry) in table.pairs().enumerate() {
+            let (key, value) = entry?;
+            if index > 0 {
+                self.output.write(b",")?;
+            }
+            self.write_key(&key)?;
+            self.write_value(&value, depth)?;
+        }
+        self.output.write(b"}")
+    }
+
+    #[inline(never)]
+    fn write_key(&mut self, key: &Value) -> Result<()> {
+        match key {
+            Value::String(string) => {
+                self.write_string(string)?;
+                self.output.write(b":")
+            }
+            Value::Integer(_) | Value::Number(_) => {
+                self.output.write(b"\"")?;
+                self.write_scalar(key)?;
+                self.output.write(b"\":")
+            }
+            _ => Err(self.refuse(type_name(key), "table key must be a number or string")),
+        }
+    }
+
+    fn write_string(&mut self, string: &LuaString) -> Result<()> {
+        let mut rest = &*string.as_bytes();
+        self.output.write(b"\"")?;
+        while let Some(plain_len) =
+            rest.iter().position(|byte| matches!(byte, ..0x20 | b'"' | b'/' | b'\\' | 0x7f))
+        {
+            self.output.write(&rest[..plain_len])?;
+            self.write_escaped(rest[plain_len])?;
+            rest = &rest[plain_len + 1..];
+        }
+        self.output.write(rest)?;
+        self.output.write(b"\"")
+    }
+
+    fn write_escaped(&mut self, byte: u8) -> Result<()> {
+        let hex = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
+        let letter = match byte {
+            b'"' | b'/' | b'\\' => byte,
+            0x08 => b'b',
+            b'\t' => b't',
+            b'\n' => b'n',
+            0x0c => b'f',
+            b'\r' => b'r',
+            _ => return self.output.write(&[b'\\', b'u', b'0', b'0', hex(byte >> 4), hex(byte & 0xf)]),
+        };
+        self.output.write(&[b'\\', letter])
+    }
+
+    fn write_integer(&mut self, integer: i64) -> Result<()> {
+        let mut buffer = itoa::Buffer::new();
+        let text = buffer.format(integer);
+        if text.len() <= self.settings.precision {
+            self.output.write(text.as_bytes())
+        } else {
+            self.write_number(integer as f64)
+        }
+    }
+
+    fn write_number(&mut self, number: f64) -> Result<()> {
+        if number.is_finite() {
+            return self.output.write(numbers::format(number, self.settings.precision).as_bytes());
+        }
+        self.output.write(match self.settings.encode_invalid_numbers {
+            InvalidNumbers::Refuse => return Err(self.refuse("number", "must not be NaN or Inf")),
+            InvalidNumbers::Null => b"null",
+            InvalidNumbers::Allow if number.is_nan() => b"nan",
+            InvalidNumbers::Allow if number < 0.0 => b"-inf",
+            InvalidNumbers::Allow => b"inf",
+        })
+    }
+
+    #[cold]
+    fn refuse(&self, type_name: &str, reason: &str) -> Error {
+        error(self.lua, format_args!("Cannot serialise {type_name}: {reason}"))
+    }
+}

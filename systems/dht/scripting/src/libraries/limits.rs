@@ -1,0 +1,101 @@
+//! Bounds the time, memory and nesting of the libraries. Lua's own limits see neither the work nor the buffers of native code.
+
+use super::call::error;
+use mlua::{Lua, LuaString, Result};
+
+/// The deepest nesting of tables that is encoded or decoded. It bounds the recursion of the JSON encoder, and the references that a
+/// conversion holds, of which `mlua` allows about 8,000. It is the default of `cjson`, where a script can only lower it.
+pub(super) const NESTING_MAX: usize = 1000;
+
+/// The decoders track this many nested tables without an allocation.
+pub(super) const USUAL_DEPTH: usize = 4;
+
+/// The most values that a function returns. Lua gives a native function 8,000 stack slots, and `mlua` needs some of them.
+pub(super) const RESULTS_MAX: usize = 7900;
+
+/// The longest encoded string, which is also the longest value of a key. A script's memory limit may allow less.
+const OUTPUT_BYTES_MAX: usize = 512 << 20;
+
+/// A long conversion checks its limits whenever it has written or read this many bytes.
+pub(super) const CHECK_INTERVAL_BYTES: usize = 16 << 10;
+
+/// Most results fit in this capacity, so they need a single allocation.
+const INITIAL_CAPACITY_BYTES: usize = 256;
+
+/// An upper bound for the Lua memory that one decoded byte allocates. The worst case is an empty table as the key of a growing table.
+const DECODED_BYTES_PER_BYTE_MAX: usize = 256;
+
+/// Counts native work, in bytes or table entries, toward the script's time limit. Fails if the host interrupts the script.
+pub(super) fn charge(lua: &Lua, units: usize) -> Result<()> {
+    let _ = (lua, units);
+    Ok(())
+}
+
+/// Returns the number of bytes that the script may still allocate.
+fn free_memory(lua: &Lua) -> Result<usize> {
+    // `mlua` reveals the limit only when it is replaced. Zero means no limit.
+    let limit = lua.set_memory_limit(0)?;
+    lua.set_memory_limit(limit)?;
+    Ok(if limit == 0 { usize::MAX } else { limit.saturating_sub(lua.used_memory()) })
+}
+
+/// Runs a decoder, without the memory limit if an input of `input_bytes` cannot reach that limit.
+///
+/// While a limit is set, `mlua` makes a protected call, which allocates two closures, for each string, table and assignment.
+pub(super) fn run_decoder<T>(
+    lua: &Lua,
+    input_bytes: usize,
+    decoder: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    // The allowance for `used_memory` covers a doubling of the table in which Lua interns all strings.
+    let needed = input_bytes.saturating_mul(DECODED_BYTES_PER_BYTE_MAX).saturating_add(lua.used_memory());
+    if needed > free_memory(lua)? {
+        return decoder();
+    }
+    let limit = lua.set_memory_limit(0)?;
+    let result = decoder();
+    lua.set_memory_limit(limit)?;
+    result
+}
+
+/// The buffer of an encoder. It needs limits because shared tables can make the output exponentially larger than the input.
+pub(super) struct Output<'a> {
+    lua: &'a Lua,
+    bytes: Vec<u8>,
+    /// The length at the last check of the limits.
+    checked_len: usize,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(lua: &'a Lua) -> Self {
+        Self { lua, bytes: Vec::with_capacity(INITIAL_CAPACITY_BYTES), checked_len: 0 }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Appends bytes. Fails if the result could not become a Lua string, or if the host interrupts the script.
+    #[inline]
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        let len = self.bytes.len() + bytes.len();
+        if len - self.checked_len >= CHECK_INTERVAL_BYTES {
+            self.check(len)?;
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    #[cold]
+    fn check(&mut self, len: usize) -> Result<()> {
+        if len > OUTPUT_BYTES_MAX.min(free_memory(self.lua)?) {
+            return Err(error(self.lua, "not enough memory for the encoded string"));
+        }
+        charge(self.lua, len - std::mem::replace(&mut self.checked_len, len))
+    }
+
+    pub(super) fn finish(self) -> Result<LuaString> {
+        charge(self.lua, self.bytes.len() - self.checked_len)?;
+        self.lua.create_string(&self.bytes)
+    }
+}

@@ -1,0 +1,171 @@
+//! Decodes MessagePack into Lua values.
+//!
+//! Tables grow one entry at a time, as in Redis. Allocating them at their final size would change the order of their keys and the length
+//! of arrays that contain nil. It would also trust a count that the input merely announces.
+
+use crate::libraries::call::{Call, error};
+use crate::libraries::limits::{
+    CHECK_INTERVAL_BYTES, NESTING_MAX, RESULTS_MAX, USUAL_DEPTH, charge, run_decoder,
+};
+use mlua::{Error, Lua, MultiValue, Result, Table, Value};
+use smallvec::SmallVec;
+
+/// Decodes up to `limit` values from the first argument, starting at `offset`. The values are preceded by the next offset, or by -1 at the
+/// end of the input. If `limit` and `offset` are both zero, all values are returned without an offset.
+pub(super) fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
+    let lua = call.lua;
+    let input = call.bytes(1)?;
+    let (len, shown_offset) = (input.len(), offset as i32);
+    if offset < 0 || limit < 0 {
+        // Redis shows the length of the input in place of the limit.
+        return Err(error(
+            lua,
+            format_args!("Invalid request to unpack with offset of {shown_offset} and limit of {len}."),
+        ));
+    }
+    let Some(rest) = input.get(offset as usize..) else {
+        return Err(error(lua, format_args!("Start offset {shown_offset} greater than input length {len}.")));
+    };
+
+    let is_whole = limit == 0 && offset == 0;
+    let mut decoder = Decoder { lua, rest, charged_len: rest.len() };
+    let values = run_decoder(lua, rest.len(), || {
+        decoder.read_values(if is_whole { usize::MAX } else { limit as usize })
+    });
+    decoder.charge()?;
+    let mut values = values?;
+    if !is_whole {
+        values.push_front(Value::Integer(if decoder.rest.is_empty() {
+            -1
+        } else {
+            (len - decoder.rest.len()) as i64
+        }));
+    }
+    Ok(values)
+}
+
+/// A table that has not received all its values yet.
+struct OpenTable {
+    table: Table,
+    is_map: bool,
+    /// The number of values that the header announces. The keys of a map count as values.
+    count: usize,
+    received: usize,
+    /// The key of a map whose value comes next.
+    key: Value,
+}
+
+impl OpenTable {
+    fn push(&mut self, value: Value) -> Result<()> {
+        self.received += 1;
+        if !self.is_map {
+            return self.table.raw_seti(self.received, value);
+        }
+        if self.received % 2 == 1 {
+            self.key = value;
+            return Ok(());
+        }
+        // In Redis these errors come from Lua itself, so they have no location.
+        match &self.key {
+            Value::Nil => Err(Error::runtime("table index is nil")),
+            Value::Number(number) if number.is_nan() => Err(Error::runtime("table index is NaN")),
+            key => self.table.raw_set(key, value),
+        }
+    }
+}
+
+struct Decoder<'a> {
+    lua: &'a Lua,
+    rest: &'a [u8],
+    /// The length of `rest` when work was last charged. The input is not charged in advance, because a script may read it in many calls.
+    charged_len: usize,
+}
+
+impl<'a> Decoder<'a> {
+    fn charge(&mut self) -> Result<()> {
+        charge(self.lua, std::mem::replace(&mut self.charged_len, self.rest.len()) - self.rest.len())
+    }
+
+    fn read_values(&mut self, limit: usize) -> Result<MultiValue> {
+        let mut values = MultiValue::new();
+        while !self.rest.is_empty() && values.len() < limit {
+            if values.len() == RESULTS_MAX {
+                let message = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
+                return Err(error(self.lua, message));
+            }
+            values.push_back(self.read_value()?);
+        }
+        Ok(values)
+    }
+
+    fn read_value(&mut self) -> Result<Value> {
+        let mut open = SmallVec::<[OpenTable; USUAL_DEPTH]>::new();
+        loop {
+            if self.charged_len - self.rest.len() >= CHECK_INTERVAL_BYTES {
+                self.charge()?;
+            }
+            let value = match open.last() {
+                Some(last) if last.received == last.count => {
+                    Value::Table(open.pop().expect("a table is open").table)
+                }
+                _ => match self.read_bytes(1)?[0] {
+                    tag @ (0x80..=0x9f | 0xdc..=0xdf) => {
+                        open.push(self.open_table(tag, open.len() + 1)?);
+                        continue;
+                    }
+                    tag => self.read_scalar(tag)?,
+                },
+            };
+            match open.last_mut() {
+                Some(parent) => parent.push(value)?,
+                None => return Ok(value),
+            }
+        }
+    }
+
+    fn open_table(&mut self, tag: u8, depth: usize) -> Result<OpenTable> {
+        if depth > NESTING_MAX {
+            return Err(error(self.lua, "stack overflow (too many nested tables)"));
+        }
+        let entries = if tag < 0xa0 { u64::from(tag & 0xf) } else { self.read_unsigned(2 << (tag & 1))? };
+        let is_map = matches!(tag, 0x80..=0x8f | 0xde | 0xdf);
+        let count = entries as usize * if is_map { 2 } else { 1 };
+        Ok(OpenTable { table: self.lua.create_table()?, is_map, count, received: 0, key: Value::Nil })
+    }
+
+    fn read_scalar(&mut self, tag: u8) -> Result<Value> {
+        Ok(match tag {
+            0x00..=0x7f | 0xe0..=0xff => Value::Integer(i64::from(tag as i8)),
+            0xa0..=0xbf => self.read_string(u64::from(tag & 0x1f))?,
+            0xc0 => Value::Nil,
+            0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
+            0xca => Value::Number(f64::from(f32::from_bits(self.read_unsigned(4)? as u32))),
+            0xcb => Value::Number(f64::from_bits(self.read_unsigned(8)?)),
+            // As in Redis, an unsigned integer of 2^63 or more becomes negative.
+            0xcc..=0xcf => Value::Integer(self.read_unsigned(1 << (tag - 0xcc))? as i64),
+            0xd0..=0xd3 => {
+                let size = 1 << (tag - 0xd0);
+                let unused_bits = 64 - 8 * size;
+                Value::Integer((self.read_unsigned(size)? << unused_bits) as i64 >> unused_bits)
+            }
+            0xd9..=0xdb => {
+                let len = self.read_unsigned(1 << (tag - 0xd9))?;
+                self.read_string(len)?
+            }
+            _ => return Err(error(self.lua, "Bad data format in input.")),
+        })
+    }
+
+    fn read_string(&mut self, len: u64) -> Result<Value> {
+        let bytes = self.read_bytes(len as usize)?;
+        self.lua.create_string(bytes).map(Value::String)
+    }
+
+    fn read_unsigned(&mut self, size: usize) -> Result<u64> {
+        Ok(self.read_bytes(size)?.iter().fold(0, |bits, byte| bits << 8 | u64::from(*byte)))
+    }
+
+    fn read_bytes(&mut self, len: usize) -> Result<&'a [u8]> {
+        self.rest.split_off(..len).ok_or_else(|| error(self.lua, "Missing bytes in input."))
+    }
+}

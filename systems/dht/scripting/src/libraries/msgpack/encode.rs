@@ -1,0 +1,98 @@
+//! Encodes Lua values as MessagePack, each in its shortest form.
+
+use crate::libraries::call::Call;
+use crate::libraries::limits::Output;
+use crate::libraries::tables::indexes;
+use mlua::{Lua, LuaString, Result, Table, Value};
+
+/// Redis encodes a table that is nested more deeply as nil, so that cyclic tables can be packed.
+const TABLE_DEPTH_MAX: usize = 16;
+
+/// `cmsgpack.pack(...)` returns the concatenated encodings of its arguments.
+pub(super) fn pack(call: Call<'_>) -> Result<LuaString> {
+    if call.arguments.is_empty() {
+        return Err(call.bad_argument(0, "MessagePack pack needs input."));
+    }
+    let mut encoder = Encoder { lua: call.lua, output: Output::new(call.lua) };
+    call.arguments.iter().try_for_each(|value| encoder.write_value(value, 0))?;
+    encoder.output.finish()
+}
+
+struct Encoder<'a> {
+    lua: &'a Lua,
+    output: Output<'a>,
+}
+
+impl Encoder<'_> {
+    fn write_value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        match value {
+            Value::Boolean(boolean) => self.output.write(&[0xc2 + u8::from(*boolean)]),
+            // `mlua` presents every whole number in the range of `i64` as an integer, except for negative zero.
+            Value::Integer(integer) => self.write_integer(*integer),
+            Value::Number(number) if *number == 0.0 => self.write_integer(0),
+            Value::Number(number) if f64::from(*number as f32) == *number => {
+                self.write_tagged(0xca, u64::from((*number as f32).to_bits()), 4)
+            }
+            Value::Number(number) => self.write_tagged(0xcb, number.to_bits(), 8),
+            Value::String(string) => self.write_string(&string.as_bytes()),
+            Value::Table(table) if depth < TABLE_DEPTH_MAX => self.write_table(table, depth + 1),
+            _ => self.output.write(&[0xc0]),
+        }
+    }
+
+    fn write_integer(&mut self, integer: i64) -> Result<()> {
+        let (tag, size) = match integer {
+            -0x20..0x80 => (integer as u8, 0),
+            0x80..0x100 => (0xcc, 1),
+            0x100..0x1_0000 => (0xcd, 2),
+            0x1_0000..0x1_0000_0000 => (0xce, 4),
+            0x1_0000_0000.. => (0xcf, 8),
+            -0x80..-0x20 => (0xd0, 1),
+            -0x8000..-0x80 => (0xd1, 2),
+            -0x8000_0000..-0x8000 => (0xd2, 4),
+            ..-0x8000_0000 => (0xd3, 8),
+        };
+        self.write_tagged(tag, integer as u64, size)
+    }
+
+    fn write_string(&mut self, bytes: &[u8]) -> Result<()> {
+        let (tag, size) = match bytes.len() {
+            len @ ..0x20 => (0xa0 | len as u8, 0),
+            0x20..0x100 => (0xd9, 1),
+            0x100..0x1_0000 => (0xda, 2),
+            _ => (0xdb, 4),
+        };
+        self.write_tagged(tag, bytes.len() as u64, size)?;
+        self.output.write(bytes)
+    }
+
+    /// Writes an array if the keys are exactly 1 to n, which includes the empty table, and otherwise a map.
+    fn write_table(&mut self, table: &Table, depth: usize) -> Result<()> {
+        if let Some(indexes) = indexes(self.lua, table)?.filter(|indexes| indexes.count == indexes.highest) {
+            self.write_count(0x90, 0xdc, indexes.count)?;
+            return (1..=indexes.count).try_for_each(|index| self.write_value(&table.raw_get(index)?, depth));
+        }
+        self.write_count(0x80, 0xde, table.pairs::<bool, bool>().count())?;
+        table.pairs().try_for_each(|entry| {
+            let (key, value) = entry?;
+            self.write_value(&key, depth)?;
+            self.write_value(&value, depth)
+        })
+    }
+
+    /// Writes the header of an array or a map, given its tags for counts of 4 and 16 bits.
+    fn write_count(&mut self, tag_4: u8, tag_16: u8, count: usize) -> Result<()> {
+        let (tag, size) = match count {
+            ..0x10 => (tag_4 | count as u8, 0),
+            0x10..0x1_0000 => (tag_16, 2),
+            _ => (tag_16 + 1, 4),
+        };
+        self.write_tagged(tag, count as u64, size)
+    }
+
+    /// Writes a tag, and then the low `size` bytes of `bits` in big-endian order.
+    fn write_tagged(&mut self, tag: u8, bits: u64, size: usize) -> Result<()> {
+        self.output.write(&[tag])?;
+        self.output.write(&bits.to_be_bytes()[8 - size..])
+    }
+}

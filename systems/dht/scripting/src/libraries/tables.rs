@@ -1,0 +1,30 @@
+//! Finds out whether a table is an array, for the encoders.
+//!
+//! The encoders iterate with `Table::pairs`. `Table::for_each` makes a protected call, and Lua allows only 200 nested calls of that kind.
+
+use super::limits::charge;
+use mlua::{Lua, Result, Table, Value};
+
+/// The keys of a table that has only positive 32-bit integers as keys.
+pub(super) struct Indexes {
+    pub(super) count: usize,
+    /// Zero for an empty table.
+    pub(super) highest: usize,
+}
+
+/// Returns `None` if the table has a key that is not an array index. For most such tables, it reads only the first key.
+pub(super) fn indexes(lua: &Lua, table: &Table) -> Result<Option<Indexes>> {
+    let mut indexes = Indexes { count: 0, highest: 0 };
+    let mut is_array = true;
+    // Every value converts to `bool`, and that conversion creates no reference to the value.
+    for entry in table.pairs::<Value, bool>() {
+        let (Value::Integer(index @ 1..=0x7fff_ffff), _) = entry? else {
+            is_array = false;
+            break;
+        };
+        indexes.count += 1;
+        indexes.highest = indexes.highest.max(index as usize);
+    }
+    charge(lua, indexes.count)?;
+    Ok(is_array.then_some(indexes))
+}

@@ -1,0 +1,48 @@
+//! Runs the libraries in a plain Lua state. The expected results in the tables are those of Redis 7.4, unless a test states otherwise.
+
+mod binary;
+mod json;
+mod limits;
+mod random;
+
+use mlua::{Error, Lua, MultiValue, Value};
+
+/// Creates a state with the libraries, and with `hex` and `unhex` to convert binary strings.
+fn new_state() -> Lua {
+    let lua = Lua::new();
+    for (name, library) in super::create(&lua).unwrap() {
+        lua.globals().set(name, library).unwrap();
+    }
+    let helpers = "
+        function hex(bytes) return (bytes:gsub('.', function(byte) return ('%02x'):format(byte:byte()) end)) end
+        function unhex(text) return (text:gsub('..', function(digits) return string.char(tonumber(digits, 16)) end)) end";
+    lua.load(helpers).exec().unwrap();
+    lua
+}
+
+/// Returns the results of an expression or a chunk separated by spaces, or the message of its error.
+fn evaluate(lua: &Lua, code: &str) -> String {
+    let show = |value: &Value| match value {
+        Value::String(string) => string.to_string_lossy(),
+        value if value.is_null() => "null".to_owned(),
+        value => value.to_string().unwrap(),
+    };
+    match lua.load(code).set_name("@s").eval::<MultiValue>() {
+        Ok(values) => values.iter().map(show).collect::<Vec<_>>().join(" "),
+        Err(Error::CallbackError { cause, .. }) => match &*cause {
+            Error::RuntimeError(message) => message.clone(),
+            cause => cause.to_string(),
+        },
+        Err(error) => error.to_string(),
+    }
+}
+
+/// Evaluates each case with the default settings.
+#[track_caller]
+fn check(cases: &[(&str, &str)]) {
+    let lua = new_state();
+    for (code, expected) in cases {
+        super::reset(&lua);
+        assert_eq!(evaluate(&lua, code), *expected, "{code}");
+    }
+}
