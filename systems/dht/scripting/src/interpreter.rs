@@ -1,56 +1,234 @@
-//! Compiles and runs scripts and functions.
+//! Loads and runs scripts and functions, and keeps their compiled code.
 
+use crate::environment::Kind;
 use crate::host::Host;
-use crate::program::{Failure, Library, Program, Script, Sha};
-use std::sync::Arc;
+use crate::program::{Failure, Function, Library, Program, Script, Sha, sha};
+use crate::run::Compiled;
+use crate::shebang;
+use crate::state::{Call, State};
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Weak};
 use wire::resp::Version;
 
-const UNSUPPORTED: &str = "ERR scripts are not supported yet";
+const MEMORY_MAX_DEFAULT: usize = 1024 * 1024 * 1024;
 
-/// The Lua states of one core.
-#[derive(Debug, Default)]
-pub struct Interpreter {}
+/// The time limit for the code of a library, in ticks. Redis allows 500 ms, but our loading blocks a core, so this is nearer to 50 ms.
+const LOAD_TICKS_MAX: u32 = 1000;
+
+/// The Lua states of one thread: one for scripts and one for functions. Each is created at its first use.
+#[derive(Debug)]
+pub struct Interpreter {
+    memory_max: usize,
+    // A panic of the host unwinds Lua as an error does, so it leaves the states usable.
+    scripts: AssertUnwindSafe<Option<Scripts>>,
+    libraries: AssertUnwindSafe<Option<Libraries>>,
+}
+
+#[derive(Debug)]
+struct Scripts {
+    compiled: BTreeMap<Sha, Compiled>,
+    state: State,
+}
+
+#[derive(Debug)]
+struct Libraries {
+    /// A name can have several libraries, because the caller may still refuse a library that has been loaded.
+    compiled: BTreeMap<Box<str>, Vec<CompiledLibrary>>,
+    /// The number of loads until the libraries that no longer exist are removed.
+    loads_until_sweep: usize,
+    state: State,
+}
+
+#[derive(Debug)]
+struct CompiledLibrary {
+    library: Weak<Library>,
+    /// In the order of [`Library::functions`].
+    callbacks: Vec<Compiled>,
+}
+
+impl Default for Interpreter {
+    fn default() -> Self {
+        Self {
+            memory_max: MEMORY_MAX_DEFAULT,
+            scripts: AssertUnwindSafe(None),
+            libraries: AssertUnwindSafe(None),
+        }
+    }
+}
 
 impl Interpreter {
-    /// Limits the memory of each Lua state.
-    pub fn set_memory_max(&mut self, _bytes: usize) {}
+    /// Limits the memory of each of the two Lua states. The default is 1 GiB. A script that needs more fails with "not enough memory".
+    pub fn set_memory_max(&mut self, bytes: usize) {
+        self.memory_max = bytes;
+    }
 
     /// Returns the bytes used by the state of scripts and by the state of functions.
     pub fn memory(&self) -> (usize, usize) {
-        (0, 0)
+        (
+            self.scripts.as_ref().map_or(0, |scripts| scripts.state.memory()),
+            self.libraries.as_ref().map_or(0, |libraries| libraries.state.memory()),
+        )
     }
 
-    /// Parses the shebang and compiles the script.
-    pub fn load_script(&mut self, _body: &[u8]) -> Result<Arc<Script>, String> {
-        Err(UNSUPPORTED.into())
+    /// Parses the shebang and compiles the script. The error is the complete text of the reply.
+    pub fn load_script(&mut self, body: &[u8]) -> Result<Arc<Script>, String> {
+        let script = Script { flags: shebang::script_flags(body)?, sha: sha(body), body: body.into() };
+        let Scripts { compiled, state } = self.scripts();
+        compiled_script(compiled, state, &script)?;
+        Ok(Arc::new(script))
     }
 
-    /// Parses the shebang and runs the code that registers the functions.
-    pub fn load_library(&mut self, _code: &[u8]) -> Result<Arc<Library>, String> {
-        Err(UNSUPPORTED.into())
+    /// Parses the shebang and runs the code that registers the functions. The error is the complete text of the reply.
+    ///
+    /// The caller checks whether the names of the library and of its functions are already in use.
+    pub fn load_library(&mut self, code: &[u8]) -> Result<Arc<Library>, String> {
+        let name = shebang::library_name(code)?;
+        let libraries = self.libraries();
+        let (functions, callbacks) = libraries.register(code, LOAD_TICKS_MAX)?;
+        let library = Arc::new(Library { name, code: code.into(), functions });
+        libraries.insert(&library, callbacks);
+        Ok(library)
     }
 
     /// Drops the compiled code of a script.
-    pub fn forget_script(&mut self, _sha: &Sha) {}
+    pub fn forget_script(&mut self, sha: &Sha) {
+        if let Some(scripts) = &mut *self.scripts {
+            scripts.compiled.remove(sha);
+            scripts.state.release_dropped();
+        }
+    }
 
     /// Closes the state of scripts.
-    pub fn forget_scripts(&mut self) {}
+    pub fn forget_scripts(&mut self) {
+        *self.scripts = None;
+    }
 
-    /// Drops the compiled code of a library.
-    pub fn forget_library(&mut self, _name: &str) {}
+    /// Drops the compiled code of a library, and with it the values of the library's local variables.
+    pub fn forget_library(&mut self, name: &str) {
+        if let Some(libraries) = &mut *self.libraries {
+            libraries.compiled.remove(name);
+            libraries.state.release_dropped();
+            if libraries.compiled.is_empty() {
+                *self.libraries = None;
+            }
+        }
+    }
 
-    /// Runs a program and appends its reply.
-    #[allow(clippy::ptr_arg)]
+    /// Runs a program, and appends its reply in RESP of `version`. A program that another interpreter has loaded is compiled first.
+    ///
+    /// A result `{err=...}` and a reply of more than `reply_max` bytes are failures. After a failure, `reply` may end with an incomplete
+    /// reply, which the caller must remove.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the index of a function is out of range.
     pub fn run(
         &mut self,
-        _program: Program<'_>,
-        _keys: &[&[u8]],
-        _args: &[&[u8]],
-        _host: &mut dyn Host,
-        _version: Version,
-        _reply_max: usize,
-        _reply: &mut Vec<u8>,
+        program: Program<'_>,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        host: &mut dyn Host,
+        version: Version,
+        reply_max: usize,
+        reply: &mut Vec<u8>,
     ) -> Result<(), Failure> {
-        Err(Failure::Error(UNSUPPORTED.into()))
+        let call = |name| Call { name, keys, args, version, reply_max };
+        match program {
+            Program::Script(script) => {
+                let Scripts { compiled, state } = self.scripts();
+                let code = compiled_script(compiled, state, script).map_err(Failure::Error)?;
+                state.run(code, &call(&script.sha), host, reply)
+            }
+            Program::Function(library, index) => {
+                let libraries = self.libraries();
+                let version = libraries.find_or_compile(library).map_err(Failure::Error)?;
+                let code = &libraries.compiled[&library.name][version].callbacks[index];
+                libraries.state.run(code, &call(library.functions[index].name.as_bytes()), host, reply)
+            }
+        }
+    }
+
+    fn scripts(&mut self) -> &mut Scripts {
+        let create = || Scripts { compiled: BTreeMap::new(), state: State::new(Kind::Scripts) };
+        let scripts = self.scripts.get_or_insert_with(create);
+        scripts.state.memory_max = self.memory_max;
+        scripts
+    }
+
+    fn libraries(&mut self) -> &mut Libraries {
+        let create = || Libraries {
+            compiled: BTreeMap::new(),
+            loads_until_sweep: 0,
+            state: State::new(Kind::Functions),
+        };
+        let libraries = self.libraries.get_or_insert_with(create);
+        libraries.state.memory_max = self.memory_max;
+        libraries
+    }
+}
+
+fn compiled_script<'a>(
+    compiled: &'a mut BTreeMap<Sha, Compiled>,
+    state: &mut State,
+    script: &Script,
+) -> Result<&'a Compiled, String> {
+    Ok(match compiled.entry(script.sha) {
+        Entry::Occupied(entry) => entry.into_mut(),
+        Entry::Vacant(entry) => {
+            let code = state.compile(shebang::strip(&script.body));
+            entry.insert(
+                code.map_err(|message| format!("ERR Error compiling script (new function): {message}"))?,
+            )
+        }
+    })
+}
+
+impl Libraries {
+    /// Compiles and runs the code of a library, and returns its functions with their callbacks.
+    fn register(&mut self, code: &[u8], ticks_max: u32) -> Result<(Vec<Function>, Vec<Compiled>), String> {
+        let code = self.state.compile(shebang::strip(code));
+        let code = code.map_err(|message| format!("ERR Error compiling function: {message}"))?;
+        let registered = self.state.register(&code, ticks_max);
+        drop(code);
+        self.state.release_dropped();
+        let registered = registered.map_err(|text| format!("ERR Error registering functions: {text}"))?;
+        if registered.is_empty() {
+            return Err("ERR No functions registered".into());
+        }
+        Ok(registered.into_iter().unzip())
+    }
+
+    /// Returns the index of `library` among the compiled libraries of its name.
+    fn find_or_compile(&mut self, library: &Arc<Library>) -> Result<usize, String> {
+        let is_same = |compiled: &CompiledLibrary| compiled.library.as_ptr() == Arc::as_ptr(library);
+        if let Some(index) = self.compiled.get(&library.name).and_then(|all| all.iter().position(is_same)) {
+            return Ok(index);
+        }
+        // The count of ticks varies slightly, and a library that was loaded just in time must not fail here.
+        let (functions, callbacks) = self.register(&library.code, 2 * LOAD_TICKS_MAX)?;
+        if !functions
+            .iter()
+            .map(|function| &function.name)
+            .eq(library.functions.iter().map(|function| &function.name))
+        {
+            return Err(format!("ERR Library '{}' registers different functions each time", library.name));
+        }
+        Ok(self.insert(library, callbacks))
+    }
+
+    /// Keeps the callbacks of `library`, and returns its index among the compiled libraries of its name.
+    fn insert(&mut self, library: &Arc<Library>, callbacks: Vec<Compiled>) -> usize {
+        if self.loads_until_sweep == 0 {
+            self.compiled.retain(|_, all| {
+                all.retain(|compiled| compiled.library.strong_count() > 0);
+                !all.is_empty()
+            });
+            self.loads_until_sweep = self.compiled.len() + 1;
+        }
+        self.loads_until_sweep -= 1;
+        let all = self.compiled.entry(library.name.clone()).or_default();
+        all.push(CompiledLibrary { library: Arc::downgrade(library), callbacks });
+        all.len() - 1
     }
 }

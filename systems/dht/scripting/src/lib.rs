@@ -1,13 +1,31 @@
-//! The Lua environment of Redis, for `EVAL` and `FCALL`.
+//! The Lua environment of Redis 7.4, for `EVAL` and `FCALL`.
 //!
 //! The crate knows nothing about keys, cores or commands, and reads no clock. A script reaches the server only through a [`Host`].
+//!
+//! These invariants hold:
+//!
+//! - A script cannot reach files, processes or bytecode, and cannot change anything that another script sees.
+//! - The memory of a Lua state and the use of the thread's stack are bounded.
+//! - An interrupted script executes no further command, and leaves the interpreter usable.
+//!
+//! The [`Interpreter`] keeps compiled code in two Lua states (`state`). Each state has the globals of `environment` and `libraries`.
+//! Their native functions are created once, and find the current run through `run`.
 
 #![forbid(unsafe_code)]
 
+mod conversion;
+mod environment;
+mod errors;
 mod host;
 mod interpreter;
 mod libraries;
+mod location;
 mod program;
+mod run;
+mod shebang;
+mod state;
+#[cfg(test)]
+mod tests;
 
 pub use host::{Host, Interrupt, TICK_INSTRUCTIONS};
 pub use interpreter::Interpreter;

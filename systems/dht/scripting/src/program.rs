@@ -20,6 +20,31 @@ pub struct Flags {
     pub allow_cross_slot_keys: bool,
 }
 
+impl Flags {
+    /// Sets the flag called `name`. Returns `None` if there is no such flag.
+    pub(crate) fn set(&mut self, name: &[u8]) -> Option<()> {
+        match name {
+            b"no-writes" => self.no_writes = true,
+            b"allow-oom" => self.allow_oom = true,
+            b"allow-stale" => self.allow_stale = true,
+            b"no-cluster" => self.no_cluster = true,
+            b"allow-cross-slot-keys" => self.allow_cross_slot_keys = true,
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+/// Validates the name of a library or a function. The error is Redis's message, which mentions only libraries.
+pub(crate) fn parse_name(name: &[u8]) -> Result<Box<str>, &'static str> {
+    if name.is_empty() || !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_') {
+        return Err(
+            "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long",
+        );
+    }
+    Ok(String::from_utf8_lossy(name).into())
+}
+
 /// A SHA-1 digest in lower-case hexadecimal digits.
 pub type Sha = [u8; 40];
 

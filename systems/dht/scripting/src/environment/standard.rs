@@ -1,0 +1,105 @@
+//! Replaces the standard functions that would share state between scripts, read a clock, or run for seconds without a check.
+
+use crate::conversion::truncate;
+use crate::errors::at_caller;
+use crate::run::{self, BYTES_PER_INSTRUCTION};
+use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
+
+/// The speed by which `os.clock` converts instructions into seconds. It is roughly that of a script that calls functions.
+const INSTRUCTIONS_PER_SECOND: f64 = 1e8;
+
+/// A call of a native function takes about as long as this many instructions.
+const CALL_INSTRUCTIONS: usize = 10;
+
+/// The constants of `lrand48` in POSIX. With them, a seed yields the same numbers as in Redis.
+const RAND48_MULTIPLIER: u64 = 0x5_DEEC_E66D;
+const RAND48_INCREMENT: u64 = 0xB;
+const RAND48_LOW_SEED: u64 = 0x330E;
+
+pub(super) fn install(lua: &Lua, globals: &Table) -> Result<()> {
+    let math: Table = globals.raw_get("math")?;
+    math.raw_set("random", lua.create_function(random)?)?;
+    math.raw_set("randomseed", lua.create_function(randomseed)?)?;
+    globals.raw_get::<Table>("string")?.raw_set("rep", lua.create_function(rep)?)?;
+    globals.raw_set("os", lua.create_table_from([("clock", lua.create_function(clock)?)])?)
+}
+
+/// Converts a number as Lua's native functions do where they expect an `int`.
+pub(super) fn to_int(number: f64) -> i32 {
+    truncate(number) as i32
+}
+
+/// Estimates the CPU time of the run in seconds.
+fn clock(lua: &Lua, (): ()) -> Result<f64> {
+    run::charge(lua, CALL_INSTRUCTIONS)?;
+    Ok(run::with(|run| run.progress.instructions) as f64 / INSTRUCTIONS_PER_SECOND)
+}
+
+fn random(lua: &Lua, values: MultiValue) -> Result<f64> {
+    let arguments = Arguments { lua, function: "random", values };
+    let state = run::with(|run| {
+        let state = run.progress.random.get_or_insert_with(|| run.host.random_seed());
+        *state = state.wrapping_mul(RAND48_MULTIPLIER).wrapping_add(RAND48_INCREMENT) % (1 << 48);
+        *state
+    });
+    let fraction = f64::from((state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
+    let (low, high) = match arguments.values.len() {
+        0 => return Ok(fraction),
+        1 => (1, arguments.int(1)?),
+        2 => (arguments.int(1)?, arguments.int(2)?),
+        _ => return Err(at_caller(lua, "wrong number of arguments")),
+    };
+    if low > high {
+        return Err(arguments.error(arguments.values.len(), "interval is empty"));
+    }
+    Ok((fraction * f64::from(high.wrapping_sub(low).wrapping_add(1))).floor() + f64::from(low))
+}
+
+fn randomseed(lua: &Lua, values: MultiValue) -> Result<()> {
+    let seed = Arguments { lua, function: "randomseed", values }.int(1)?;
+    run::with(|run| run.progress.random = Some(u64::from(seed as u32) << 16 | RAND48_LOW_SEED));
+    Ok(())
+}
+
+/// Checks the size of the result first. Lua's own function would append single bytes until the memory is full.
+fn rep(lua: &Lua, values: MultiValue) -> Result<LuaString> {
+    let arguments = Arguments { lua, function: "rep", values };
+    let text = arguments.convert(1, "string", Lua::coerce_string)?.as_bytes();
+    let count = usize::try_from(arguments.int(2)?).unwrap_or(0);
+    let length = text.len().saturating_mul(count);
+    run::with(|mut run| {
+        run.check_memory(lua, length)?;
+        run.charge(lua, length / BYTES_PER_INSTRUCTION)
+    })?;
+    lua.create_string(text.repeat(count))
+}
+
+/// The arguments of a standard function, with Lua's messages for wrong ones. Positions start at 1.
+struct Arguments<'a> {
+    lua: &'a Lua,
+    function: &'static str,
+    values: MultiValue,
+}
+
+impl Arguments<'_> {
+    fn int(&self, position: usize) -> Result<i32> {
+        self.convert(position, "number", Lua::coerce_number).map(to_int)
+    }
+
+    fn convert<T>(
+        &self,
+        position: usize,
+        expected: &str,
+        coerce: fn(&Lua, Value) -> Result<Option<T>>,
+    ) -> Result<T> {
+        let value = self.values.get(position - 1);
+        coerce(self.lua, value.cloned().unwrap_or(Value::Nil))?.ok_or_else(|| {
+            let found = value.map_or("no value", Value::type_name).trim_start_matches("light");
+            self.error(position, &format!("{expected} expected, got {found}"))
+        })
+    }
+
+    fn error(&self, position: usize, reason: &str) -> Error {
+        at_caller(self.lua, &format!("bad argument #{position} to '{}' ({reason})", self.function))
+    }
+}

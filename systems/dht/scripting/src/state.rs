@@ -1,0 +1,221 @@
+//! One Lua state, which compiles and runs code within a memory limit.
+//!
+//! The limit is set only while Lua code is compiled or executed. The server's own allocations, such as `KEYS`, are faster without it.
+
+use crate::conversion::to_lua;
+use crate::conversion::to_resp::{Encoder, error_text};
+use crate::environment::{self, Kind};
+use crate::errors::message_of;
+use crate::host::{Host, Interrupt, TICK_INSTRUCTIONS};
+use crate::libraries;
+use crate::location::Location;
+use crate::program::{Failure, Function};
+use crate::run::{self, Compiled, OUT_OF_MEMORY, Progress};
+use mlua::{Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, StdLib, Value, VmState};
+use std::borrow::Cow;
+use wire::resp::Version;
+
+/// Lua's lexer overflows an integer on a delimiter of a gigabyte.
+const SOURCE_BYTES_MAX: usize = 512 * 1024 * 1024;
+
+/// The first byte of compiled Lua code.
+const BYTECODE_MARK: u8 = 0x1b;
+
+/// Garbage below this size is left to the incremental collector.
+const GARBAGE_BYTES_MIN: usize = 8 * 1024 * 1024;
+
+/// The arguments of a run.
+pub(crate) struct Call<'a> {
+    /// The digest of the script or the name of the function.
+    pub(crate) name: &'a [u8],
+    pub(crate) keys: &'a [&'a [u8]],
+    pub(crate) args: &'a [&'a [u8]],
+    pub(crate) version: Version,
+    pub(crate) reply_max: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct State {
+    /// The function `run` of the sandbox.
+    entry: mlua::Function,
+    lua: Lua,
+    kind: Kind,
+    pub(crate) memory_max: usize,
+    /// The bytes in use after the last full collection.
+    live_bytes: usize,
+}
+
+impl State {
+    pub(crate) fn new(kind: Kind) -> Self {
+        let create = || {
+            // With this option, scripts cannot catch a panic, and `xpcall` passes arguments on.
+            let options = LuaOptions::new().catch_rust_panics(false);
+            let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
+            let entry = environment::install(&lua, kind)?;
+            lua.set_global_hook(HookTriggers::new().every_nth_instruction(TICK_INSTRUCTIONS), |lua, _| {
+                run::charge(lua, TICK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
+            })?;
+            lua.gc_collect()?;
+            mlua::Result::Ok(Self { entry, live_bytes: lua.used_memory(), lua, kind, memory_max: usize::MAX })
+        };
+        create().expect("the environment depends on no input and has no memory limit yet")
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.lua.used_memory()
+    }
+
+    /// Compiles source code. The error is Lua's message.
+    pub(crate) fn compile(&mut self, source: &[u8]) -> Result<Compiled, String> {
+        if source.len() > SOURCE_BYTES_MAX {
+            return Err("the source code is too long".into());
+        }
+        // After a space, Lua reads bytecode as text and rejects it.
+        let text = match source {
+            [BYTECODE_MARK, ..] => Cow::Owned([b" ", source].concat()),
+            _ => Cow::Borrowed(source),
+        };
+        let function =
+            self.with_limit(|| self.lua.load(&text[..]).set_name(self.kind.chunk_name()).into_function());
+        let function = function.and_then(|function| self.lua.create_registry_value(function));
+        // The parser leaves garbage, but gives the collector few chances to run.
+        let _ = self.lua.gc_step();
+        self.collect_if_needed(matches!(function, Err(Error::MemoryError(_))));
+        let last_line = 1 + memchr::memchr_iter(b'\n', source.trim_ascii_end()).count();
+        Ok(Compiled { function: function.map_err(|error| message_of(&error))?, last_line })
+    }
+
+    /// Lets the collector free the functions whose [`Compiled`] has been dropped.
+    pub(crate) fn release_dropped(&self) {
+        self.lua.expire_registry_values();
+    }
+
+    /// Runs the code of a library for at most `ticks_max` ticks, and returns the functions that it registers.
+    pub(crate) fn register(
+        &mut self,
+        code: &Compiled,
+        ticks_max: u32,
+    ) -> Result<Vec<(Function, Compiled)>, String> {
+        let mut progress = self.start(code);
+        progress.registered = Some(Vec::new());
+        let outcome =
+            run::enter(&mut Loader { ticks_left: ticks_max }, &mut progress, || self.call(&code.function));
+        let outcome = outcome.map(drop).map_err(|error| message_of(&error));
+        self.collect_if_needed(outcome.as_ref().is_err_and(|message| message == OUT_OF_MEMORY));
+        match (outcome, progress.error) {
+            _ if progress.interrupted.is_some() => Err("ERR FUNCTION LOAD timeout".into()),
+            (Ok(()), _) => Ok(progress.registered.unwrap_or_default()),
+            (Err(_), Some((text, _))) => Err(text),
+            (Err(message), None) => Err(format!("ERR {message}")),
+        }
+    }
+
+    /// Runs a script or a function, and appends its reply.
+    pub(crate) fn run(
+        &mut self,
+        code: &Compiled,
+        call: &Call<'_>,
+        host: &mut dyn Host,
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        let mut progress = self.start(code);
+        let outcome = run::enter(host, &mut progress, || self.call_and_reply(code, call, reply));
+        let text = match (outcome, progress.interrupted, progress.error) {
+            (_, Some(location), _) => {
+                self.collect_if_needed(false);
+                return Err(Failure::Interrupted { location: location.suffix(call.name) });
+            }
+            (Ok(text), ..) => text,
+            (Err(_), _, Some((text, location))) => Some(format!("{text} {}", location.suffix(call.name))),
+            // Lua calls no message handler if it lacks the memory or the stack for one.
+            (Err(error), ..) => Some(format!(
+                "ERR Error running script {}, {}",
+                String::from_utf8_lossy(call.name),
+                message_of(&error)
+            )),
+        };
+        self.collect_if_needed(text.as_ref().is_some_and(|text| text.contains(OUT_OF_MEMORY)));
+        text.map_or(Ok(()), |text| Err(Failure::Error(text)))
+    }
+
+    fn start(&self, code: &Compiled) -> Progress {
+        libraries::reset(&self.lua);
+        Progress::new(Location::new(self.kind.chunk_name(), code.last_line), self.memory_max)
+    }
+
+    /// Returns the text of the error that the script has returned, or appends any other reply.
+    fn call_and_reply(
+        &self,
+        code: &Compiled,
+        call: &Call<'_>,
+        out: &mut Vec<u8>,
+    ) -> mlua::Result<Option<String>> {
+        let lua = &self.lua;
+        let result =
+            self.call((&code.function, to_lua::strings(lua, call.keys)?, to_lua::strings(lua, call.args)?))?;
+        let error = error_text(&result)?;
+        if error.is_none() {
+            let end_max = out.len().saturating_add(call.reply_max);
+            let script_version = run::with(|run| run.progress.version);
+            Encoder { lua, out, end_max, version: call.version, script_version }.write(&result, 0)?;
+        }
+        Ok(error)
+    }
+
+    fn call(&self, arguments: impl IntoLuaMulti) -> mlua::Result<Value> {
+        match self.with_limit(|| self.entry.call(arguments))? {
+            (true, result) => Ok(result),
+            (false, Value::String(message)) => Err(Error::runtime(message.display())),
+            (false, Value::Error(error)) => Err(*error),
+            (false, _) => Err(Error::runtime("execution failure")),
+        }
+    }
+
+    fn with_limit<R>(&self, body: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
+        // For mlua, zero means that there is no limit.
+        self.lua.set_memory_limit(self.memory_max.max(1))?;
+        let result = body();
+        self.lua.set_memory_limit(0)?;
+        result
+    }
+
+    /// Collects all garbage if there may be much of it.
+    ///
+    /// Lua 5.1 collects nothing when an allocation fails or while it is idle. Without this, the garbage of one script could stay for a long
+    /// time and make later scripts fail.
+    fn collect_if_needed(&mut self, is_out_of_memory: bool) {
+        let threshold =
+            (4 * self.live_bytes + GARBAGE_BYTES_MIN).min(self.live_bytes.midpoint(self.memory_max));
+        if is_out_of_memory || self.memory() > threshold {
+            // Only a finalizer could fail, and scripts cannot create any.
+            let _ = self.lua.gc_collect();
+            self.live_bytes = self.memory();
+        }
+    }
+}
+
+/// The host of a library's code, which can reach no command. It limits the time, and discards log messages.
+struct Loader {
+    ticks_left: u32,
+}
+
+impl Host for Loader {
+    fn call(&mut self, _: &[&[u8]], _: Version) -> Result<&[u8], Interrupt> {
+        Err(Interrupt)
+    }
+
+    fn tick(&mut self) -> Result<(), Interrupt> {
+        self.ticks_left = self.ticks_left.checked_sub(1).ok_or(Interrupt)?;
+        Ok(())
+    }
+
+    fn is_permitted(&mut self, _: &[&[u8]]) -> Result<bool, &'static str> {
+        Ok(false)
+    }
+
+    fn log(&mut self, _: u8, _: &[u8]) {}
+
+    fn random_seed(&mut self) -> u64 {
+        0
+    }
+}
