@@ -1,6 +1,7 @@
 //! Builds the globals that scripts see.
 //!
-//! The native functions are installed here. Then `environment/sandbox.lua` removes what scripts must not have, and makes the rest read-only.
+//! The native functions are installed here. Then `environment/sandbox.lua` removes the globals that scripts must not have, and makes
+//! the others read-only.
 
 mod redis;
 mod registration;
@@ -8,7 +9,7 @@ mod standard;
 
 use crate::errors::{self, at_caller};
 use crate::location::SANDBOX_CHUNK;
-use crate::{libraries, run};
+use crate::{current_run, libraries};
 use mlua::{Function, Lua, Result, Table, Value};
 
 /// `string.gsub` may call back into the script only while the run uses at most this much of the thread's stack.
@@ -58,12 +59,12 @@ pub(crate) fn install(lua: &Lua, kind: Kind) -> Result<Function> {
 
 /// Returns the native functions that only the sandbox's own code can call.
 fn sandbox_support(lua: &Lua) -> Result<Table> {
-    let is_interrupted = |_: &Lua, ()| Ok(run::with(|run| run.progress.interrupted.is_some()));
-    let has_stack_left = |_: &Lua, ()| Ok(run::with(|run| run.stack_used() <= STACK_BYTES_MAX));
+    let is_interrupted = |_: &Lua, ()| Ok(current_run::with(|run| run.progress.interrupted.is_some()));
+    let has_stack_left = |_: &Lua, ()| Ok(current_run::with(|run| run.stack_used() <= STACK_BYTES_MAX));
     lua.create_table_from([
         ("translate", lua.create_function(errors::translate)?),
         ("record", lua.create_function(errors::record)?),
-        ("charge", lua.create_function(run::charge)?),
+        ("charge", lua.create_function(current_run::charge)?),
         ("is_interrupted", lua.create_function(is_interrupted)?),
         ("has_stack_left", lua.create_function(has_stack_left)?),
         ("to_int", lua.create_function(|_, number| Ok(standard::to_int(number)))?),

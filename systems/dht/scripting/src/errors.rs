@@ -3,8 +3,8 @@
 //! mlua raises the error of a native function as an opaque object. The sandbox therefore passes every caught error through [`translate`],
 //! which turns it into the string or the table `{err=...}` that Redis raises.
 
+use crate::current_run;
 use crate::location::{Location, is_called_by_script, strip_sandbox_prefix};
-use crate::run;
 use mlua::{Error, Lua, Result, Table, Value};
 use std::fmt;
 
@@ -92,7 +92,7 @@ pub(crate) fn translate(lua: &Lua, (error, is_on_stack): (Value, bool)) -> Resul
     let bytes = text.as_bytes();
     let Some(message) = strip_sandbox_prefix(&bytes) else { return Ok(Value::String(text)) };
     let has_line = is_on_stack && is_called_by_script(lua, FAILED_LEVEL);
-    let prefix = if has_line { run::with(|run| run.location(lua).prefix()) } else { String::new() };
+    let prefix = if has_line { current_run::with(|run| run.location(lua).prefix()) } else { String::new() };
     lua.create_string([prefix.as_bytes(), message].concat()).map(Value::String)
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn record(lua: &Lua, error: Value) -> Result<()> {
             None => format!("ERR {}", other.to_string()?),
         },
     };
-    run::with(|run| run.progress.error = Some((text, run.location(lua))));
+    current_run::with(|run| run.progress.error = Some((text, run.location(lua))));
     Ok(())
 }
 

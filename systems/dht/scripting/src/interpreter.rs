@@ -1,9 +1,9 @@
 //! Loads and runs scripts and functions, and keeps their compiled code.
 
+use crate::current_run::Compiled;
 use crate::environment::Kind;
 use crate::host::Host;
 use crate::program::{Failure, Function, Library, Program, Script, Sha, sha};
-use crate::run::Compiled;
 use crate::shebang;
 use crate::state::{Call, State};
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -13,7 +13,7 @@ use wire::resp::Version;
 
 const MEMORY_MAX_DEFAULT: usize = 1024 * 1024 * 1024;
 
-/// The time limit for the code of a library, in ticks. Redis allows 500 ms, but our loading blocks a core, so this is nearer to 50 ms.
+/// The time limit for the code of a library, which is about 30 ms of a simple loop. Redis allows 500 ms, but loading blocks a core.
 const LOAD_TICKS_MAX: u32 = 1000;
 
 /// The Lua states of one thread: one for scripts and one for functions. Each is created at its first use.

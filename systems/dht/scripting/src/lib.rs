@@ -9,11 +9,12 @@
 //! - An interrupted script executes no further command, and leaves the interpreter usable.
 //!
 //! The [`Interpreter`] keeps compiled code in two Lua states (`state`). Each state has the globals of `environment` and `libraries`.
-//! Their native functions are created once, and find the current run through `run`.
+//! Their native functions are created once, and find the current run through `current_run`.
 
 #![forbid(unsafe_code)]
 
 mod conversion;
+mod current_run;
 mod environment;
 mod errors;
 mod host;
@@ -21,7 +22,6 @@ mod interpreter;
 mod libraries;
 mod location;
 mod program;
-mod run;
 mod shebang;
 mod state;
 #[cfg(test)]

@@ -4,13 +4,13 @@
 
 use crate::conversion::to_lua;
 use crate::conversion::to_resp::{Encoder, error_text};
+use crate::current_run::{self, Compiled, OUT_OF_MEMORY, Progress};
 use crate::environment::{self, Kind};
 use crate::errors::message_of;
 use crate::host::{Host, Interrupt, TICK_INSTRUCTIONS};
 use crate::libraries;
 use crate::location::Location;
 use crate::program::{Failure, Function};
-use crate::run::{self, Compiled, OUT_OF_MEMORY, Progress};
 use mlua::{Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, StdLib, Value, VmState};
 use std::borrow::Cow;
 use wire::resp::Version;
@@ -23,6 +23,9 @@ const BYTECODE_MARK: u8 = 0x1b;
 
 /// Garbage below this size is left to the incremental collector.
 const GARBAGE_BYTES_MIN: usize = 8 * 1024 * 1024;
+
+/// Each step of the collector makes up for a kilobyte of allocations.
+const COLLECTOR_STEPS_PER_COMPILATION: usize = 3;
 
 /// The arguments of a run.
 pub(crate) struct Call<'a> {
@@ -53,7 +56,7 @@ impl State {
             let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
             let entry = environment::install(&lua, kind)?;
             lua.set_global_hook(HookTriggers::new().every_nth_instruction(TICK_INSTRUCTIONS), |lua, _| {
-                run::charge(lua, TICK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
+                current_run::charge(lua, TICK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
             })?;
             lua.gc_collect()?;
             mlua::Result::Ok(Self { entry, live_bytes: lua.used_memory(), lua, kind, memory_max: usize::MAX })
@@ -79,7 +82,9 @@ impl State {
             self.with_limit(|| self.lua.load(&text[..]).set_name(self.kind.chunk_name()).into_function());
         let function = function.and_then(|function| self.lua.create_registry_value(function));
         // The parser leaves garbage, but gives the collector few chances to run.
-        let _ = self.lua.gc_step();
+        for _ in 0..COLLECTOR_STEPS_PER_COMPILATION {
+            let _ = self.lua.gc_step();
+        }
         self.collect_if_needed(matches!(function, Err(Error::MemoryError(_))));
         let last_line = 1 + memchr::memchr_iter(b'\n', source.trim_ascii_end()).count();
         Ok(Compiled { function: function.map_err(|error| message_of(&error))?, last_line })
@@ -98,8 +103,9 @@ impl State {
     ) -> Result<Vec<(Function, Compiled)>, String> {
         let mut progress = self.start(code);
         progress.registered = Some(Vec::new());
-        let outcome =
-            run::enter(&mut Loader { ticks_left: ticks_max }, &mut progress, || self.call(&code.function));
+        let outcome = current_run::enter(&mut Loader { ticks_left: ticks_max }, &mut progress, || {
+            self.call(&code.function)
+        });
         let outcome = outcome.map(drop).map_err(|error| message_of(&error));
         self.collect_if_needed(outcome.as_ref().is_err_and(|message| message == OUT_OF_MEMORY));
         match (outcome, progress.error) {
@@ -119,7 +125,7 @@ impl State {
         reply: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let mut progress = self.start(code);
-        let outcome = run::enter(host, &mut progress, || self.call_and_reply(code, call, reply));
+        let outcome = current_run::enter(host, &mut progress, || self.call_and_reply(code, call, reply));
         let text = match (outcome, progress.interrupted, progress.error) {
             (_, Some(location), _) => {
                 self.collect_if_needed(false);
@@ -156,7 +162,7 @@ impl State {
         let error = error_text(&result)?;
         if error.is_none() {
             let end_max = out.len().saturating_add(call.reply_max);
-            let script_version = run::with(|run| run.progress.version);
+            let script_version = current_run::with(|run| run.progress.version);
             Encoder { lua, out, end_max, version: call.version, script_version }.write(&result, 0)?;
         }
         Ok(error)

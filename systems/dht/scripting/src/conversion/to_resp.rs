@@ -3,8 +3,8 @@
 //! A small table can describe an enormous reply by containing itself, so the conversion is bounded and can be interrupted.
 
 use super::truncate;
+use crate::current_run;
 use crate::errors::{text_of, until_zero};
-use crate::run;
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 use wire::resp::{Version, Writer};
 
@@ -104,7 +104,7 @@ impl Encoder<'_> {
 
     /// Writes the header of a collection, and accounts for the work on its elements.
     fn start<'w>(&'w mut self, count: usize, header: fn(&mut Writer<'w>, usize)) -> Result<()> {
-        run::charge(self.lua, TABLE_INSTRUCTIONS * (1 + count))?;
+        current_run::charge(self.lua, TABLE_INSTRUCTIONS * (1 + count))?;
         header(&mut self.writer(), count);
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! The table `redis`, through which a script reaches the server.
 
 use super::Kind;
-use crate::conversion::{to_lua, words::with_words};
+use crate::conversion::{to_lua, truncate, words::with_words};
+use crate::current_run::{self, BYTES_PER_INSTRUCTION};
 use crate::errors::{ErrorReply, raise};
 use crate::program::sha;
-use crate::run::{self, BYTES_PER_INSTRUCTION};
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 use wire::resp::Version;
 
@@ -55,7 +55,7 @@ pub(super) fn create(lua: &Lua, kind: Kind) -> Result<Table> {
 
 fn call(lua: &Lua, arguments: MultiValue) -> Result<Value> {
     with_words(&arguments, |words| {
-        run::with(|mut run| {
+        current_run::with(|mut run| {
             // A script can pass one large string thousands of times, so the size of the command needs a bound of its own.
             let command_bytes = words.iter().map(|word| word.len()).sum();
             run.check_memory(lua, command_bytes)?;
@@ -86,7 +86,7 @@ fn pcall(lua: &Lua, arguments: MultiValue) -> Result<Value> {
 }
 
 fn acl_check_cmd(_: &Lua, arguments: MultiValue) -> Result<bool> {
-    with_words(&arguments, |words| run::with(|run| run.host.is_permitted(words)).or_else(raise))
+    with_words(&arguments, |words| current_run::with(|run| run.host.is_permitted(words)).or_else(raise))
 }
 
 fn error_reply(lua: &Lua, arguments: MultiValue) -> Result<Table> {
@@ -116,7 +116,7 @@ fn sha1hex(lua: &Lua, arguments: MultiValue) -> Result<LuaString> {
     let Some(argument) = only(&arguments) else { return raise("wrong number of arguments") };
     let text = lua.coerce_string(argument.clone())?.map(|text| text.as_bytes());
     let text = text.as_deref().unwrap_or_default();
-    run::charge(lua, text.len() / 4)?;
+    current_run::charge(lua, text.len() / 4)?;
     lua.create_string(sha(text))
 }
 
@@ -127,7 +127,7 @@ fn setresp(lua: &Lua, arguments: MultiValue) -> Result<()> {
         Some(3) => Version::Three,
         _ => return raise("RESP version must be 2 or 3."),
     };
-    run::with(|run| run.progress.version = version);
+    current_run::with(|run| run.progress.version = version);
     Ok(())
 }
 
@@ -157,7 +157,7 @@ fn log(lua: &Lua, arguments: MultiValue) -> Result<()> {
             message.extend(separator.into_iter().chain(&text).take(LOG_BYTES_MAX - message.len()));
         }
     }
-    run::with(|run| run.host.log(level, &message));
+    current_run::with(|run| run.host.log(level, &message));
     Ok(())
 }
 
@@ -167,5 +167,5 @@ fn only(arguments: &MultiValue) -> Option<&Value> {
 
 /// Returns the whole part of a number, or of a string that holds one.
 fn integer(lua: &Lua, value: &Value) -> Result<Option<i64>> {
-    Ok(lua.coerce_number(value.clone())?.map(crate::conversion::truncate))
+    Ok(lua.coerce_number(value.clone())?.map(truncate))
 }

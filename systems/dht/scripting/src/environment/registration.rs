@@ -1,8 +1,8 @@
 //! `redis.register_function`, with which the code of a library declares its functions.
 
+use crate::current_run::{self, Compiled};
 use crate::errors::raise;
 use crate::program::{Flags, Function, parse_name};
-use crate::run::{self, Compiled};
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
 /// The arguments of one call.
@@ -14,7 +14,7 @@ struct Declaration {
 }
 
 pub(super) fn register_function(lua: &Lua, arguments: MultiValue) -> Result<()> {
-    let Some(registered) = run::with(|run| run.progress.registered.as_ref().map(Vec::len)) else {
+    let Some(registered) = current_run::with(|run| run.progress.registered.as_ref().map(Vec::len)) else {
         return raise("redis.register_function can only be called on FUNCTION LOAD command");
     };
     let Declaration { name, callback, description, flags } = match &arguments.into_vec()[..] {
@@ -34,13 +34,13 @@ pub(super) fn register_function(lua: &Lua, arguments: MultiValue) -> Result<()> 
         flags: Flags { has_shebang: true, ..flags },
     };
     // The time limit of the load thus also bounds the search for duplicates, and the memory outside of Lua.
-    run::charge(
+    current_run::charge(
         lua,
         registered + function.name.len() + function.description.as_ref().map_or(0, |text| text.len()),
     )?;
     let last_line = callback.info().last_line_defined.unwrap_or_default();
     let compiled = Compiled { function: lua.create_registry_value(callback)?, last_line };
-    run::with(|run| {
+    current_run::with(|run| {
         let registered = run.progress.registered.get_or_insert_default();
         if registered.iter().any(|(other, _)| other.name == function.name) {
             return raise("Function already exists in the library");

@@ -1,8 +1,8 @@
 //! Replaces the standard functions that would share state between scripts, read a clock, or run for seconds without a check.
 
 use crate::conversion::truncate;
+use crate::current_run::{self, BYTES_PER_INSTRUCTION};
 use crate::errors::at_caller;
-use crate::run::{self, BYTES_PER_INSTRUCTION};
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 /// The speed by which `os.clock` converts instructions into seconds. It is roughly that of a script that calls functions.
@@ -31,13 +31,13 @@ pub(super) fn to_int(number: f64) -> i32 {
 
 /// Estimates the CPU time of the run in seconds.
 fn clock(lua: &Lua, (): ()) -> Result<f64> {
-    run::charge(lua, CALL_INSTRUCTIONS)?;
-    Ok(run::with(|run| run.progress.instructions) as f64 / INSTRUCTIONS_PER_SECOND)
+    current_run::charge(lua, CALL_INSTRUCTIONS)?;
+    Ok(current_run::with(|run| run.progress.instructions) as f64 / INSTRUCTIONS_PER_SECOND)
 }
 
 fn random(lua: &Lua, values: MultiValue) -> Result<f64> {
     let arguments = Arguments { lua, function: "random", values };
-    let state = run::with(|run| {
+    let state = current_run::with(|run| {
         let state = run.progress.random.get_or_insert_with(|| run.host.random_seed());
         *state = state.wrapping_mul(RAND48_MULTIPLIER).wrapping_add(RAND48_INCREMENT) % (1 << 48);
         *state
@@ -57,7 +57,7 @@ fn random(lua: &Lua, values: MultiValue) -> Result<f64> {
 
 fn randomseed(lua: &Lua, values: MultiValue) -> Result<()> {
     let seed = Arguments { lua, function: "randomseed", values }.int(1)?;
-    run::with(|run| run.progress.random = Some(u64::from(seed as u32) << 16 | RAND48_LOW_SEED));
+    current_run::with(|run| run.progress.random = Some(u64::from(seed as u32) << 16 | RAND48_LOW_SEED));
     Ok(())
 }
 
@@ -67,7 +67,7 @@ fn rep(lua: &Lua, values: MultiValue) -> Result<LuaString> {
     let text = arguments.convert(1, "string", Lua::coerce_string)?.as_bytes();
     let count = usize::try_from(arguments.int(2)?).unwrap_or(0);
     let length = text.len().saturating_mul(count);
-    run::with(|mut run| {
+    current_run::with(|mut run| {
         run.check_memory(lua, length)?;
         run.charge(lua, length / BYTES_PER_INSTRUCTION)
     })?;
