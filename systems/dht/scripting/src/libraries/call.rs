@@ -1,7 +1,12 @@
 //! Registers native functions, and checks their arguments with the conversions and error messages of Lua's C API.
 
+use crate::conversion::truncate;
+use crate::errors::at_caller;
 use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use std::fmt::Display;
+
+/// A longer message is cut, because it may quote the script's text, and the memory limit does not cover errors.
+const MESSAGE_CHARS_MAX: usize = 512;
 
 /// One call of a native function. Positions of arguments start at 1.
 pub(super) struct Call<'a> {
@@ -80,11 +85,7 @@ impl Call<'_> {
 /// Returns an error whose message begins with the script's name and line, if Lua code has called the running function directly.
 #[cold]
 pub(super) fn error(lua: &Lua, message: impl Display) -> Error {
-    let location = lua.inspect_stack(1, |caller| {
-        let line = caller.current_line()?;
-        Some(format!("{}:{line}: ", caller.source().short_src?))
-    });
-    Error::runtime(format!("{}{message}", location.flatten().unwrap_or_default()))
+    at_caller(lua, &format!("{message:.MESSAGE_CHARS_MAX$}", message = message.to_string()))
 }
 
 /// Returns the name that Lua's `type` gives a value.
@@ -94,14 +95,4 @@ pub(super) fn type_name(value: &Value) -> &'static str {
         "lightuserdata" | "error" | "other" => "userdata",
         name => name,
     }
-}
-
-/// Converts like a cast in C on x86-64, where NaN and all numbers out of range become `i64::MIN`.
-pub(super) fn truncate(number: f64) -> i64 {
-    if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
-}
-
-/// Returns the part of a string that a C function would see.
-pub(super) fn until_zero(bytes: &[u8]) -> &[u8] {
-    &bytes[..memchr::memchr(0, bytes).unwrap_or(bytes.len())]
 }

@@ -9,7 +9,11 @@ mod tokens;
 pub(super) use settings::SharedSettings;
 
 use super::call::{Call, register};
+use super::limits::charge_values;
 use mlua::{Lua, Result, Table, Value};
+
+/// Creating the functions of an instance takes about as long as converting this many values.
+const INSTANCE_COST_VALUES: usize = 100;
 
 /// Creates an instance of the library whose functions use `settings`.
 pub(super) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
@@ -24,7 +28,10 @@ pub(super) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
         only_argument(&call)?;
         decode::decode(call.lua, shared.get(), &call.bytes(1)?)
     })?;
-    register(lua, &library, "new", |call| create(call.lua, &SharedSettings::default()))?;
+    register(lua, &library, "new", |call| {
+        charge_values(call.lua, INSTANCE_COST_VALUES)?;
+        create(call.lua, &SharedSettings::default())
+    })?;
     settings.register_functions(lua, &library)?;
     Ok(library)
 }

@@ -1,6 +1,7 @@
 //! Bounds the time, memory and nesting of the libraries. Lua's own limits see neither the work nor the buffers of native code.
 
 use super::call::error;
+use crate::current_run;
 use mlua::{Lua, LuaString, Result};
 
 /// The deepest nesting of tables that is encoded or decoded. It bounds the recursion of the JSON encoder, and the references that a
@@ -16,8 +17,8 @@ pub(super) const RESULTS_MAX: usize = 7900;
 /// The longest encoded string, which is also the longest value of a key. A script's memory limit may allow less.
 const OUTPUT_BYTES_MAX: usize = 512 << 20;
 
-/// A long conversion checks its limits whenever it has written or read this many bytes.
-pub(super) const CHECK_INTERVAL_BYTES: usize = 16 << 10;
+/// An [`Output`] checks its limits whenever it has grown by this many bytes.
+const CHECK_INTERVAL_BYTES: usize = 16 << 10;
 
 /// Most results fit in this capacity, so they need a single allocation.
 const INITIAL_CAPACITY_BYTES: usize = 256;
@@ -25,10 +26,20 @@ const INITIAL_CAPACITY_BYTES: usize = 256;
 /// An upper bound for the Lua memory that one decoded byte allocates. The worst case is an empty table as the key of a growing table.
 const DECODED_BYTES_PER_BYTE_MAX: usize = 256;
 
-/// Counts native work, in bytes or table entries, toward the script's time limit. Fails if the host interrupts the script.
-pub(super) fn charge(lua: &Lua, units: usize) -> Result<()> {
-    let _ = (lua, units);
-    Ok(())
+/// Converting one value takes about as long as this many Lua instructions.
+const INSTRUCTIONS_PER_VALUE: usize = 8;
+
+/// The libraries scan about this many bytes in the time of one Lua instruction.
+const SCANNED_BYTES_PER_INSTRUCTION: usize = 8;
+
+/// Counts the conversion of values toward the script's time limit. Fails if the host interrupts the script.
+pub(super) fn charge_values(lua: &Lua, count: usize) -> Result<()> {
+    current_run::charge(lua, count * INSTRUCTIONS_PER_VALUE)
+}
+
+/// Like [`charge_values`], for bytes that are scanned or copied.
+pub(super) fn charge_bytes(lua: &Lua, count: usize) -> Result<()> {
+    current_run::charge(lua, count / SCANNED_BYTES_PER_INSTRUCTION)
 }
 
 /// Returns the number of bytes that the script may still allocate.
@@ -91,11 +102,11 @@ impl<'a> Output<'a> {
         if len > OUTPUT_BYTES_MAX.min(free_memory(self.lua)?) {
             return Err(error(self.lua, "not enough memory for the encoded string"));
         }
-        charge(self.lua, len - std::mem::replace(&mut self.checked_len, len))
+        charge_bytes(self.lua, len - std::mem::replace(&mut self.checked_len, len))
     }
 
     pub(super) fn finish(self) -> Result<LuaString> {
-        charge(self.lua, self.bytes.len() - self.checked_len)?;
+        charge_bytes(self.lua, self.bytes.len() - self.checked_len)?;
         self.lua.create_string(&self.bytes)
     }
 }

@@ -11,8 +11,10 @@
 //! | `s` | a string that ends with a zero byte |
 //! | `x` | a byte of padding |
 
-use super::call::{Call, error, register, truncate, until_zero};
-use super::limits::{Output, RESULTS_MAX, charge};
+use super::call::{Call, error, register};
+use super::limits::{Output, RESULTS_MAX, charge_bytes, charge_values};
+use crate::conversion::truncate;
+use crate::errors::until_zero;
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
 /// The largest size of an integer. Only its low 8 bytes are significant.
@@ -59,7 +61,7 @@ struct Format<'a> {
 
 impl<'a> Format<'a> {
     fn new(call: &'a Call<'a>, text: &'a [u8]) -> Result<Self> {
-        charge(call.lua, text.len())?;
+        charge_values(call.lua, text.len())?;
         Ok(Self { call, rest: until_zero(text), is_big_endian: false, alignment_max: 1 })
     }
 
@@ -214,10 +216,9 @@ fn unpack(call: Call<'_>) -> Result<MultiValue> {
     let mut offset =
         start.checked_sub(1).ok_or_else(|| call.bad_argument(3, "offset must be 1 or greater"))?;
     let field = |offset: usize, size: usize| {
-        charge(lua, size)?;
-        data.get(offset..)
-            .and_then(|rest| rest.get(..size))
-            .ok_or_else(|| call.bad_argument(2, "data string too short"))
+        let bytes = data.get(offset..).and_then(|rest| rest.get(..size));
+        let bytes = bytes.ok_or_else(|| call.bad_argument(2, "data string too short"))?;
+        charge_bytes(lua, size).map(|()| bytes)
     };
 
     let mut format = Format::new(&call, &text)?;
@@ -238,10 +239,12 @@ fn unpack(call: Call<'_>) -> Result<MultiValue> {
             }
             Item::Text(Text::Fixed) => values.push_back(Value::String(lua.create_string(bytes)?)),
             Item::Text(Text::Terminated) => {
-                let len = memchr::memchr(0, &data[offset..])
-                    .ok_or_else(|| error(lua, "unfinished string in data"))?;
-                values.push_back(Value::String(lua.create_string(field(offset, len)?)?));
-                size = len + 1;
+                let string = field(offset, until_zero(&data[offset..]).len())?;
+                size = string.len() + 1;
+                if offset + size > data.len() {
+                    return Err(error(lua, "unfinished string in data"));
+                }
+                values.push_back(Value::String(lua.create_string(string)?));
             }
             Item::Padding => {}
             Item::Setting(option) => format.configure(option)?,

@@ -2,7 +2,7 @@
 //!
 //! The encoders iterate with `Table::pairs`. `Table::for_each` makes a protected call, and Lua allows only 200 nested calls of that kind.
 
-use super::limits::charge;
+use super::limits::charge_values;
 use mlua::{Lua, Result, Table, Value};
 
 /// The keys of a table that has only positive 32-bit integers as keys.
@@ -25,6 +25,6 @@ pub(super) fn indexes(lua: &Lua, table: &Table) -> Result<Option<Indexes>> {
         indexes.count += 1;
         indexes.highest = indexes.highest.max(index as usize);
     }
-    charge(lua, indexes.count)?;
+    charge_values(lua, 1 + indexes.count)?;
     Ok(is_array.then_some(indexes))
 }

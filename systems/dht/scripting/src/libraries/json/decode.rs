@@ -3,7 +3,7 @@
 use super::settings::{ARRAY_MARKER, Settings};
 use super::tokens::{Token, Tokens};
 use crate::libraries::call::error;
-use crate::libraries::limits::{NESTING_MAX, USUAL_DEPTH, charge, run_decoder};
+use crate::libraries::limits::{NESTING_MAX, USUAL_DEPTH, charge_bytes, charge_values, run_decoder};
 use mlua::{Error, Lua, Result, Table, Value};
 use smallvec::SmallVec;
 
@@ -11,7 +11,7 @@ pub(super) fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value
     if let [0, _, ..] | [_, 0, ..] = text {
         return Err(error(lua, "JSON parser does not support UTF-16 or UTF-32"));
     }
-    charge(lua, text.len())?;
+    charge_bytes(lua, text.len())?;
     let mut decoder = Decoder {
         lua,
         tokens: Tokens::new(lua, text, settings.decodes_invalid_numbers),
@@ -43,6 +43,7 @@ impl Decoder<'_> {
         let mut open = SmallVec::<[(Table, Slot); USUAL_DEPTH]>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
+            charge_values(self.lua, 1)?;
             let mut value = match token {
                 Token::Scalar(value) => value,
                 Token::ArrayBegin | Token::ObjectBegin => {

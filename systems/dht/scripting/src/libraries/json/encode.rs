@@ -6,7 +6,7 @@
 use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
 use crate::libraries::call::{error, type_name};
-use crate::libraries::limits::{NESTING_MAX, Output};
+use crate::libraries::limits::{NESTING_MAX, Output, charge_values};
 use crate::libraries::tables::{Indexes, indexes};
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
@@ -34,6 +34,7 @@ impl Encoder<'_> {
 
     #[inline(never)]
     fn write_scalar(&mut self, value: &Value) -> Result<()> {
+        charge_values(self.lua, 1)?;
         match value {
             Value::String(string) => self.write_string(string),
             Value::Integer(integer) => self.write_integer(*integer),

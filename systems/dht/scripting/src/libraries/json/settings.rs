@@ -1,6 +1,7 @@
 //! The settings of `cjson` and their functions. Each function applies the arguments that are not nil, and returns the resulting values.
 
-use crate::libraries::call::{Call, register, until_zero};
+use crate::errors::until_zero;
+use crate::libraries::call::{Call, register};
 use crate::libraries::limits::NESTING_MAX;
 use mlua::{IntoLua, IntoLuaMulti, Lua, Result, Table, Value};
 use std::ops::RangeInclusive;
@@ -117,11 +118,7 @@ impl SharedSettings {
             if call.arguments.len() > arguments_max {
                 return Err(call.bad_argument(arguments_max + 1, "found too many arguments"));
             }
-            // The lock is not held during the update, which may allocate and so run a finalizer that calls `cjson`.
-            let mut settings = shared.get();
-            let result = update(&call, &mut settings);
-            *shared.lock() = settings;
-            result
+            update(&call, &mut shared.lock())
         })
     }
 }

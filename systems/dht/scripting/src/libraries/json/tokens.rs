@@ -1,7 +1,7 @@
 //! Splits JSON into tokens. As in Redis, a zero byte ends the input, and strings may contain other control characters.
 
 use super::numbers;
-use crate::libraries::call::until_zero;
+use crate::errors::until_zero;
 use mlua::{Lua, Result, Value};
 
 pub(super) enum Token {

@@ -5,7 +5,7 @@
 
 use crate::libraries::call::{Call, error};
 use crate::libraries::limits::{
-    CHECK_INTERVAL_BYTES, NESTING_MAX, RESULTS_MAX, USUAL_DEPTH, charge, run_decoder,
+    NESTING_MAX, RESULTS_MAX, USUAL_DEPTH, charge_bytes, charge_values, run_decoder,
 };
 use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 use smallvec::SmallVec;
@@ -28,12 +28,10 @@ pub(super) fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiVa
     };
 
     let is_whole = limit == 0 && offset == 0;
-    let mut decoder = Decoder { lua, rest, charged_len: rest.len() };
-    let values = run_decoder(lua, rest.len(), || {
+    let mut decoder = Decoder { lua, rest };
+    let mut values = run_decoder(lua, rest.len(), || {
         decoder.read_values(if is_whole { usize::MAX } else { limit as usize })
-    });
-    decoder.charge()?;
-    let mut values = values?;
+    })?;
     if !is_whole {
         values.push_front(Value::Integer(if decoder.rest.is_empty() {
             -1
@@ -77,15 +75,9 @@ impl OpenTable {
 struct Decoder<'a> {
     lua: &'a Lua,
     rest: &'a [u8],
-    /// The length of `rest` when work was last charged. The input is not charged in advance, because a script may read it in many calls.
-    charged_len: usize,
 }
 
 impl<'a> Decoder<'a> {
-    fn charge(&mut self) -> Result<()> {
-        charge(self.lua, std::mem::replace(&mut self.charged_len, self.rest.len()) - self.rest.len())
-    }
-
     fn read_values(&mut self, limit: usize) -> Result<MultiValue> {
         let mut values = MultiValue::new();
         while !self.rest.is_empty() && values.len() < limit {
@@ -101,9 +93,7 @@ impl<'a> Decoder<'a> {
     fn read_value(&mut self) -> Result<Value> {
         let mut open = SmallVec::<[OpenTable; USUAL_DEPTH]>::new();
         loop {
-            if self.charged_len - self.rest.len() >= CHECK_INTERVAL_BYTES {
-                self.charge()?;
-            }
+            charge_values(self.lua, 1)?;
             let value = match open.last() {
                 Some(last) if last.received == last.count => {
                     Value::Table(open.pop().expect("a table is open").table)
@@ -158,6 +148,7 @@ impl<'a> Decoder<'a> {
 
     fn read_string(&mut self, len: u64) -> Result<Value> {
         let bytes = self.read_bytes(len as usize)?;
+        charge_bytes(self.lua, bytes.len())?;
         self.lua.create_string(bytes).map(Value::String)
     }
 

@@ -1,7 +1,7 @@
 //! Encodes Lua values as MessagePack, each in its shortest form.
 
 use crate::libraries::call::Call;
-use crate::libraries::limits::Output;
+use crate::libraries::limits::{Output, charge_values};
 use crate::libraries::tables::indexes;
 use mlua::{Lua, LuaString, Result, Table, Value};
 
@@ -25,6 +25,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn write_value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        charge_values(self.lua, 1)?;
         match value {
             Value::Boolean(boolean) => self.output.write(&[0xc2 + u8::from(*boolean)]),
             // `mlua` presents every whole number in the range of `i64` as an integer, except for negative zero.

@@ -1,6 +1,64 @@
 //! Tests of the limits that Redis does not have.
 
 use super::{check, evaluate, new_state};
+use crate::{Failure, Host, Interpreter, Interrupt, Program};
+use wire::resp::Version;
+
+/// A host that interrupts a script at its first tick.
+struct ImpatientHost;
+
+impl Host for ImpatientHost {
+    fn call(&mut self, _: &[&[u8]], _: Version) -> Result<&[u8], Interrupt> {
+        unreachable!("the scripts call no command")
+    }
+
+    fn tick(&mut self) -> Result<(), Interrupt> {
+        Err(Interrupt)
+    }
+
+    fn is_permitted(&mut self, _: &[&[u8]]) -> Result<bool, &'static str> {
+        Ok(false)
+    }
+
+    fn log(&mut self, _: u8, _: &[u8]) {}
+
+    fn random_seed(&mut self) -> u64 {
+        0
+    }
+}
+
+#[test]
+fn host_can_interrupt_a_single_long_call() {
+    let mut interpreter = Interpreter::default();
+    for call in [
+        "cjson.encode, wide",
+        "cmsgpack.pack, wide",
+        "cjson.encode, ('x'):rep(1e5)",
+        "cjson.decode, ('[0,'):rep(900)",
+        "cjson.decode, (' '):rep(1e5)",
+        r"cmsgpack.unpack, ('\0'):rep(2000)",
+        "struct.size, ('x'):rep(2000)",
+        "struct.unpack, 's', ('x'):rep(1e5)",
+    ] {
+        let body = format!("local wide = {{}} for i = 1, 100 do wide[i] = wide end pcall({call})");
+        let script = interpreter.load_script(body.as_bytes()).unwrap();
+        let result = interpreter.run(
+            Program::Script(&script),
+            &[],
+            &[],
+            &mut ImpatientHost,
+            Version::Two,
+            100,
+            &mut Vec::new(),
+        );
+        assert!(matches!(result, Err(Failure::Interrupted { .. })), "{call}: {result:?}");
+    }
+}
+
+#[test]
+fn long_error_message_is_cut() {
+    assert_eq!(evaluate(&new_state(), "cjson.encode_keep_buffer(('x'):rep(1e5))").len(), "s:1: ".len() + 512);
+}
 
 #[test]
 fn deepest_nesting_fits_in_half_of_a_thread_stack() {
