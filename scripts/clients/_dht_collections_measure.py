@@ -26,6 +26,7 @@ from _dht_measure import CPUS, cpu_seconds, pinned, server
 # The words that add element number {n} to a collection. Texts have 20 bytes, like those of redis-benchmark.
 ADDITIONS = {
     "hash": "HSET {key} element:{n:012} value:{n:04}",
+    "hash of integers": "HSET {key} element:{n:012} {n}",
     "list": "RPUSH {key} element:{n:012}",
     "set": "SADD {key} element:{n:012}",
     "set of integers": "SADD {key} {n}",
@@ -58,7 +59,7 @@ ROWS = {
 }
 UNPIPELINED_REQUESTS_MAX = 30_000
 MEMORY_ELEMENTS = 1_000_000
-MEMORY_SIZES = [10, 100, MEMORY_ELEMENTS]
+MEMORY_SIZES = [10, 100, 400, MEMORY_ELEMENTS]
 LARGE_SET = 10_000_000
 
 
@@ -108,24 +109,27 @@ def resident_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-def bytes_per_element(program: str, is_dht: bool, kind: str, size: int) -> float:
+def bytes_per_element(program: str, is_dht: bool, requests: list[str]) -> float:
     with server(program, is_dht, True, False) as (pid, port):
         # Load padding keys first, so that the server's fixed memory costs are not counted in the measurement.
         load(port, (f"SET padding:{number} 1" for number in range(100_000)))
         time.sleep(0.2)
         before = resident_bytes(pid)
-        load(port, (addition(kind, f"key:{number // size}", number) for number in range(MEMORY_ELEMENTS)))
+        load(port, requests)
         time.sleep(1)  # Allocators return free pages with a delay.
         return (resident_bytes(pid) - before) / MEMORY_ELEMENTS
 
 
 def memory(programs: list[str]) -> None:
+    # With huge pages, resident memory grows in steps of 2 MiB, which would be an error of 2 bytes per element.
+    os.environ["MIMALLOC_ALLOW_THP"] = "0"
     print("| elements per key | " + " | ".join(f"{size:,}" for size in MEMORY_SIZES) + " |")
     print("|---|" + "--:|" * len(MEMORY_SIZES))
     for kind in ADDITIONS:
         cells = []
         for size in MEMORY_SIZES:
-            ours, *theirs = (bytes_per_element(each, each == programs[0], kind, size) for each in programs)
+            requests = [addition(kind, f"key:{number // size}", number) for number in range(MEMORY_ELEMENTS)]
+            ours, *theirs = (bytes_per_element(each, each == programs[0], requests) for each in programs)
             cells.append(f"{ours:.1f} / {min(theirs):.1f}")
         print(f"| {kind} | " + " | ".join(cells) + " |", flush=True)
 
