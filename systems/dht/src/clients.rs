@@ -10,6 +10,7 @@ mod sessions;
 mod slow_readers;
 mod streamed_reply;
 mod waiting_replies;
+mod waits;
 
 use crate::commands::server_command::ClientFilter;
 use crate::config::auth::DEFAULT;
@@ -30,6 +31,9 @@ use session::Session;
 use sessions::Sessions;
 use state::table::Object;
 use std::net::SocketAddr;
+
+/// A blocked client is paused only once it has sent this many further bytes. Until then, a disconnect is noticed at once.
+const INPUT_DURING_WAIT_MAX: usize = 1024 * 1024;
 
 /// The port that a client has connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +66,8 @@ pub(crate) struct Clients {
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
     has_idle_timer: bool,
+    /// The time for which the timer of blocked clients is set.
+    wait_timer: Option<Instant>,
     warn: Option<fn(&str)>,
 }
 
@@ -82,6 +88,7 @@ impl Clients {
             next_turn: Vec::new(),
             is_shutting_down: false,
             has_idle_timer: false,
+            wait_timer: None,
             warn: config.warn,
         }
     }
@@ -168,7 +175,9 @@ impl Clients {
             return false;
         }
         let has_to_wait = self.is_blocked(session) || session.pace.has_read_enough(input.bytes().len());
-        if has_to_wait {
+        if has_to_wait && session.wait.is_some() && input.bytes().len() < INPUT_DURING_WAIT_MAX {
+            session.has_unread = true;
+        } else if has_to_wait {
             session.pause(cx);
         }
         !has_to_wait
@@ -298,6 +307,7 @@ impl Clients {
     pub(crate) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
         session.is_read_closed = true;
+        self.cancel_wait(&mut session);
         self.release(session, cx);
         true
     }
@@ -422,6 +432,7 @@ impl Clients {
         }
         for conn in self.sessions.conns(|_| true) {
             if let Some(mut session) = self.sessions.take(conn) {
+                self.cancel_wait(&mut session);
                 session.begin_shutdown();
                 self.release(session, cx);
             }
@@ -435,6 +446,7 @@ impl Clients {
 
     pub(crate) fn report(&self, stats: &mut CoreStats) {
         stats.connections = self.sessions.len() as u64;
+        stats.blocked = self.sessions.iter().filter(|session| session.is_waiting()).count() as u64;
         stats.client_bytes = self.sessions.iter().map(|session| session.memory() as u64).sum();
     }
 }

@@ -5,6 +5,7 @@
 //! into a [`ServerCommand`](server_command::ServerCommand), which the service carries out.
 
 pub(crate) mod args;
+pub(crate) mod attempt;
 mod bitmaps;
 mod cluster;
 mod connection;
@@ -21,11 +22,14 @@ mod keys;
 mod lcs;
 mod lists;
 mod long_replies;
+mod pops;
 mod random_elements;
 pub(crate) mod request;
 mod restore;
 pub(crate) mod row;
 mod scan;
+mod score;
+pub(crate) mod scripts;
 mod server;
 pub(crate) mod server_command;
 pub(crate) mod server_replication;
@@ -33,6 +37,7 @@ mod set_options;
 mod sets;
 mod sort;
 mod sorted_sets;
+pub(crate) mod stateless;
 mod streams;
 mod strings;
 pub(crate) mod table;

@@ -7,6 +7,7 @@ pub(crate) mod memory_amount;
 pub mod nodes;
 pub(crate) mod output_limits;
 pub(crate) mod parameters;
+pub(crate) mod settings;
 
 use auth::Users;
 use eviction_policy::EvictionPolicy;

@@ -4,16 +4,24 @@
 //! Everything else is a [`transaction`]: a command or an EXEC on several cores, or a command that finds its slot locked.
 //! This layer has no access to sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
 
+pub(crate) mod blocking;
 mod durability;
 mod exec;
+mod executor;
 mod exports;
 mod forwarded;
+mod last_stop;
 mod locks;
+mod long_script;
 mod maintenance;
 mod memory;
 pub(crate) mod outbox;
 mod pipelined_writes;
 pub(crate) mod replies;
+mod route;
+mod script_control;
+mod script_host;
+mod scripts;
 mod snapshot;
 mod stops;
 mod survey;
@@ -21,8 +29,9 @@ pub(crate) mod transaction;
 
 use crate::cluster::Cluster;
 use crate::commands::request::Request;
-use crate::commands::row::{DENYOOM, Handler, WRITE};
+use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::settings::Settings;
 use crate::config::{Config, Limits};
 use crate::keyspace::Keyspace;
 use crate::keyspace::journal::Journal;
@@ -39,16 +48,18 @@ use crate::stats::core_stats::{CoreStats, StoreStats};
 use durability::HeldReplies;
 use exports::Exports;
 use locks::Locks;
+use long_script::LongScript;
 use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
 use maintenance::Maintenance;
 use memory::MemoryLimit;
 use outbox::{Outbox, Shipment};
 use pipelined_writes::PipelinedWrites;
+use scripts::Scripts;
 use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
 use survey::Surveys;
-use transaction::Transaction;
+use transaction::{Admission, Transaction};
 
 /// One core's data, and everything that executes commands on it.
 #[derive(Debug)]
@@ -56,6 +67,7 @@ pub(crate) struct Engine {
     shard: ShardInfo,
     limits: Limits,
     encoding: EncodingParameters,
+    settings: Settings,
     pub(crate) cluster: Cluster,
     /// `None` while a transaction has borrowed the store. The whole core is locked then.
     store: Option<Box<Store>>,
@@ -68,6 +80,10 @@ pub(crate) struct Engine {
     pipelined_writes: PipelinedWrites,
     /// The number of running transactions that need strict order.
     strict_transactions: usize,
+    /// Transactions that will serve waiters, and that start once this core's store is back in place.
+    wakes: Vec<Box<Transaction>>,
+    scripts: Scripts,
+    long_script: LongScript,
     pub(crate) outbox: Outbox,
     memory: MemoryLimit,
     maintenance: Maintenance,
@@ -92,6 +108,7 @@ impl Engine {
             shard,
             limits: config.limits,
             encoding: EncodingParameters::default(),
+            settings: Settings::default(),
             store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
             lent_stats: StoreStats::default(),
             cluster,
@@ -100,6 +117,9 @@ impl Engine {
             locks: Locks::default(),
             pipelined_writes: PipelinedWrites::default(),
             strict_transactions: 0,
+            wakes: Vec::new(),
+            scripts: Scripts { warn: config.warn, ..Scripts::default() },
+            long_script: LongScript::default(),
             outbox: Outbox::new(shard),
             memory: MemoryLimit::new(shard),
             maintenance: Maintenance::default(),
@@ -141,6 +161,7 @@ impl Engine {
             store.databases.track(self.limits.policy.track());
             store.hll_sparse_max = self.encoding.hll_sparse_max();
             store.stream_chunk_max = self.encoding.stream_chunk_max();
+            store.programs.interpreter.set_memory_max(self.settings.script_memory_max);
         }
     }
 
@@ -214,7 +235,7 @@ impl Engine {
         if let Err(error) = result {
             self.stats.failed(command, &error);
         }
-        self.end_execution()
+        self.end_direct_execution()
     }
 
     /// Checks that the log accepts writes and, for a write that needs memory, makes room for its bytes.
@@ -225,6 +246,14 @@ impl Engine {
             (_, Some(bytes)) if self.limits.memory_max > 0 => self.make_room(bytes() as u64),
             _ => Ok(()),
         }
+    }
+
+    /// Like [`admit_write`](Self::admit_write), for commands whose writes are not known yet.
+    fn admit(&mut self, bytes: Option<usize>) -> Admission {
+        let log = self.admit_write(None::<fn() -> usize>).err();
+        let memory =
+            if log.is_none() { self.admit_write(bytes.map(|bytes| move || bytes)).err() } else { None };
+        Admission { log, memory }
     }
 
     /// Handles a shipment. If it contains replies, they are returned so that the caller can deliver them to this core's clients.
@@ -242,13 +271,17 @@ impl Engine {
             Shipment::BeginStrictOrder(transaction) => self.begin_strict_order(transaction),
             Shipment::EndStrictOrder => self.strict_transactions -= 1,
             Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
-            Shipment::Export(..) => unreachable!("the service receives the parts of an export"),
+            Shipment::LongScript(event) => self.on_long_script_event(event),
+            Shipment::Export(..) | Shipment::Blocked(..) => {
+                unreachable!("the service receives these shipments")
+            }
         }
         None
     }
 
     /// Sends everything that was queued for sending during this turn of the event loop.
     pub(crate) fn end_turn(&mut self, cx: &mut impl DhtContext) {
+        self.start_long_script(cx);
         self.schedule_snapshot_step(cx);
         self.send_effects();
         while let Some(shipment) = self.outbox.take_own() {
@@ -284,7 +317,7 @@ impl Engine {
 
 const AT_HOME: &str = "the store is not lent while its core is unlocked";
 
-/// Calls the function of a data command. Both single requests and transactions execute their commands through this function.
+/// Calls the function of a data command. Single requests, transactions and scripts all execute their commands through this function.
 #[inline]
 fn call(
     request: &Request<'_>,
@@ -293,10 +326,7 @@ fn call(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) -> Result {
-    let (Handler::Keys(execute) | Handler::Stores(execute, _)) = request.command.handler else {
-        unreachable!("the service carries out {}", request.command.name)
-    };
     keyspace.database = request.database;
     keyspace.client = request.reply_to.conn.to_bits();
-    execute(&request.args(limits, first_key), keyspace, reply)
+    request.command.execute(&request.args(limits, first_key), keyspace, reply)
 }

@@ -5,6 +5,7 @@
 //! here requests I/O.
 
 pub(crate) mod apply;
+mod blocking;
 mod collections;
 pub(crate) mod databases;
 pub(crate) mod effect;
@@ -15,14 +16,18 @@ pub(crate) mod hashes;
 pub(crate) mod journal;
 pub(crate) mod lists;
 pub(crate) mod loan;
+pub(crate) mod programs;
 mod reclaim;
 pub(crate) mod scan;
+mod scripts;
 pub(crate) mod sets;
 pub(crate) mod snapshot;
 pub(crate) mod sorted_sets;
 pub(crate) mod store;
 pub(crate) mod streams;
 mod strings;
+mod undo;
+pub(crate) mod waiters;
 mod watches;
 
 use crate::values::ValueRef;
@@ -59,8 +64,6 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) scan_end: u16,
     /// Whether some slots belong to other nodes. This field is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
-    /// The command is part of an EXEC, where a blocking command returns at once.
-    pub(crate) is_in_exec: bool,
 }
 
 /// A key with its location in the table. The key need not exist.
@@ -94,7 +97,6 @@ impl<'a> Keyspace<'a> {
             database: 0,
             client: 0,
             scan_end: 0,
-            is_in_exec: false,
             has_other_nodes: false,
         }
     }
@@ -109,6 +111,12 @@ impl<'a> Keyspace<'a> {
         let store = self.stores.iter().position(|store| store.slots.contains(slot)).unwrap_or(0);
         let location = self.stores[store].locate(slot, name);
         Key { name, location, store: store as u16, database: self.database }
+    }
+
+    /// Whether one of the stores owns a key.
+    pub(crate) fn owns(&self, name: &[u8]) -> bool {
+        let slot = Slot::of(name);
+        self.stores.iter().any(|store| store.slots.contains(slot))
     }
 
     /// Locates a key whose slot is known, if there is only one store.
@@ -224,6 +232,7 @@ impl<'a> Keyspace<'a> {
 
     /// Stops watching a key. Returns whether it has changed or expired since the client began to watch it.
     pub(crate) fn unwatch(&mut self, key: Key<'_>) -> bool {
+        self.save(key);
         self.find(key);
         let client = self.client;
         self.store(key).watches.remove(client, key.database, key.name)
@@ -275,13 +284,20 @@ impl<'a> Keyspace<'a> {
         self.store(key).remove(key.database, key.name, place);
     }
 
-    /// Prepares a change of a key: lets snapshots copy the old value, marks the key's watches, and logs the effect. It must be called
-    /// before the table changes.
+    /// Prepares a change of a key: saves the old value for a rollback and for snapshots, marks the key's watches and waiters, and logs the
+    /// effect. It must be called before the table changes.
     #[inline]
     fn record(&mut self, key: Key<'_>, effect: &Effect<'_>) {
+        match *effect {
+            Effect::Patch { offset, bytes } if self.journal.undo.is_some() => {
+                self.save_range(key, Some(offset as usize..offset as usize + bytes.len()))
+            }
+            _ => self.save(key),
+        }
         let store = self.store(key);
         store.preserve(key.database, key.location);
         store.watches.touch(key.database, key.name);
+        store.waiters.signal(key.database, key.name);
         self.journal.begin_key(key.database, key.location.slot(), key.name);
         self.journal.record(effect);
     }

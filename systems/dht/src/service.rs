@@ -1,11 +1,13 @@
 //! The service of one core. This file receives the events and routes them.
 
+mod blocking;
 mod deliveries;
 mod dispatch;
 mod exports;
 mod framed;
 mod queries;
 mod reading;
+mod scripts;
 mod server_commands;
 mod shutdown;
 mod snapshots;
@@ -30,6 +32,7 @@ use machine::{
     TimerId,
 };
 use queries::PendingQuery;
+use scripts::ScriptBatch;
 use shutdown::Shutdown;
 use snapshots::SnapshotRequests;
 use web::HttpEvent;
@@ -48,6 +51,7 @@ pub struct Dht {
     engine: Engine,
     nodes: NodeConnections,
     queries: Slab<PendingQuery>,
+    scripts: ScriptBatch,
     snapshots: SnapshotRequests,
     exports: Exports,
     metrics_server: MetricsServer,
@@ -86,6 +90,7 @@ impl Service for Dht {
             engine: Engine::new(&config, shard, cx.seed()),
             nodes: NodeConnections::new(&config),
             queries: Slab::new(),
+            scripts: ScriptBatch::default(),
             snapshots: SnapshotRequests::default(),
             exports: Exports::default(),
             metrics_server: metrics_server::new(&config.host_names),
@@ -160,6 +165,7 @@ impl Service for Dht {
             self.read_framed_text(&mut session, input, cx);
         } else {
             self.read_resp(&mut session, input, cx);
+            self.submit_scripts_before(&mut session, None);
         }
         let unread = input.bytes().len();
         self.engine.stats.counters.bytes_in += (before - unread) as u64;
@@ -231,9 +237,16 @@ impl Service for Dht {
         self.deliver_own_shipments(cx);
     }
 
+    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
+        self.engine.advance_time(cx.wall_time());
+        self.engine.on_long_script_done(result, cx);
+        self.deliver_own_shipments(cx);
+    }
+
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
         self.deliver_own_shipments(cx);
         self.end_abandoned_watches(cx);
+        self.remove_ended_waiters(cx);
         while let Some(store) = self.engine.store_mut()
             && let Some(copy) = self.clients.take_unused_copy()
         {
@@ -276,6 +289,8 @@ impl Service for Dht {
             Some(Timer::LastSnapshot) => self.on_shutdown_deadline(cx),
             Some(Timer::ExportStep) => self.engine.on_export_timer(cx),
             Some(Timer::ExportCheck) => self.check_exports(cx),
+            Some(Timer::Waits) => self.clients.on_wait_timer(cx),
+            Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
         }
     }

@@ -108,6 +108,25 @@ impl Stats {
         self.times.count(command.parent);
     }
 
+    /// Adds the commands and errors that a long script has counted on another thread.
+    pub(crate) fn merge(&mut self, other: &CoreStats) {
+        let own = &mut self.counters;
+        for (counts, more) in [
+            (&mut own.by_command, &other.by_command),
+            (&mut own.refused, &other.refused),
+            (&mut own.failed, &other.failed),
+        ] {
+            counts.iter_mut().zip(more).for_each(|(count, more)| *count += more);
+        }
+        other.errors.iter().for_each(|(code, count)| own.count_errors(code, *count));
+    }
+
+    /// Counts a command that a script has called. Its time is attributed to the script.
+    #[inline]
+    pub(crate) fn command_called(&mut self, command: &Command) {
+        self.counters.by_command[usize::from(command.parent)] += 1;
+    }
+
     /// Counts a request that was refused before execution.
     pub(crate) fn refused(&mut self, command: Option<&Command>, error: &Error) {
         if let Some(command) = command {

@@ -28,10 +28,14 @@ pub(crate) enum Timer {
     ExportStep,
     /// Ends the exports of clients that have left or do not read.
     ExportCheck,
+    /// Ends the blocking commands whose timeouts have passed.
+    Waits,
+    /// Fires when a long script makes the server busy, and again when the script reaches its time limit.
+    LongScript,
 }
 
 impl Timer {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 14] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -44,6 +48,8 @@ impl Timer {
         Self::Survey,
         Self::ExportStep,
         Self::ExportCheck,
+        Self::Waits,
+        Self::LongScript,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -44,3 +44,14 @@ pub struct Detached {
     pub(super) expiry: Option<WallTime>,
     pub(super) usage: Usage,
 }
+
+impl Detached {
+    /// Returns the value if it is an object, so that the caller can free it in steps.
+    #[must_use]
+    pub fn into_object(self) -> Option<Box<dyn Object>> {
+        match self.content.body {
+            Body::Object(object) => Some(object),
+            Body::Bytes(_) => None,
+        }
+    }
+}

@@ -14,9 +14,11 @@ use crate::commands::server_command::{ReplyMode, SyncOptions};
 use crate::config::Limits;
 use crate::config::auth::DEFAULT;
 use crate::execution::transaction::{Queued, WatchedKeys};
+use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Context, Instant, ReplyQueue, Ticket};
+use std::sync::Arc;
 use wire::resp::{self, Reader, Version};
 
 /// One connection.
@@ -45,7 +47,7 @@ pub(crate) struct Session {
     pub(super) is_read_closed: bool,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
-    /// One of the client's transactions is running. No request is read, because it could overtake the transaction.
+    /// One of the client's transactions or blocking commands is running. No request is read, because it could overtake the running one.
     pub(crate) is_in_transaction: bool,
     /// The client's next request must not overtake a SAVE or a CONFIG SET, so none is read until all replies have arrived.
     pub(crate) is_at_barrier: bool,
@@ -60,6 +62,7 @@ pub(crate) struct Session {
     pub(crate) multi: Option<Box<Multi>>,
     pub(crate) deferred: Option<Box<Deferred>>,
     pub(crate) watched: WatchedKeys,
+    pub(super) wait: Option<Wait>,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) sync_options: SyncOptions,
     pub(crate) last_request_at: Instant,
@@ -86,6 +89,17 @@ pub(crate) struct Multi {
     pub(crate) needs_transaction: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
+}
+
+/// A blocking command that has no reply yet.
+#[derive(Debug)]
+pub(super) struct Wait {
+    pub(super) token: WaitToken,
+    /// It is `None` until the first attempt of the command has blocked.
+    pub(super) waiter: Option<Arc<Waiter>>,
+    pub(super) deadline: Option<Instant>,
+    /// This core has taken the token, because the client has gone.
+    pub(super) is_cancelled: bool,
 }
 
 /// The connection and server commands of a running EXEC.
@@ -127,6 +141,7 @@ impl Session {
             multi: None,
             deferred: None,
             watched: WatchedKeys::new(),
+            wait: None,
             reply_mode: ReplyMode::On,
             sync_options: SyncOptions::default(),
             last_request_at: info.connected_at,
@@ -277,6 +292,11 @@ impl Session {
         !self.replies.is_idle()
     }
 
+    /// Whether the client's command has blocked.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.wait.as_ref().is_some_and(|wait| wait.waiter.is_some())
+    }
+
     pub(super) fn awaits_replies(&self) -> bool {
         self.is_in_transaction || !self.replies.is_idle()
     }
@@ -341,7 +361,9 @@ impl Session {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let seconds = |since: Instant| now.since(since).as_secs();
         let last = self.last_command.map_or("NULL", |command| command.name);
-        let flags = if self.multi.is_some() { "x" } else { "N" };
+        let flags = [(self.multi.is_some(), 'x'), (self.is_waiting(), 'b')];
+        let flags: String = flags.iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+        let flags = if flags.is_empty() { "N" } else { &flags };
         let resp = match self.version() {
             Version::Two => 2,
             Version::Three => 3,

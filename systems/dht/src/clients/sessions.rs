@@ -2,8 +2,11 @@
 
 use crate::clients::session::Session;
 use crate::execution::transaction::WatchedKeys;
-use machine::ConnId;
+use crate::keyspace::waiters::Waiter;
+use machine::{ConnId, Instant};
 use state::table::Object;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The sessions of a core, indexed by [`ConnId::index`].
 #[derive(Debug, Default)]
@@ -13,6 +16,10 @@ pub(super) struct Sessions {
     waiting_bytes: usize,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
+    /// The timeouts of blocked clients.
+    pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
+    /// Waiters whose waits have ended, and which have yet to be removed from the queues of their keys.
+    pub(super) ended_waits: Vec<Arc<Waiter>>,
     /// A long reply is written from a copy of its collection. These copies are no longer needed and are waiting to be freed.
     pub(super) unused_copies: Vec<Box<dyn Object>>,
 }
@@ -62,12 +69,24 @@ impl Sessions {
     }
 
     /// Discards a session that was taken out.
-    pub(super) fn remove(&mut self, session: Box<Session>) {
+    pub(super) fn remove(&mut self, mut session: Box<Session>) {
+        self.end_wait(&mut session, false);
         self.unused_copies.extend(session.waiting.into_copies());
         if !session.watched.is_empty() {
             self.abandoned_watches.push((session.conn, session.watched));
         }
         self.len -= 1;
+    }
+
+    /// Ends the wait of a session, if it has one. The core that serves a waiter removes it from the queue of the ready key.
+    pub(super) fn end_wait(&mut self, session: &mut Session, is_served: bool) {
+        let Some(wait) = session.wait.take() else { return };
+        session.is_in_transaction = false;
+        wait.token.take();
+        if let Some(deadline) = wait.deadline {
+            self.deadlines.remove(&(deadline, session.conn));
+        }
+        self.ended_waits.extend(wait.waiter.filter(|waiter| !is_served || waiter.condition.keys.len() > 1));
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Session> {

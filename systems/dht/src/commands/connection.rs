@@ -34,7 +34,7 @@ pub(super) const FAMILY: Family = Family { group: "connection", categories: &["c
     on_server("client|setname", 3, OPEN, set_name, "Sets the name of the connection."),
     on_server("client|tracking", -3, OPEN, tracking, "Accepts only OFF, because keys are not tracked."),
     on_server("client|trackinginfo", 2, OPEN, |_| Ok(ServerCommand::TrackingInfo), "Reports that tracking is off."),
-    on_server("client|unblock", -3, ADMIN | OPEN, unblock, "Returns 0, because no command blocks."),
+    on_server("client|unblock", -3, ADMIN | OPEN, unblock, "Ends the blocking command of another client."),
     on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Ok), "Has no effect."),
     on_server("echo", 2, LOADING | STALE | FAST, |args| Ok(ServerCommand::Echo(args.at(1))), "Returns its argument."),
     on_server("hello", -1, HANDSHAKE, hello, "Selects the protocol version, and can authenticate."),
@@ -219,14 +219,13 @@ fn caching(_: Args<'_>) -> Result<ServerCommand<'_>> {
     Err(text.into())
 }
 
-/// Parses CLIENT UNBLOCK. The reply is always 0, because no command of this server blocks.
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`.
 fn unblock(args: Args<'_>) -> Result<ServerCommand<'_>> {
     args.check_subcommand_length(3, "CLIENT")?;
     if args.len() == 3 && !args.is(2, "TIMEOUT") && !args.is(2, "ERROR") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
     }
-    args.integer(1)?;
-    Ok(ServerCommand::Fixed(FixedReply::Integer(0)))
+    Ok(ServerCommand::Query(Query::Unblock { id: args.integer(1)? as u64, is_error: args.is(2, "ERROR") }))
 }
 
 /// Accepts ON or OFF, and changes nothing.

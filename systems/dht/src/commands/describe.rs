@@ -3,7 +3,7 @@
 use crate::commands::args::Args;
 use crate::commands::bitmaps;
 use crate::commands::row::{
-    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, READONLY, WRITE,
+    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, NO_MANDATORY_KEYS, READONLY, WRITE,
 };
 use crate::commands::set_options::COMPARISONS;
 use crate::commands::table::{self, subcommands, top_level};
@@ -74,6 +74,7 @@ fn info(command: &Command, into: &mut Writer<'_>) {
         (Some(first), Some(KeySpec { find: Find::Rest { step }, .. })) => {
             [first.begin.into(), -1, (*step).into()]
         }
+        (Some(KeySpec { begin, find: Find::AllButLast, .. }), _) => [(*begin).into(), -2, 1],
         _ => [0; 3],
     };
     range.into_iter().for_each(|number| into.integer(number));
@@ -109,6 +110,7 @@ fn key_specification(spec: &KeySpec, into: &mut Writer<'_>) {
         Find::One | Find::Options(_) => range(0, 1, 0),
         Find::Two => range(1, 1, 0),
         Find::Rest { step } => range(-1, step, 0),
+        Find::AllButLast => range(-2, 1, 0),
         Find::Counted { step } => {
             ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step.into())])
         }
@@ -185,7 +187,9 @@ fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result 
         return Err("ERR Invalid number of arguments specified for command".into());
     }
     match command.keys_of(words).count() {
-        0 => return Err("ERR Invalid arguments specified for command".into()),
+        0 if !command.has(NO_MANDATORY_KEYS) => {
+            return Err("ERR Invalid arguments specified for command".into());
+        }
         count => into.array(count),
     }
     for (spec, position) in

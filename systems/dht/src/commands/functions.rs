@@ -8,6 +8,8 @@ use crate::protocol::errors::{Result, shown};
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["scripting"], commands: &[
+    running("fcall", MAY_REPLICATE, ProgramName::Function, "Calls a function."),
+    running("fcall_ro", READONLY, ProgramName::Function, "Calls a function that only reads."),
     container("function", "Inspects functions."),
     on_server("function|flush", -2, WRITE | NOSCRIPT, flush, "Has no effect, because no function can be loaded."),
     on_server("function|list", -2, NOSCRIPT, list, "Returns an empty list."),

@@ -14,7 +14,7 @@ const MERGE_KEYS: &[KeySpec] =
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "hyperloglog", categories: &["hyperloglog"], commands: &[
     on_keys("pfadd", -2, WRITE | DENYOOM | FAST, INSERTS, pfadd, "Adds elements to a HyperLogLog."),
-    on_keys("pfcount", -2, READONLY | UPDATES_CACHE, &[every(1, "RW access")], pfcount, "Estimates the number of distinct elements in HyperLogLogs."),
+    on_keys("pfcount", -2, READONLY | UPDATES_CACHE | MAY_REPLICATE, &[every(1, "RW access")], pfcount, "Estimates the number of distinct elements in HyperLogLogs."),
     on_keys("pfdebug", 3, WRITE | DENYOOM | ADMIN, &[key(2, "RW access")], pfdebug, "Inspects or converts the encoding of a HyperLogLog."),
     on_keys("pfmerge", -2, WRITE | DENYOOM, MERGE_KEYS, pfmerge, "Adds the elements of HyperLogLogs to another one."),
     on_keys("pfselftest", 1, ADMIN, &[], pfselftest, "Checks the accuracy of both HyperLogLog encodings."),

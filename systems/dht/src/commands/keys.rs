@@ -34,9 +34,9 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_keys("touch", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.read(key).is_some()), "Marks keys as used."),
     on_keys("type", 2, READONLY | FAST, INSPECTS, type_of, "Returns the type of a value."),
     on_keys("unlink", -2, WRITE | FAST, &[every(1, "RM delete")], del, "Deletes keys, as DEL does."),
-    on_stores("flushall", -1, WRITE, Reach::Port, |a, k, r| flush(a, k, r, 0..DATABASES), "Deletes all keys.").in_categories(DANGEROUS).in_group("server"),
-    on_stores("flushdb", -1, WRITE, Reach::Port, |a, k, r| flush(a, k, r, k.database..k.database + 1), "Deletes all keys of the selected database.").in_categories(DANGEROUS).in_group("server"),
-    on_stores("swapdb", 3, WRITE | FAST, Reach::Node, swapdb, "Exchanges two databases.").in_categories(DANGEROUS).in_group("server"),
+    on_stores("flushall", -1, WRITE | IRREVERSIBLE, Reach::Port, |a, k, r| flush(a, k, r, 0..DATABASES), "Deletes all keys.").in_categories(DANGEROUS).in_group("server"),
+    on_stores("flushdb", -1, WRITE | IRREVERSIBLE, Reach::Port, |a, k, r| flush(a, k, r, k.database..k.database + 1), "Deletes all keys of the selected database.").in_categories(DANGEROUS).in_group("server"),
+    on_stores("swapdb", 3, WRITE | FAST | IRREVERSIBLE, Reach::Node, swapdb, "Exchanges two databases.").in_categories(DANGEROUS).in_group("server"),
 ]};
 
 const SAME_OBJECT: Error = Error::new("ERR source and destination objects are the same");

@@ -1,22 +1,32 @@
-//! The non-blocking list commands.
+//! The commands on lists.
 
 use crate::commands::args::Args;
+use crate::commands::attempt::Attempt;
 use crate::commands::long_replies::continue_later;
+use crate::commands::pops::{self, MultiPop};
 use crate::commands::row::*;
 use crate::keyspace::Keyspace;
 use crate::keyspace::lists::ListEditor;
+use crate::keyspace::waiters::Condition;
 use crate::protocol::continuation::Output;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::Type;
 use crate::values::element::Element;
 use crate::values::list::End::{self, Back, Front};
 use crate::values::list::ListRef;
 use core::ops::Range;
 
+const ENDS: &[(&str, End)] = &[("LEFT", Front), ("RIGHT", Back)];
 const MOVES: &[KeySpec] = &[key(1, "RW access delete"), key(2, "RW insert")];
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "list", categories: &["list"], commands: &[
+    blocking("blmove", 6, WRITE | DENYOOM | COPIES, MOVES, |a, k, r, t| blocking_move(a, k, r, t, end(a, 3)?, end(a, 4)?), "Like LMOVE, but waits for an element."),
+    blocking("blmpop", -5, WRITE, &[counted_at(2, "RW access delete")], blmpop, "Like LMPOP, but waits for an element."),
+    blocking("blpop", -3, WRITE, POPS_ANY, |a, k, r, t| blocking_pop(a, k, r, t, Front), "Removes and returns the first element of a list, and waits if there is none."),
+    blocking("brpop", -3, WRITE, POPS_ANY, |a, k, r, t| blocking_pop(a, k, r, t, Back), "Removes and returns the last element of a list, and waits if there is none."),
+    blocking("brpoplpush", 4, WRITE | DENYOOM | COPIES, MOVES, |a, k, r, t| blocking_move(a, k, r, t, Back, Front), "Like RPOPLPUSH, but waits for an element."),
     on_keys("lindex", 3, READONLY, READS, lindex, "Returns the element at an index."),
     on_keys("linsert", 5, WRITE | DENYOOM, INSERTS, linsert, "Inserts an element before or after another one."),
     on_keys("llen", 2, READONLY | FAST, INSPECTS, llen, "Returns the length of a list."),
@@ -37,7 +47,7 @@ pub(super) const FAMILY: Family = Family { group: "list", categories: &["list"],
 ]};
 
 fn end(args: &Args<'_>, index: usize) -> Result<End> {
-    args.choice(index, &[("LEFT", Front), ("RIGHT", Back)]).ok_or(Error::SYNTAX)
+    args.choice(index, ENDS).ok_or(Error::SYNTAX)
 }
 
 /// Converts an index to a position from the front. A negative index counts from the back.
@@ -107,26 +117,69 @@ fn pop_many(list: &mut ListEditor<'_, '_>, end: End, count: usize, reply: &mut R
     list.trim(end, count);
 }
 
+/// `BLPOP key … timeout` and BRPOP.
+fn blocking_pop(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+    end: End,
+) -> Result {
+    let last = args.len() - 1;
+    let condition = pops::condition(1..last, Type::List, args.at(last), keyspace.now_ms())?;
+    let Some(key) = attempt.source(condition, args, keyspace, reply)? else { return Ok(()) };
+    reply.array(2);
+    reply.bulk(key.name);
+    keyspace.edit_list(key, |list| {
+        write_element(list.list().peek(end), reply);
+        list.trim(end, 1);
+    })
+}
+
 /// `LMPOP numkeys key … LEFT|RIGHT [COUNT count]`.
 fn lmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let keys = 2..args.count(1, 1, "ERR numkeys should be greater than 0")?.saturating_add(2);
-    let end = end(args, keys.end)?;
-    let has_count = args.is(keys.end + 1, "COUNT") && keys.end + 2 < args.len();
-    let count =
-        if has_count { args.count(keys.end + 2, 1, "ERR count should be greater than 0")? } else { 1 };
-    if args.len() != keys.end + if has_count { 3 } else { 1 } {
-        return Err(Error::SYNTAX);
+    pop_from_first(MultiPop::parse(args, 1, ENDS)?, b"0", args, keyspace, reply, &mut Attempt::Immediate)
+}
+
+/// `BLMPOP timeout numkeys key … LEFT|RIGHT [COUNT count]`.
+fn blmpop(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+) -> Result {
+    pop_from_first(MultiPop::parse(args, 2, ENDS)?, args.at(1), args, keyspace, reply, attempt)
+}
+
+fn pop_from_first(
+    MultiPop { keys, end, count }: MultiPop<End>,
+    timeout: &[u8],
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+) -> Result {
+    let condition = pops::condition(keys, Type::List, timeout, keyspace.now_ms())?;
+    let Some(key) = attempt.source(condition, args, keyspace, reply)? else { return Ok(()) };
+    reply.array(2);
+    reply.bulk(key.name);
+    keyspace.edit_list(key, |list| pop_many(list, end, count, reply))
+}
+
+/// BLMOVE and BRPOPLPUSH, whose last word is the timeout.
+fn blocking_move(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+    from: End,
+    to: End,
+) -> Result {
+    let condition = pops::condition(1..2, Type::List, args.at(args.len() - 1), keyspace.now_ms())?;
+    match attempt.source(Condition { destination: Some(2), ..condition }, args, keyspace, reply)? {
+        Some(_) => move_element(args, keyspace, reply, from, to),
+        None => Ok(()),
     }
-    for index in keys {
-        let key = args.key(index, keyspace);
-        if keyspace.exists(key) {
-            reply.array(2);
-            reply.bulk(key.name);
-            return keyspace.edit_list(key, |list| pop_many(list, end, count, reply));
-        }
-    }
-    reply.resp().null_array();
-    Ok(())
 }
 
 fn move_element(

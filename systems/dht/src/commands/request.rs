@@ -126,6 +126,16 @@ pub(crate) fn for_each(buffer: &Buffer, mut visit: impl FnMut(&Request<'_>)) {
     }
 }
 
+/// Calls `visit` with the request at `position`, if there is one.
+pub(crate) fn with<R>(
+    buffer: &Buffer,
+    mut position: Mark,
+    visit: impl FnOnce(&Request<'_>) -> R,
+) -> Option<R> {
+    let mut words = Vec::new();
+    Decoded::next(buffer, &mut position, &mut words).map(|decoded| visit(&decoded.request(&words)))
+}
+
 /// Returns `N` bytes of a header.
 #[inline]
 pub(crate) fn field<const N: usize>(header: &[u8], start: usize) -> [u8; N] {

@@ -2,6 +2,7 @@
 //! manual.
 
 use crate::commands::args::Args;
+use crate::commands::attempt::Attempt;
 use crate::commands::server_command::ServerCommand;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::Result;
@@ -12,6 +13,7 @@ use state::Slot;
 
 /// Executes a data command. An error replaces any partial reply, but does not undo changes.
 pub(crate) type Execute = fn(&Args<'_>, &mut Keyspace<'_>, &mut Reply<'_>) -> Result;
+pub(crate) type ExecuteOrBlock = fn(&Args<'_>, &mut Keyspace<'_>, &mut Reply<'_>, &mut Attempt<'_>) -> Result;
 pub(crate) type Parse = for<'r> fn(Args<'r>) -> Result<ServerCommand<'r>>;
 
 #[derive(Clone, Copy, Debug)]
@@ -42,9 +44,21 @@ pub(crate) enum Handler {
     Keys(Execute),
     /// A data command on whole stores.
     Stores(Execute, Reach),
+    /// A data command that may wait until one of its keys changes.
+    Blocking(ExecuteOrBlock),
+    /// A command that runs a script or a function, which may use any keys.
+    Script(ProgramName),
     Server(Parse),
     /// A command such as CLIENT, which cannot be executed without a subcommand.
     Container,
+}
+
+/// How word 1 of a request identifies the program to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProgramName {
+    Body,
+    Sha,
+    Function,
 }
 
 /// The stores that a command needs.
@@ -112,6 +126,35 @@ pub(super) const fn on_keys(
     row(name, arity, flags, Handler::Keys(execute), summary).with_keys(keys)
 }
 
+/// The row of a blocking command.
+pub(super) const fn blocking(
+    name: &'static str,
+    arity: i8,
+    flags: Flags,
+    keys: &'static [KeySpec],
+    execute: ExecuteOrBlock,
+    summary: &'static str,
+) -> Command {
+    row(name, arity, flags | BLOCKING, Handler::Blocking(execute), summary).with_keys(keys)
+}
+
+/// The row of a command that runs a program. With the flag `READONLY`, the program must not write.
+pub(super) const fn running(
+    name: &'static str,
+    flags: Flags,
+    program: ProgramName,
+    summary: &'static str,
+) -> Command {
+    const READ: &[KeySpec] = &[counted_at(2, "RO access")];
+    const WRITTEN: &[KeySpec] = &[counted_at(2, "RW access update")];
+    let flags = flags | NOSCRIPT | STALE | SKIP_MONITOR | NO_MANDATORY_KEYS;
+    row(name, -3, flags, Handler::Script(program), summary).with_keys(if flags & READONLY == 0 {
+        WRITTEN
+    } else {
+        READ
+    })
+}
+
 /// The row of a data command on whole stores.
 pub(super) const fn on_stores(
     name: &'static str,
@@ -165,6 +208,36 @@ impl Command {
         self.has(WRITE | UPDATES_CACHE)
     }
 
+    /// Calls the function of a data command. A blocking command does not wait.
+    #[inline]
+    pub(crate) fn execute(
+        &self,
+        args: &Args<'_>,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result {
+        match self.handler {
+            Handler::Keys(execute) | Handler::Stores(execute, _) => execute(args, keyspace, reply),
+            Handler::Blocking(execute) => execute(args, keyspace, reply, &mut Attempt::Immediate),
+            Handler::Script(_) | Handler::Server(_) | Handler::Container => {
+                unreachable!("{} is not a data command", self.name)
+            }
+        }
+    }
+
+    /// Whether a request needs whole stores instead of individual keys.
+    pub(crate) fn needs_stores(&self, words: &[&[u8]]) -> bool {
+        match self.handler {
+            Handler::Stores(_, Reach::NodeIf(needs_stores)) => needs_stores(words),
+            handler => matches!(handler, Handler::Stores(..)),
+        }
+    }
+
+    /// Whether a request for a blocking command may have to wait. The commands on streams wait only with the option BLOCK.
+    pub(crate) fn may_block(&self, words: &[&[u8]]) -> bool {
+        self.group != "stream" || words.iter().any(|word| word.eq_ignore_ascii_case(b"BLOCK"))
+    }
+
     /// Whether a request may have this many words.
     #[inline]
     pub(crate) fn takes(&self, count: usize) -> bool {
@@ -200,43 +273,53 @@ pub(crate) const READONLY: Flags = 1 << 1;
 /// The command may need more memory, so it is refused at the memory limit.
 pub(crate) const DENYOOM: Flags = 1 << 2;
 pub(crate) const ADMIN: Flags = 1 << 3;
-pub(crate) const NOSCRIPT: Flags = 1 << 4;
-pub(crate) const BLOCKING: Flags = 1 << 5;
-pub(crate) const LOADING: Flags = 1 << 6;
-pub(crate) const STALE: Flags = 1 << 7;
-pub(crate) const SKIP_SLOWLOG: Flags = 1 << 8;
-pub(crate) const FAST: Flags = 1 << 9;
+pub(crate) const PUBSUB: Flags = 1 << 4;
+pub(crate) const NOSCRIPT: Flags = 1 << 5;
+pub(crate) const BLOCKING: Flags = 1 << 6;
+pub(crate) const LOADING: Flags = 1 << 7;
+pub(crate) const STALE: Flags = 1 << 8;
+pub(crate) const SKIP_MONITOR: Flags = 1 << 9;
+pub(crate) const SKIP_SLOWLOG: Flags = 1 << 10;
+pub(crate) const FAST: Flags = 1 << 11;
 /// A client can use the command before it has authenticated.
-pub(crate) const NO_AUTH: Flags = 1 << 10;
-pub(crate) const NO_ASYNC_LOADING: Flags = 1 << 11;
-pub(crate) const NO_MULTI: Flags = 1 << 12;
-pub(crate) const ALLOW_BUSY: Flags = 1 << 13;
+pub(crate) const NO_AUTH: Flags = 1 << 12;
+pub(crate) const NO_MANDATORY_KEYS: Flags = 1 << 13;
+pub(crate) const NO_ASYNC_LOADING: Flags = 1 << 14;
+pub(crate) const NO_MULTI: Flags = 1 << 15;
+pub(crate) const ALLOW_BUSY: Flags = 1 << 16;
 /// Only the service itself sends the command. Clients can neither use it nor see it.
-pub(crate) const INTERNAL: Flags = 1 << 14;
+pub(crate) const INTERNAL: Flags = 1 << 17;
 /// Word 2 is a field or a member of the collection that word 1 names, so it can be prefetched.
-pub(crate) const ON_FIELD: Flags = 1 << 15;
+pub(crate) const ON_FIELD: Flags = 1 << 18;
 /// The command copies elements into its reply without removing them. A short pipeline can therefore repeat the command and produce very
 /// long replies.
-pub(crate) const COPIES: Flags = 1 << 16;
+pub(crate) const COPIES: Flags = 1 << 19;
 /// The command may update a cache inside a value. Like a write, it needs exclusive locks and its change is logged. Unlike a write, it is
 /// never refused.
-pub(crate) const UPDATES_CACHE: Flags = 1 << 17;
+pub(crate) const UPDATES_CACHE: Flags = 1 << 20;
 /// With `ON_FIELD`, the last word is prefetched instead of word 2.
-pub(crate) const FIELD_IS_LAST: Flags = 1 << 18;
+pub(crate) const FIELD_IS_LAST: Flags = 1 << 21;
+/// The changes of the command cannot be rolled back. Together with a script, it is therefore executed only in a script's last attempt.
+pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
+/// The command is not a write, but Redis may replicate it. Read-only scripts cannot use it, and CLIENT PAUSE WRITE delays it.
+pub(crate) const MAY_REPLICATE: Flags = 1 << 23;
 
 /// The names of the flags in COMMAND, in the order of their bits.
-pub(super) const FLAG_NAMES: [&str; 14] = [
+pub(super) const FLAG_NAMES: [&str; 17] = [
     "write",
     "readonly",
     "denyoom",
     "admin",
+    "pubsub",
     "noscript",
     "blocking",
     "loading",
     "stale",
+    "skip_monitor",
     "skip_slowlog",
     "fast",
     "no_auth",
+    "no_mandatory_keys",
     "no_async_loading",
     "no_multi",
     "allow_busy",
@@ -260,6 +343,8 @@ pub(super) enum Find {
     Rest {
         step: u8,
     },
+    /// All remaining words except the last one are keys.
+    AllButLast,
     /// The word at `begin` is the number of keys. They follow it, one every `step` words.
     Counted {
         step: u8,
@@ -314,6 +399,10 @@ pub(super) const DELETES: &[KeySpec] = &[key(1, "RW delete")];
 pub(super) const READS_AND_UPDATES: &[KeySpec] = &[key(1, "RW access update")];
 pub(super) const READS_AND_DELETES: &[KeySpec] = &[key(1, "RW access delete")];
 
+/// The specification of commands that pop from one of several keys, and whose last word is a timeout.
+pub(super) const POPS_ANY: &[KeySpec] =
+    &[KeySpec { begin: 1, find: Find::AllButLast, usage: "RW access delete" }];
+
 impl KeySpec {
     /// Whether word 1 is a key.
     pub(crate) fn begins_with_key(&self) -> bool {
@@ -333,6 +422,7 @@ impl KeySpec {
             Find::One => (begin..begin + 1).step_by(1),
             Find::Two => (begin..begin + 2).step_by(1),
             Find::Rest { step } => (begin..words.len()).step_by(step.into()),
+            Find::AllButLast => (begin..words.len() - 1).step_by(1),
             Find::Options(options) => (options.positions)(words).step_by(1),
             Find::Counted { step } => {
                 let count = wire::resp::integer(words[begin]).and_then(|count| usize::try_from(count).ok());

@@ -47,6 +47,10 @@ pub(crate) enum ServerCommand<'r> {
         saves: Option<bool>,
     },
     Query(Query),
+    /// SCRIPT KILL or FUNCTION KILL.
+    KillScript {
+        is_function: bool,
+    },
 }
 
 /// A reply that does not depend on the state of the server.
@@ -164,6 +168,11 @@ pub enum Query {
         filter: ClientFilter,
         /// The form with only an address, which replies OK or an error instead of a count.
         is_old_form: bool,
+    },
+    /// CLIENT UNBLOCK.
+    Unblock {
+        id: u64,
+        is_error: bool,
     },
     Configure(Vec<ConfigChange>),
     /// The newest entries of the SLOWLOG, at most this many.

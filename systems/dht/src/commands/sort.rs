@@ -7,7 +7,7 @@ mod options;
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
-use crate::commands::sorted_sets::parse_score;
+use crate::commands::score::parse_score;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;

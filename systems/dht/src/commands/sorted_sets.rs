@@ -6,7 +6,6 @@ mod elements;
 mod interval;
 mod members;
 mod ranges;
-mod score;
 
 use crate::commands::row::*;
 pub(super) use add::{AddOptions, add_elements};
@@ -15,8 +14,7 @@ use algebra::{combine, store};
 use interval::By::{Member, Rank, Score};
 use interval::Order::{Ascending, Descending};
 use members::zrank;
-use ranges::{zpop, zrange};
-pub(super) use score::parse_score;
+use ranges::{bzpop, zpop, zrange};
 
 const COMBINES: &[KeySpec] = &[counted(1, "RO access")];
 const COMBINES_AND_STORES: &[KeySpec] = &[key(1, "OW update"), counted_at(2, "RO access")];
@@ -24,6 +22,11 @@ const READS_AND_STORES: &[KeySpec] = &[key(1, "OW update"), key(2, "RO access")]
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "sorted-set", categories: &["sortedset"], commands: &[
+    blocking("bzmpop", -5, WRITE, &[counted_at(2, "RW access delete")], ranges::bzmpop, "Like ZMPOP, but waits for a member."),
+    blocking("bzpopmax", -3, WRITE | FAST, POPS_ANY, |a, k, r, t| bzpop(a, k, r, t, Descending),
+        "Removes and returns the member with the highest score, and waits if there is none."),
+    blocking("bzpopmin", -3, WRITE | FAST, POPS_ANY, |a, k, r, t| bzpop(a, k, r, t, Ascending),
+        "Removes and returns the member with the lowest score, and waits if there is none."),
     on_keys("zadd", -4, WRITE | DENYOOM | FAST | ON_FIELD | FIELD_IS_LAST, UPDATES, add::zadd, "Adds members or updates their scores."),
     on_keys("zcard", 2, READONLY | FAST, INSPECTS, members::zcard, "Returns the number of members of a sorted set."),
     on_keys("zcount", 4, READONLY | FAST, READS, |a, k, r| ranges::count(a, k, r, Score), "Counts the members in a range of scores."),

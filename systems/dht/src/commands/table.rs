@@ -3,7 +3,7 @@
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec};
 use crate::commands::{
     bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys, lcs,
-    lists, restore, scan, server, sets, sort, sorted_sets, streams, strings, transactions,
+    lists, restore, scan, scripts, server, sets, sort, sorted_sets, streams, strings, transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
@@ -29,6 +29,7 @@ const FAMILIES: &[Family] = &[
     connection::FAMILY,
     cluster::FAMILY,
     server::FAMILY,
+    scripts::FAMILY,
     functions::FAMILY,
 ];
 

@@ -56,6 +56,14 @@ impl Engine {
         self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_))
     }
 
+    /// Like [`end_execution`](Self::end_execution), outside a transaction. It also serves the waiters of the keys that have changed.
+    #[inline]
+    pub(super) fn end_direct_execution(&mut self) -> bool {
+        let must_wait = self.end_execution();
+        self.serve_own_waiters();
+        must_wait
+    }
+
     /// Moves a reply for a client of this core out of `buffer`, and holds it until the log is durable. The reply extends from `start` to
     /// the end of the buffer.
     pub(crate) fn hold(&mut self, to: ReplyTo, is_write: bool, buffer: &mut Buffer, start: Mark) {
@@ -117,7 +125,7 @@ fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
             (Kind::Unblock, _) | (_, false) => {
                 replies::write(header, &mut failed, |into| held.copy(entry.start, entry.end, into));
             }
-            (Kind::Reply | Kind::BeginExec, true) => {
+            (Kind::Reply | Kind::BeginExec | Kind::EndWait, true) => {
                 let _ = replies::write(header, &mut failed, |into| {
                     Reply::write(into, header.to.format, |_| Err(error.into()))
                 });

@@ -36,7 +36,7 @@ impl Engine {
         });
         if let Err(error) = opening {
             self.stats.error(&error);
-            return self.end_execution();
+            return self.end_direct_execution();
         }
         let length_max = into.charged_len() + EXEC_REPLY_MAX;
         request::for_each(&queued.requests, |request| {
@@ -47,7 +47,7 @@ impl Engine {
             let result = execute_one(request, &self.limits, &mut keyspace, format, length_max, into);
             result.err().inspect(|error| self.stats.failed(request.command, error));
         });
-        self.end_execution()
+        self.end_direct_execution()
     }
 }
 
@@ -59,7 +59,6 @@ pub(super) fn open(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<bool> {
-    keyspace.is_in_exec = true;
     let mut is_unchanged = true;
     for (database, name) in watched {
         is_unchanged &= !keyspace.unwatch(keyspace.key(name).in_database(*database));

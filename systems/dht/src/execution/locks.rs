@@ -96,6 +96,11 @@ impl<T> Locks<T> {
         self.slots.get(slot.index()).is_some_and(|lock| lock.holders > 0)
     }
 
+    /// Whether no lock covers a slot. Unlike [`allows`](Self::allows), this ignores a pause and the locks that wait at the gate.
+    pub(super) fn is_unheld(&self, slot: Slot) -> bool {
+        self.is_free(slot, true)
+    }
+
     #[inline]
     fn is_free(&self, slot: Slot, is_exclusive: bool) -> bool {
         self.slots.get(slot.index()).is_none_or(|lock| !lock.has_queue && lock.admits(is_exclusive))
@@ -111,6 +116,19 @@ impl<T> Locks<T> {
     pub(super) fn next_granted(&mut self) -> Option<(Key, T)> {
         let key = self.granted.pop_front_if(|_| !self.is_paused)?;
         Some((key, self.locks.get_mut(key)?.waiter.take()?))
+    }
+
+    /// Removes the selected locks that wait behind the first lock at the gate, and returns their waiters.
+    pub(super) fn withdraw(&mut self, is_selected: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut withdrawn = Vec::new();
+        for key in self.gate.split_off(self.gate.len().min(1)) {
+            if self.locks.get(key).and_then(|lock| lock.waiter.as_ref()).is_some_and(&is_selected) {
+                withdrawn.extend(self.locks.remove(key).and_then(|lock| lock.waiter));
+            } else {
+                self.gate.push_back(key);
+            }
+        }
+        withdrawn
     }
 
     pub(super) fn release(&mut self, key: Key) {

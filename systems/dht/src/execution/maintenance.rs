@@ -99,5 +99,6 @@ impl Engine {
         }
         // No reply depends on these removals yet.
         self.journal.take_must_wait();
+        self.serve_own_waiters();
     }
 }

@@ -1,12 +1,15 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
+use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Release, Transaction};
 use crate::keyspace::export::{Chunk, ExportId};
+use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
-use machine::{CoreId, Parcel, ShardInfo};
+use machine::{ConnId, CoreId, Parcel, ShardInfo};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// A part of a parcel. The shipments from one core to another keep their order.
 #[derive(Debug)]
@@ -22,9 +25,21 @@ pub(crate) enum Shipment {
     BeginStrictOrder(Box<Transaction>),
     /// A transaction that needed strict order has been executed.
     EndStrictOrder,
+    /// The command of one of the receiver's clients has blocked.
+    Blocked(ConnId, Arc<Waiter>),
+    LongScript(LongScriptEvent),
     Log(LogInput),
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
+}
+
+/// A change in the state of a [script on a pool thread](super::long_script), which its core sends to all others.
+#[derive(Clone, Debug)]
+pub(crate) enum LongScriptEvent {
+    Began(Arc<ScriptControl>),
+    /// The script has run for so long that other clients get the error BUSY.
+    Busy,
+    Ended,
 }
 
 /// A core's answer about an [export](super::exports).
@@ -73,6 +88,8 @@ impl Shipment {
                 }
                 Self::Release(_)
                 | Self::EndStrictOrder
+                | Self::Blocked(..)
+                | Self::LongScript(_)
                 | Self::Export(..)
                 | Self::Log(LogInput::SnapshotPoint(_)) => 0,
             }

@@ -19,6 +19,8 @@ pub(crate) enum Kind {
     ContinueExec,
     /// The client's transaction has been executed, so its next request cannot overtake it. There are no bytes.
     Unblock,
+    /// The reply to a blocking command. It has no ticket, because the client sends nothing else meanwhile.
+    EndWait,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +77,8 @@ pub(crate) fn entries(buffer: &Buffer) -> impl Iterator<Item = Entry> {
             ticket: Ticket(u64::from_le_bytes(field(bytes, 8))),
             format: ReplyFormat::from_byte(bytes[16]),
         };
-        let kind = [Kind::Reply, Kind::BeginExec, Kind::ContinueExec, Kind::Unblock][usize::from(bytes[17])];
+        let kind = [Kind::Reply, Kind::BeginExec, Kind::ContinueExec, Kind::Unblock, Kind::EndWait]
+            [usize::from(bytes[17])];
         let start = Mark { bytes: position.bytes + HEADER, ..position };
         position = Mark {
             bytes: start.bytes + u64::from_le_bytes(field(bytes, 19)) as usize,

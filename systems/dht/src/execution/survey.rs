@@ -1,9 +1,10 @@
 //! Runs [surveys of the keys](crate::stats::key_survey) for the status page.
 
 use super::Engine;
-use crate::commands::request::Request;
+use crate::commands::request::{self, Request};
 use crate::keyspace::Keyspace;
 use crate::message::DhtContext;
+use crate::protocol::buffer::Buffer;
 use crate::stats::key_survey::{DURATION_MIN_MS, KeyReport, KeySurvey};
 use crate::timer::Timer;
 use core::time::Duration;
@@ -27,6 +28,12 @@ impl Surveys {
     pub(super) fn record(&mut self, request: &Request<'_>) {
         if let Some(survey) = &mut self.running {
             request.command.keys_of(request.words).for_each(|key| survey.record_use(request.database, key));
+        }
+    }
+
+    pub(super) fn record_all(&mut self, requests: &Buffer) {
+        if self.running.is_some() {
+            request::for_each(requests, |request| self.record(request));
         }
     }
 }

@@ -6,20 +6,22 @@
 
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
-use crate::commands::row::{DENYOOM, Flags, Handler, Reach, StoreOf, WRITE};
-use crate::config::Limits;
+use crate::commands::row::{Flags, INTERNAL};
 use crate::execution::locks::Access;
 use crate::keyspace::export::ExportId;
 use crate::keyspace::loan::Loan;
 use crate::keyspace::store::Store;
-use crate::protocol::buffer::Buffer;
+use crate::keyspace::waiters::WaitToken;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::ReplyTo;
 use machine::id::Key;
 use machine::{CoreId, Instant, ShardInfo, WallTime};
 use state::Slot;
+use std::collections::BTreeSet;
 
 /// The keys that a client watches, each with its database.
-pub(crate) type WatchedKeys = std::collections::BTreeSet<(u8, Box<[u8]>)>;
+pub(crate) type WatchedKeys = BTreeSet<(u8, Box<[u8]>)>;
 
 /// The commands that a client has queued.
 #[derive(Debug, Default)]
@@ -38,6 +40,8 @@ pub(crate) struct Transaction {
     pub(super) home: CoreId,
     /// Encoded [requests](crate::commands::request).
     pub(super) requests: Buffer,
+    /// The start of the requests that have not been executed yet.
+    pub(super) position: Mark,
     pub(super) access: Access,
     pub(super) stops: Vec<Stop>,
     /// The index of the stop that the transaction is at or travelling to.
@@ -49,6 +53,13 @@ pub(crate) struct Transaction {
     pub(super) needs_memory: bool,
     /// The transaction contains connection or server commands, so its reply is assembled on the client's core.
     pub(super) has_server_commands: bool,
+    pub(super) has_scripts: bool,
+    pub(super) scripts_may_write: bool,
+    /// The next request is executed on a pool thread.
+    pub(super) needs_thread: bool,
+    /// The digest of a script that has used an undeclared key. Each core that the transaction visits remembers it.
+    pub(super) undeclared: Option<u64>,
+    pub(super) admission: Admission,
     /// A scan continues on later cores up to this number, exclusive.
     pub(super) scan_end: u16,
     /// The latest wall-clock time among the cores that the transaction has visited.
@@ -59,8 +70,20 @@ pub(crate) struct Transaction {
 
 #[derive(Debug)]
 pub(super) enum Purpose {
-    Command(ReplyTo),
-    Exec { reply_to: ReplyTo, count: usize, watched: WatchedKeys },
+    /// One command, or consecutive scripts of one client. Each request is atomic by itself, and has its own reply.
+    Commands,
+    /// The first attempt of a blocking command.
+    Wait(WaitToken),
+    /// Serves the waiters of a key.
+    Wake {
+        database: u8,
+        key: Box<[u8]>,
+    },
+    Exec {
+        reply_to: ReplyTo,
+        count: usize,
+        watched: WatchedKeys,
+    },
     BeginSnapshot(SnapshotStart),
     BeginExport(ExportId),
 }
@@ -97,7 +120,7 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    fn new(core: CoreId) -> Self {
+    pub(super) fn new(core: CoreId) -> Self {
         Self { core, loans: Vec::new(), store: None, lock: None, lent_bytes: 0 }
     }
 
@@ -118,154 +141,110 @@ pub(crate) struct Release {
     pub(super) snapshot: Option<SnapshotStart>,
 }
 
-/// The information that is needed to compute a transaction's route.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Router<'a> {
-    pub(crate) cluster: &'a Cluster,
-    pub(crate) limits: &'a Limits,
-    pub(crate) shard: ShardInfo,
-    /// The client is connected to this core's own port.
-    pub(crate) is_at_core_port: bool,
+/// The errors that the writes of a transaction get, as determined when its execution begins.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    pub(super) log: Option<Error>,
+    /// Only writes that need memory get this error.
+    pub(super) memory: Option<Error>,
+}
+
+impl Admission {
+    pub(super) fn check(&self, needs_memory: bool) -> Result {
+        self.log.as_ref().or(self.memory.as_ref().filter(|_| needs_memory)).cloned().map_or(Ok(()), Err)
+    }
+}
+
+/// The reason why a script is rolled back and run again with the stores of all cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// The script must first be added to all stores.
+    NewScript,
+    UndeclaredKey,
+    /// The script has exceeded its budget, or needs a command that cannot be rolled back. Its last attempt runs on a pool thread.
+    OnThread,
+}
+
+/// The scripts that have used keys which they did not declare. They get all stores in their first attempt.
+///
+/// A script is identified by a digest of word 1 of its request. A wrong or missing entry costs only time.
+#[derive(Debug, Default)]
+pub(crate) struct UndeclaredKeys(BTreeSet<u64>);
+
+impl UndeclaredKeys {
+    /// The set is cleared when it has reached this size.
+    const COUNT_MAX: usize = 4096;
+
+    pub(super) fn digest(request: &Request<'_>) -> u64 {
+        twox_hash::XxHash3_64::oneshot(request.words[1])
+    }
+
+    pub(super) fn contains(&self, request: &Request<'_>) -> bool {
+        !self.0.is_empty() && self.0.contains(&Self::digest(request))
+    }
+
+    #[inline]
+    pub(super) fn learn_from(&mut self, transaction: &Transaction) {
+        let Some(digest) = transaction.undeclared else { return };
+        if self.0.len() >= Self::COUNT_MAX {
+            self.0.clear();
+        }
+        self.0.insert(digest);
+    }
 }
 
 impl Transaction {
-    fn new(purpose: Purpose, home: CoreId, access: Access) -> Box<Self> {
-        Box::new(Self {
-            purpose,
-            home,
-            requests: Buffer::default(),
-            access,
-            stops: Vec::new(),
-            next_stop: 0,
-            order: Order::Unchecked,
-            is_pipelined: false,
-            writes: false,
-            needs_memory: false,
-            has_server_commands: false,
-            scan_end: 0,
-            now: WallTime::default(),
-            saw_pending_write: false,
+    /// Whether the client's further requests must wait until this transaction has been executed. They could overtake it at a later stop or
+    /// in a script's second attempt, or depend on one of its connection commands.
+    pub(crate) fn blocks_client(&self) -> bool {
+        self.stops.len() > 1 || self.has_server_commands || self.has_scripts
+    }
+
+    /// The address of the client of a transaction that has one.
+    pub(super) fn client(&self) -> ReplyTo {
+        match self.purpose {
+            Purpose::Exec { reply_to, .. } => reply_to,
+            _ => request::with(&self.requests, Mark::default(), |request| request.reply_to)
+                .expect("there is a request"),
+        }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        self.writes || self.scripts_may_write
+    }
+
+    /// Fails if the commands outside scripts must not be executed.
+    pub(super) fn check_admission(&self) -> Result {
+        if self.writes { self.admission.check(self.needs_memory) } else { Ok(()) }
+    }
+
+    pub(super) fn has_all_stores(&self, shard: ShardInfo) -> bool {
+        self.access == Access::Store && self.stops.len() == usize::from(shard.cores)
+    }
+
+    /// Whether the transaction may change a key at its last stop. Of that core it has whole slots, and of the others only the borrowed
+    /// keys.
+    pub(super) fn holds(&self, key: &[u8], cluster: &Cluster) -> bool {
+        let slot = Slot::of(key);
+        let stop = self.stops.iter().find(|stop| stop.core == cluster.core_of(slot));
+        stop.filter(|_| cluster.is_on_this_node(slot)).is_some_and(|stop| match self.access {
+            Access::Shared => false,
+            Access::Exclusive if cluster.is_own(slot) => {
+                stop.loans.binary_search_by_key(&slot, |loan| loan.slot).is_ok()
+            }
+            Access::Exclusive => {
+                stop.loans.binary_search_by(|loan| (loan.slot, &loan.key[..]).cmp(&(slot, key))).is_ok()
+            }
+            Access::Store => true,
         })
     }
 
-    /// Returns the transaction for one data command of a client of core `home`.
-    pub(crate) fn for_command(request: &Request<'_>, home: CoreId, router: Router<'_>) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::Command(request.reply_to), home, Access::Shared);
-        request.encode(&mut transaction.requests);
-        transaction.is_pipelined = request.is_pipelined;
-        let mut loans = Vec::new();
-        transaction.add(request, &mut loans);
-        match request.command.handler {
-            Handler::Stores(_, reach) if transaction.access == Access::Store => {
-                transaction.route_to_stores(request, reach, router)
-            }
-            _ => transaction.route_to_keys(loans, router),
-        }
-        transaction
-    }
-
-    pub(crate) fn for_exec(
-        reply_to: ReplyTo,
-        Queued { requests, count, .. }: Queued,
-        watched: WatchedKeys,
-        is_pipelined: bool,
-        router: Router<'_>,
-    ) -> Box<Self> {
-        let mut loans: Vec<Loan> = watched.iter().map(|(_, key)| Loan::new(Slot::of(key), key)).collect();
-        // The watches are removed on the executing core, so they must travel there.
-        let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
-        let mut transaction =
-            Self::new(Purpose::Exec { reply_to, count, watched }, router.shard.core, access);
-        request::for_each(&requests, |request| transaction.add(request, &mut loans));
-        transaction.requests = requests;
-        transaction.is_pipelined = is_pipelined;
-        if transaction.access == Access::Store {
-            transaction.stops = router.shard.all_cores().map(Stop::new).collect();
-        } else {
-            transaction.route_to_keys(loans, router);
-        }
-        transaction
-    }
-
-    pub(super) fn for_snapshot(start: SnapshotStart, shard: ShardInfo) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::BeginSnapshot(start), shard.core, Access::Store);
-        transaction.stops = shard.all_cores().map(Stop::new).collect();
-        transaction
-    }
-
-    pub(super) fn for_export(id: ExportId, cores: impl Iterator<Item = CoreId>) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::BeginExport(id), id.home, Access::Store);
-        transaction.stops = cores.map(Stop::new).collect();
-        transaction
-    }
-
-    /// Whether the client's further requests must wait until this transaction has been executed. They could overtake it at a later stop,
-    /// or depend on one of its connection commands.
-    pub(crate) fn blocks_client(&self) -> bool {
-        self.stops.len() > 1 || self.has_server_commands
-    }
-
-    fn add(&mut self, request: &Request<'_>, loans: &mut Vec<Loan>) {
-        let command = request.command;
-        self.writes |= command.has(WRITE);
-        self.needs_memory |= command.has(DENYOOM);
-        let needs_stores = match command.handler {
-            Handler::Keys(_) => false,
-            Handler::Stores(_, Reach::NodeIf(needs_stores)) => needs_stores(request.words),
-            Handler::Stores(..) => true,
-            Handler::Server(_) | Handler::Container => {
-                self.has_server_commands = true;
-                return;
-            }
-        };
-        if needs_stores {
-            self.access = Access::Store;
-        } else {
-            self.access =
-                self.access.max(if command.may_change_keys() { Access::Exclusive } else { Access::Shared });
-            loans.extend(command.keys_of(request.words).map(|key| Loan::new(Slot::of(key), key)));
-        }
-    }
-
-    fn route_to_keys(&mut self, mut loans: Vec<Loan>, router: Router<'_>) {
-        let core_of = |loan: &Loan| router.cluster.core_of(loan.slot);
-        loans.sort_unstable_by(|one, other| {
-            (core_of(one), one.slot).cmp(&(core_of(other), other.slot)).then_with(|| one.key.cmp(&other.key))
-        });
-        loans.dedup_by(|one, other| one.key == other.key);
-        for loan in loans {
-            let core = core_of(&loan);
-            match self.stops.last_mut().filter(|stop| stop.core == core) {
-                Some(stop) => stop.loans.push(loan),
-                None => self.stops.push(Stop { loans: vec![loan], ..Stop::new(core) }),
-            }
-        }
-        if self.stops.is_empty() {
-            self.stops.push(Stop::new(router.shard.core));
-        }
-    }
-
-    fn route_to_stores(&mut self, request: &Request<'_>, reach: Reach, router: Router<'_>) {
-        let own = router.shard.core;
-        let only = match reach {
-            Reach::Node | Reach::NodeIf(_) => None,
-            _ if router.is_at_core_port => Some(own),
-            Reach::Port => None,
-            Reach::One(select) => Some(match select(&request.args(router.limits, None)) {
-                Some(StoreOf::Slot(slot)) => router.cluster.core_of(slot),
-                Some(StoreOf::Scan(core)) if core < router.shard.cores.into() => {
-                    self.scan_end = router.shard.cores;
-                    CoreId(core as u16)
-                }
-                // On this core, the command's function will report the invalid argument or find no keys.
-                Some(StoreOf::Scan(_)) | None => own,
-            }),
-        };
-        self.stops = router
-            .shard
-            .all_cores()
-            .filter(|core| only.is_none_or(|only| only == *core))
-            .map(Stop::new)
-            .collect();
+    /// Whether the transaction can end with an error for its client, and needs no clean-up on any core then.
+    pub(super) fn can_be_refused(&self) -> bool {
+        matches!(self.purpose, Purpose::Commands | Purpose::Wait(_))
+            && self.next_stop == 0
+            && self.order != Order::Strict
+            && request::with(&self.requests, Mark::default(), |request| !request.command.has(INTERNAL))
+                == Some(true)
     }
 }

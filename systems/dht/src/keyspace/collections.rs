@@ -51,6 +51,7 @@ impl Keyspace<'_> {
         edit: impl FnOnce(&mut C, &mut KeyJournal<'_>) -> R,
     ) -> Result<R> {
         let place = self.find_and_touch(key);
+        self.save(key);
         let store = &mut *self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
         let table = store.databases.table_mut(key.database);
@@ -98,6 +99,7 @@ impl Keyspace<'_> {
         };
         if journal.has_changed && journal.is_watched {
             store.watches.touch(key.database, key.name);
+            store.waiters.signal(key.database, key.name);
         }
         match place {
             // The removal is not logged. When recovery applies the logged effects, the collection becomes empty and is removed in the same

@@ -6,7 +6,11 @@
 
 use crate::config::Durability;
 use crate::keyspace::effect::{self, Effect};
+use crate::keyspace::watches::KeyWatch;
+use smallvec::SmallVec;
+use state::table::Detached;
 use state::{Entry, Slot};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
@@ -26,6 +30,33 @@ pub(crate) struct Journal {
     is_barrier: bool,
     /// Whether a command has used data that is not yet durable since the last [`take_must_wait`](Self::take_must_wait).
     must_wait: bool,
+    /// Present while changes may still be [rolled back](super::undo).
+    pub(super) undo: Option<Undo>,
+}
+
+#[derive(Debug)]
+pub(super) struct Undo {
+    pub(super) start: Position,
+    /// The changed keys, by database and name.
+    pub(super) keys: BTreeMap<(u8, SmallVec<[u8; 48]>), Saved>,
+}
+
+/// The earlier state of a changed key.
+#[derive(Debug, Default)]
+pub(super) struct Saved {
+    /// `Some(None)` means that the key did not exist, and `None` that only parts of it have been saved.
+    pub(super) entry: Option<Option<Detached>>,
+    /// The overwritten parts of a long string with their offsets, oldest first, and the string's original length.
+    pub(super) parts: Vec<(usize, Box<[u8]>)>,
+    pub(super) length: Option<usize>,
+    pub(super) watches: Vec<KeyWatch>,
+}
+
+/// A position within the current batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    bytes: usize,
+    changes: u64,
 }
 
 impl Journal {
@@ -112,6 +143,31 @@ impl Journal {
         self.changes += count.saturating_sub(1) as u64;
         self.add_barrier(None);
         self.observe_all();
+    }
+
+    pub(super) fn begin_undo(&mut self) {
+        let start = Position { bytes: self.effects.len(), changes: self.changes };
+        assert!(self.undo.replace(Undo { start, keys: BTreeMap::new() }).is_none(), "an undo is not nested");
+    }
+
+    /// Discards the effects after a position.
+    pub(super) fn rewind(&mut self, to: Position) {
+        self.effects.truncate(to.bytes);
+        self.changes = to.changes;
+        // Slots may still depend on this batch, so it must be sent even if it is now empty.
+        self.is_barrier |= !self.batch_of_slot.is_empty();
+    }
+
+    /// Returns an empty journal for commands that another thread executes while it holds all stores.
+    pub(crate) fn fork(&self) -> Self {
+        Self { is_enabled: self.is_enabled, ..Self::default() }
+    }
+
+    /// Adds the effects of a [forked](Self::fork) journal to the current batch.
+    pub(crate) fn merge(&mut self, mut fork: Self) {
+        self.effects.append(&mut fork.effects);
+        self.changes += fork.changes;
+        self.add_barrier(None);
     }
 
     /// The length of the current batch.

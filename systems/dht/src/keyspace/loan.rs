@@ -4,6 +4,7 @@
 //! stores the entries temporarily in its own tables, where they are called guests, so a command function cannot tell them from local keys.
 
 use crate::keyspace::store::Store;
+use crate::keyspace::waiters::Queue;
 use crate::keyspace::watches::KeyWatch;
 use machine::WallTime;
 use smallvec::SmallVec;
@@ -17,17 +18,24 @@ pub(crate) struct Loan {
     pub(crate) key: SmallVec<[u8; 32]>,
     entries: SmallVec<[(u8, Detached); 1]>,
     watches: Vec<KeyWatch>,
+    waiters: Option<Queue>,
 }
 
 impl Loan {
     /// Returns an empty loan for a key.
     pub(crate) fn new(slot: Slot, key: &[u8]) -> Self {
-        Self { slot, key: SmallVec::from_slice(key), entries: SmallVec::new(), watches: Vec::new() }
+        Self {
+            slot,
+            key: SmallVec::from_slice(key),
+            entries: SmallVec::new(),
+            watches: Vec::new(),
+            waiters: None,
+        }
     }
 }
 
 impl Store {
-    /// Moves a key's entries and watches into its loan. This is not a change of the data, so nothing is logged.
+    /// Moves a key's entries, watches and waiters into its loan. This is not a change of the data, so nothing is logged.
     pub(crate) fn lend(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for database in self.databases.numbers() {
@@ -37,6 +45,7 @@ impl Store {
             }
         }
         loan.watches = self.watches.take(&loan.key);
+        loan.waiters = self.waiters.take(&loan.key);
     }
 
     /// Copies a key's entries into its loan, for a command that only reads.
@@ -61,5 +70,6 @@ impl Store {
             self.attach(database, location, &loan.key, entry);
         }
         self.watches.restore(&loan.key, core::mem::take(&mut loan.watches));
+        self.waiters.restore(&loan.key, loan.waiters.take());
     }
 }

@@ -55,11 +55,17 @@ impl Keyspace<'_> {
 
     /// Removes a bounded number of expired keys. A snapshot in progress may miss these keys, which is harmless because they have expired.
     pub(super) fn expire_keys(&mut self, store: usize, database: u8) {
-        let Store { databases, field_expiries, watches, counters, garbage, .. } = &mut *self.stores[store];
+        if self.journal.undo.is_some() {
+            // These removals could not be rolled back.
+            return;
+        }
+        let Store { databases, field_expiries, watches, waiters, counters, garbage, .. } =
+            &mut *self.stores[store];
         databases.table_mut(database).take_expired(self.now, EXPIRY_ENTRIES, |slot, key, object| {
             self.journal.begin_key(database, slot, key);
             self.journal.record(&Effect::Delete);
             watches.touch(database, key);
+            waiters.signal(database, key);
             field_expiries[usize::from(database)].set(key, None);
             garbage.add(object);
             counters.expired += 1;

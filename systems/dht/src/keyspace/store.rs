@@ -5,7 +5,9 @@ use crate::config::encoding_parameters::EncodingParameters;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
+use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
+use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
 use crate::values::{self, ValueRef};
 use machine::{CoreId, Rng, Seed};
@@ -39,6 +41,8 @@ pub(crate) struct Store {
     pub(crate) databases: Databases,
     pub(super) field_expiries: [FieldExpiries; DATABASES as usize],
     pub(super) watches: Watches,
+    pub(crate) waiters: Waiters,
+    pub(crate) programs: Programs,
     /// The snapshot that is being copied, if there is one.
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
     /// The snapshots that clients are reading.
@@ -97,6 +101,8 @@ impl Store {
             databases: Databases::new(seed.stream("look-ups")),
             field_expiries: Default::default(),
             watches: Watches::default(),
+            waiters: Waiters::default(),
+            programs: Programs::default(),
             snapshot: None,
             exports: Vec::new(),
             counters: Counters::default(),
@@ -177,6 +183,7 @@ impl Store {
     pub(crate) fn flush(&mut self, database: u8) {
         let table = Arc::new(self.databases.take(database));
         self.watches.touch_all(database, |key| contains(&table, key));
+        self.waiters.signal_all(database);
         self.field_expiries[usize::from(database)] = FieldExpiries::default();
         self.snapshot.iter_mut().for_each(|snapshot| snapshot.adopt(database, &table));
         self.exports.iter_mut().for_each(|export| export.adopt(database, &table));
@@ -188,6 +195,8 @@ impl Store {
             |key: &[u8]| [one, other].iter().any(|database| contains(self.databases.table(*database), key));
         self.watches.touch_all(one, exists);
         self.watches.touch_all(other, exists);
+        self.waiters.signal_all(one);
+        self.waiters.signal_all(other);
         self.databases.swap(one, other);
         self.field_expiries.swap(usize::from(one), usize::from(other));
         self.snapshot.iter_mut().for_each(|snapshot| snapshot.swap(one, other));

@@ -113,7 +113,7 @@ impl Keyspace<'_> {
     }
 
     #[inline]
-    fn put_string(
+    pub(super) fn put_string(
         &mut self,
         key: Key<'_>,
         place: Option<Place>,

@@ -47,6 +47,17 @@ impl Watches {
             .for_each(|(_, watches)| mark(watches, database));
     }
 
+    /// Returns a copy of the watches of a key in one database.
+    pub(super) fn copy(&self, database: u8, key: &[u8]) -> Vec<KeyWatch> {
+        self.0.get(key).into_iter().flatten().filter(|watch| watch.database == database).copied().collect()
+    }
+
+    /// Replaces the watches of a key in one database with an earlier [`copy`](Self::copy).
+    pub(super) fn reset(&mut self, database: u8, key: &[u8], mut copy: Vec<KeyWatch>) {
+        copy.extend(self.take(key).into_iter().filter(|watch| watch.database != database));
+        self.restore(key, copy);
+    }
+
     /// Removes all watches of a key, so that they can travel with its value.
     pub(super) fn take(&mut self, key: &[u8]) -> Vec<KeyWatch> {
         self.0.remove(key).unwrap_or_default()

@@ -201,16 +201,18 @@ impl Loader {
     }
 
     fn call(&mut self, command: &Command, words: &[&[u8]]) -> Result<(), Failure> {
-        let (Handler::Keys(execute) | Handler::Stores(execute, _)) = command.handler else {
+        if !matches!(command.handler, Handler::Keys(_) | Handler::Stores(..) | Handler::Blocking(_)) {
             return Err(Failure::Unsupported("it is not a data command".to_owned()));
-        };
+        }
         self.remove_stale_placeholders(command, words);
         let store = self.stores.get_mut(&self.selected).expect(STORE_EXISTS);
         let mut keyspace = frozen_keyspace(store, &mut self.journal, self.now);
         let args =
             Args { words: command.own_words(words), blob: None, first_key: None, limits: &self.limits };
-        Reply::write(&mut self.replies, ReplyFormat::Silent, |reply| execute(&args, &mut keyspace, reply))
-            .map_err(|error| logged_commands::classify(&error))
+        Reply::write(&mut self.replies, ReplyFormat::Silent, |reply| {
+            command.execute(&args, &mut keyspace, reply)
+        })
+        .map_err(|error| logged_commands::classify(&error))
     }
 
     /// Removes placeholders for keys that no longer existed in Redis when it logged this command. Redis deletes an array or a vector set

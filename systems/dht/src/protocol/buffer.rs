@@ -132,6 +132,25 @@ impl Buffer {
         self.pieces(from, to, |piece| into.push(piece));
     }
 
+    /// Copies all blobs into `bytes`, and writes the rest of all long replies there.
+    #[inline]
+    pub(crate) fn make_contiguous(&mut self) {
+        if self.blobs.is_empty() {
+            return;
+        }
+        let Self { bytes, blobs, mut continuations, .. } = core::mem::take(self);
+        let mut continuations = continuations.iter_mut().peekable();
+        let mut start = 0;
+        for (index, (end, blob)) in blobs.iter().enumerate() {
+            self.bytes.extend_from_slice(&bytes[core::mem::replace(&mut start, *end)..*end]);
+            match continuations.next_if(|(marker, _)| *marker == index) {
+                Some((_, continuation)) => continuation.write_all(&mut self.bytes),
+                None => self.bytes.extend_from_slice(blob),
+            }
+        }
+        self.bytes.extend_from_slice(&bytes[start..]);
+    }
+
     /// Passes everything between two marks to `out`, in order.
     #[inline]
     pub(crate) fn pieces(&self, from: Mark, to: Mark, mut out: impl FnMut(Piece<'_>)) {

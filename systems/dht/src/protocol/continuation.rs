@@ -104,6 +104,11 @@ impl Continuation {
         (bytes, is_complete)
     }
 
+    /// Appends the whole rest of the reply.
+    pub(super) fn write_all(&mut self, into: &mut Vec<u8>) {
+        while !(self.step)(&mut *self.value, &mut Output::new(into, self.version)) {}
+    }
+
     /// Returns the copy of the collection. The caller must free the copy in steps, because the key may have been deleted, which leaves the
     /// copy as the only owner of the elements.
     pub(crate) fn into_value(self) -> Box<dyn Object> {

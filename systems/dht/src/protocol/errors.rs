@@ -37,6 +37,10 @@ impl Error {
         format!("ERR wrong number of arguments for '{command}' command").into()
     }
 
+    pub(crate) fn key_too_long(key_max: usize) -> Self {
+        format!("ERR key is too long (maximum is {key_max} bytes)").into()
+    }
+
     pub(crate) fn invalid_expiry(command: &str) -> Self {
         format!("ERR invalid expire time in '{command}' command").into()
     }

@@ -184,6 +184,11 @@ impl<'a> Reply<'a> {
         self.buffer.push_continuation(Continuation::new(value, step, self.version(), bytes));
     }
 
+    /// Returns the bytes to which a reply in RESP can be appended.
+    pub(crate) fn bytes_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.buffer.bytes
+    }
+
     /// Appends bytes that are already encoded.
     pub(crate) fn raw(&mut self, piece: Piece<'_>) {
         self.buffer.push(piece);

@@ -11,9 +11,11 @@ use machine::CoreId;
 
 impl Dht {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
-        if let Shipment::Export(id, part) = shipment {
-            return self.on_export_part(id, part, cx);
-        }
+        let shipment = match shipment {
+            Shipment::Export(id, part) => return self.on_export_part(id, part, cx),
+            Shipment::Blocked(conn, waiter) => return self.clients.on_blocked_late(conn, waiter, cx),
+            other => other,
+        };
         if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
             self.deliver(&replies, cx);
         }
@@ -65,6 +67,10 @@ impl Dht {
                     self.execute_next_deferred(session, cx);
                 }
                 self.clients.reply_from(session, replies, start, end);
+            }
+            Kind::EndWait => {
+                self.clients.reply_from(session, replies, start, end);
+                self.clients.end_wait(session, true, cx);
             }
             Kind::Unblock => {
                 session.is_in_transaction = false;

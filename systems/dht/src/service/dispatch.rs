@@ -3,7 +3,7 @@
 use super::Dht;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
-use crate::commands::row::{Command, Handler, NO_AUTH, WRITE};
+use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, WRITE};
 use crate::commands::table;
 use crate::execution::transaction::{Order, Transaction};
 use crate::message::DhtContext;
@@ -43,6 +43,13 @@ impl<'r> Parsed<'r> {
 }
 
 impl Dht {
+    /// Returns true if the next request must stay in the input for now. The session is then blocked, and the request is read again when
+    /// the session is resumed.
+    #[inline]
+    pub(super) fn must_postpone(&mut self, session: &mut Session, command: Option<&Command>) -> bool {
+        self.submit_scripts_before(session, command)
+    }
+
     #[inline]
     pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
         session.last_command = parsed.command;
@@ -91,7 +98,7 @@ impl Dht {
         }
         let key_max = self.config.limits.key_max;
         if command.keys_of(words).any(|key| key.len() > key_max) {
-            return Err(format!("ERR key is too long (maximum is {key_max} bytes)").into());
+            return Err(Error::key_too_long(key_max));
         }
         let slots: SmallVec<[Slot; 16]> = if command.has_one_key {
             smallvec![parsed.key.0]
@@ -99,6 +106,9 @@ impl Dht {
             command.keys_of(words).map(Slot::of).collect()
         };
         self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
+        if !command.has(ALLOW_BUSY) {
+            self.engine.check_busy()?;
+        }
         let request =
             Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
         session.forwarding.expect_reply_to(command);
@@ -107,13 +117,17 @@ impl Dht {
         }
         match command.handler {
             Handler::Server(_) | Handler::Container => self.execute_server_request(session, &request, cx),
+            Handler::Script(name) => self.start_script(session, request, name, &slots),
+            Handler::Blocking(_) if command.may_block(words) => {
+                self.start_blocking(session, request, &slots, cx)
+            }
             Handler::Keys(_) if slots.len() == 1 && command.keys[0].begins_with_key() => {
                 self.execute_on_key(session, request, None)
             }
-            Handler::Keys(_) if self.engine.can_execute_on(&slots) => {
+            Handler::Keys(_) | Handler::Blocking(_) if self.engine.can_execute_on(&slots) => {
                 self.execute_here(session, request, None)
             }
-            Handler::Keys(_) | Handler::Stores(..) => {
+            Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
                 let reply_to = session.reserve_reply();
                 let router = self.engine.router(session.is_at_core_port);
                 self.submit(
@@ -152,14 +166,17 @@ impl Dht {
         }
     }
 
+    /// Sends the reply that was just written, which begins at `start`, in its order. With `must_wait`, it first waits for the log.
+    pub(super) fn end_reply(&mut self, session: &mut Session, must_wait: bool, is_write: bool, start: Mark) {
+        if must_wait {
+            self.hold_reply(session, session.format(), is_write, start);
+        } else {
+            self.clients.writer.keep_order(session, start);
+        }
+    }
+
     /// Holds back the reply that was just written, which begins at `start`, until the log is durable.
-    pub(super) fn hold_reply(
-        &mut self,
-        session: &mut Session,
-        format: ReplyFormat,
-        is_write: bool,
-        start: Mark,
-    ) {
+    fn hold_reply(&mut self, session: &mut Session, format: ReplyFormat, is_write: bool, start: Mark) {
         let buffer = &mut self.clients.writer.buffer;
         session.forwarding.expect_bytes(buffer.end().bytes - start.bytes);
         self.engine.hold(session.reserve_reply_as(format), is_write, buffer, start);

@@ -80,7 +80,9 @@ impl Results {
             }
             Query::MemoryStats => info::write_memory(&self.cores, &mut reply.resp()),
             Query::ListClients(_) => reply.resp().verbatim(*b"txt", self.text.as_bytes()),
-            Query::KillClients { is_old_form: false, .. } => reply.count(self.count as usize),
+            Query::KillClients { is_old_form: false, .. } | Query::Unblock { .. } => {
+                reply.count(self.count as usize)
+            }
             Query::KillClients { .. } if self.count == 0 => return Err("ERR No such client".into()),
             Query::KillClients { .. } | Query::ResetStats | Query::Configure(_) | Query::ResetSlowlog => {
                 reply.ok()
@@ -194,6 +196,10 @@ impl Dht {
             Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),
             Query::KillClients { filter, .. } => {
                 return QueryResult::Count(self.clients.kill(filter, cx) as u64);
+            }
+            Query::Unblock { id, is_error } => {
+                let error = is_error.then(|| "UNBLOCKED client unblocked via CLIENT UNBLOCK".into());
+                return QueryResult::Count(self.clients.unblock(*id, error, cx).into());
             }
             Query::Slowlog(count) => return QueryResult::Slowlog(stats.slowlog.newest(*count as usize)),
             Query::SlowlogLen => return QueryResult::Count(stats.slowlog.events.len() as u64),

@@ -74,10 +74,13 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) {
         let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
+        let command = words.first().and_then(|name| table::find(name));
+        if self.must_postpone(session, command) {
+            return;
+        }
         self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
         let blob = consume(input, used, request.blob());
-        if let Some(name) = words.first() {
-            let command = table::find(name);
+        if !words.is_empty() {
             let key = self.locate(command, &words);
             self.dispatch(session, Parsed { command, words: &words, blob: blob.as_ref(), key }, cx);
         }
@@ -125,7 +128,10 @@ impl Dht {
         }
         let mut words = &words[..];
         for request in &batch {
-            if session.is_closing || self.clients.is_blocked(session) {
+            if session.is_closing
+                || self.clients.is_blocked(session)
+                || self.must_postpone(session, request.command)
+            {
                 break;
             }
             let own_words;

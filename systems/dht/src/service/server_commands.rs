@@ -3,19 +3,17 @@
 use super::Dht;
 use crate::clients::session::Session;
 use crate::commands::args::Args;
-use crate::commands::describe::describe;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
-use crate::commands::server_command::{
-    ClientCommand, Credentials, FixedReply, Hello, Query, ReplyMode, ServerCommand,
-};
+use crate::commands::server_command::{ClientCommand, Credentials, Hello, Query, ReplyMode, ServerCommand};
+use crate::commands::stateless::write_stateless;
 use crate::config::auth::DEFAULT;
 use crate::config::{REDIS_VERSION, parameters};
 use crate::message::DhtContext;
 use crate::protocol::errors::{Result, WRONGPASS, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
-use machine::{Piece, WallTime};
+use machine::Piece;
 use wire::resp::{Version, Writer};
 
 impl Dht {
@@ -95,25 +93,19 @@ impl Dht {
                 self.clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
                 return Ok(());
             }
-            ServerCommand::Describe(args) => {
-                let _ = self.clients.try_reply(session, |reply| describe(&args, &mut reply.resp()));
+            ServerCommand::Describe(_)
+            | ServerCommand::Ping(_)
+            | ServerCommand::Echo(_)
+            | ServerCommand::Fixed(_)
+            | ServerCommand::Help(_)
+            | ServerCommand::Time => {
+                let _ =
+                    self.clients.try_reply(session, |reply| write_stateless(&command, cx.wall_time(), reply));
                 return Ok(());
             }
-            ServerCommand::Ping(None) => return self.reply_resp(session, |writer| writer.simple("PONG")),
-            ServerCommand::Ping(Some(word)) | ServerCommand::Echo(word) => {
-                return self.reply_resp(session, |writer| writer.bulk(word));
-            }
-            ServerCommand::Fixed(reply) => {
-                return self.reply_resp(session, |writer| write_fixed(reply, writer));
-            }
-            ServerCommand::Help(lines) => {
-                return self.reply_resp(session, |writer| write_help(lines, writer));
-            }
+            ServerCommand::KillScript { is_function } => self.engine.kill_script(is_function)?,
             ServerCommand::TrackingInfo => return self.reply_resp(session, write_tracking_info),
             ServerCommand::Role => return self.reply_resp(session, write_role),
-            ServerCommand::Time => {
-                return self.reply_resp(session, |writer| write_time(cx.wall_time(), writer));
-            }
             ServerCommand::LastSave => {
                 let second = self.snapshots.info.last_second as i64;
                 return self.reply_resp(session, |writer| writer.integer(second));
@@ -233,15 +225,6 @@ const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already 
     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same \
     time";
 
-fn write_fixed(reply: FixedReply, writer: &mut Writer<'_>) {
-    match reply {
-        FixedReply::Integer(number) => writer.integer(number),
-        FixedReply::Text(text) => writer.verbatim(*b"txt", text.as_bytes()),
-        FixedReply::EmptyArray => writer.array(0),
-        FixedReply::EmptyMap => writer.map(0),
-    }
-}
-
 /// Writes the reply to CLIENT TRACKINGINFO, which always reports that tracking is off.
 fn write_tracking_info(writer: &mut Writer<'_>) {
     writer.map(3);
@@ -260,18 +243,4 @@ fn write_role(writer: &mut Writer<'_>) {
     writer.bulk(b"master");
     writer.integer(0);
     writer.array(0);
-}
-
-/// TIME: the Unix time in seconds, and the microseconds within the current second.
-fn write_time(now: WallTime, writer: &mut Writer<'_>) {
-    let micros = now.micros();
-    writer.array(2);
-    for number in [micros / 1_000_000, micros % 1_000_000] {
-        writer.bulk(itoa::Buffer::new().format(number).as_bytes());
-    }
-}
-
-fn write_help(lines: &[&str], writer: &mut Writer<'_>) {
-    writer.array(lines.len());
-    lines.iter().for_each(|line| writer.simple(line));
 }

@@ -44,6 +44,7 @@ impl Dht {
         }
         self.metrics_server.drain(cx);
         self.abort_exports(cx);
+        self.engine.end_long_scripts();
         self.clients.shut_down(cx);
     }
 

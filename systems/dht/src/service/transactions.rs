@@ -117,11 +117,8 @@ impl Dht {
         if !needs_transaction && session.watched.is_empty() && self.engine.is_unlocked() {
             let buffer = &mut self.clients.writer.buffer;
             let start = buffer.end();
-            if self.engine.execute_queued(&queued, session.format(), is_pipelined, buffer) {
-                self.hold_reply(session, session.format(), queued.flags & WRITE != 0, start);
-            } else {
-                self.clients.writer.keep_order(session, start);
-            }
+            let must_wait = self.engine.execute_queued(&queued, session.format(), is_pipelined, buffer);
+            self.end_reply(session, must_wait, queued.flags & WRITE != 0, start);
             return Ok(());
         }
         let reply_to = if deferred.is_empty() { session.reserve_reply() } else { session.reply_to() };
@@ -192,7 +189,7 @@ impl Dht {
     }
 
     /// Sends an internal command to the core that owns a key. It is executed in order with the client's other requests.
-    fn tell_owner(&mut self, command: usize, reply_to: ReplyTo, database: u8, key: &[u8]) {
+    pub(super) fn tell_owner(&mut self, command: usize, reply_to: ReplyTo, database: u8, key: &[u8]) {
         let command = &COMMANDS[command];
         self.engine.forward(&Request {
             command,

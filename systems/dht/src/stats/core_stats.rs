@@ -9,6 +9,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// The number of buckets in the histogram of log group sizes. Each covers twice the size of the previous one.
 pub(crate) const LOG_GROUPS: usize = 16;
 
+const ERROR_CODES_MAX: usize = 128;
+const ERROR_CODE_BYTES_MAX: usize = 32;
+
 /// Counters and sizes of one core.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoreStats {
@@ -20,6 +23,8 @@ pub struct CoreStats {
     /// The memory used by keys and values, in bytes.
     pub bytes: u64,
     pub connections: u64,
+    /// Clients whose command has blocked.
+    pub blocked: u64,
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,
@@ -110,11 +115,16 @@ impl CoreStats {
         }
     }
 
-    /// Counts error replies whose first word is `code`.
+    /// Counts error replies whose first word is `code`. Scripts can invent codes, so only the first `ERROR_CODES_MAX` codes are counted.
     pub(crate) fn count_errors(&mut self, code: &str, count: u64) {
+        let is_code = code.len() <= ERROR_CODE_BYTES_MAX
+            && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        let has_room = self.errors.len() < ERROR_CODES_MAX;
+        let code = if is_code { code } else { "ERR" };
         match self.errors.iter_mut().find(|(known, _)| known == code) {
             Some((_, total)) => *total += count,
-            None => self.errors.push((code.to_owned(), count)),
+            None if has_room => self.errors.push((code.to_owned(), count)),
+            None => {}
         }
     }
 

@@ -110,7 +110,7 @@ fn clients(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "connected_clients", sum(cores, |stats| stats.connections));
     line(text, "cluster_connections", 0);
     line(text, "maxclients", info.limits.clients_max);
-    line(text, "blocked_clients", 0);
+    line(text, "blocked_clients", sum(cores, |stats| stats.blocked));
     line(text, "tracking_clients", 0);
     line(text, "clients_in_timeout_table", 0);
     line(text, "idle_clients_closed", sum(cores, |stats| stats.idle_closed));

@@ -2,7 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::commands::row::{KeyOptions, KeySpec, in_options, key};
-use crate::commands::sorted_sets::parse_score;
+use crate::commands::score::parse_score;
 use crate::protocol::errors::{Error, Result};
 use crate::values::geohash::{Area, Position, Shape};
 use crate::values::sorted_set::SortedSetRef;

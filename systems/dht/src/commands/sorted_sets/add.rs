@@ -1,7 +1,7 @@
 //! ZADD and ZINCRBY.
 
-use super::score::parse_score;
 use crate::commands::args::Args;
+use crate::commands::score::parse_score;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;

@@ -1,8 +1,8 @@
 //! Unions, intersections and differences. An operand may also be a plain set, whose members all have the score 1.
 
 use super::elements::Layout;
-use super::score::parse_score;
 use crate::commands::args::Args;
+use crate::commands::score::parse_score;
 use crate::keyspace::sorted_sets::Operand;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};

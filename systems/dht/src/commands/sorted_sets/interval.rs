@@ -1,7 +1,7 @@
 //! An interval of ranks, scores or members, as a request states it, and its conversion to a range of ranks.
 
-use super::score::parse_limit;
 use crate::commands::args::Args;
+use crate::commands::score::parse_limit;
 use crate::protocol::errors::Result;
 use crate::values::sorted_set::{Element, SortedSetRef};
 use core::ops::Range;

@@ -3,12 +3,15 @@
 use super::elements::Layout;
 use super::interval::{By, Interval, Order};
 use crate::commands::args::Args;
+use crate::commands::attempt::Attempt;
 use crate::commands::long_replies::continue_later;
+use crate::commands::pops::{self, MultiPop};
 use crate::keyspace::Keyspace;
 use crate::keyspace::sorted_sets::SortedSetEditor;
 use crate::protocol::continuation::Output;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::Type;
 use crate::values::sorted_set::{SortedSet, SortedSetRef};
 use core::ops::Range;
 
@@ -179,26 +182,54 @@ pub(super) fn zpop(
     keyspace.edit_sorted_set(args.key(1, keyspace), |set| pop(set, order, count, layout, reply))
 }
 
+/// `BZPOPMIN key [key ...] timeout` and BZPOPMAX.
+pub(super) fn bzpop(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+    order: Order,
+) -> Result {
+    let last = args.len() - 1;
+    let condition = pops::condition(1..last, Type::SortedSet, args.at(last), keyspace.now_ms())?;
+    let Some(key) = attempt.source(condition, args, keyspace, reply)? else { return Ok(()) };
+    reply.array(3);
+    reply.bulk(key.name);
+    keyspace.edit_sorted_set(key, |set| {
+        let rank = order.mirror(0..1, set.as_ref().len());
+        set.as_ref().range(rank.clone()).for_each(|element| Layout::Flat.write(element, &mut reply.resp()));
+        set.remove_range(rank);
+    })
+}
+
+const ENDS: &[(&str, Order)] = &[("MIN", Order::Ascending), ("MAX", Order::Descending)];
+
 /// `ZMPOP numkeys key [key ...] MIN | MAX [COUNT count]`
 pub(super) fn zmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let keys = 2..args.count(1, 1, "ERR numkeys should be greater than 0")?.saturating_add(2);
-    let order = args
-        .choice(keys.end, &[("MIN", Order::Ascending), ("MAX", Order::Descending)])
-        .ok_or(Error::SYNTAX)?;
-    let has_count = args.is(keys.end + 1, "COUNT") && keys.end + 2 < args.len();
-    let count =
-        if has_count { args.count(keys.end + 2, 1, "ERR count should be greater than 0")? } else { 1 };
-    if args.len() != keys.end + if has_count { 3 } else { 1 } {
-        return Err(Error::SYNTAX);
-    }
-    for index in keys {
-        let key = args.key(index, keyspace);
-        if keyspace.exists(key) {
-            reply.array(2);
-            reply.bulk(key.name);
-            return keyspace.edit_sorted_set(key, |set| pop(set, order, count, Layout::Pairs, reply));
-        }
-    }
-    reply.resp().null_array();
-    Ok(())
+    pop_from_first(MultiPop::parse(args, 1, ENDS)?, b"0", args, keyspace, reply, &mut Attempt::Immediate)
+}
+
+/// `BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]`
+pub(super) fn bzmpop(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+) -> Result {
+    pop_from_first(MultiPop::parse(args, 2, ENDS)?, args.at(1), args, keyspace, reply, attempt)
+}
+
+fn pop_from_first(
+    MultiPop { keys, end, count }: MultiPop<Order>,
+    timeout: &[u8],
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+) -> Result {
+    let condition = pops::condition(keys, Type::SortedSet, timeout, keyspace.now_ms())?;
+    let Some(key) = attempt.source(condition, args, keyspace, reply)? else { return Ok(()) };
+    reply.array(2);
+    reply.bulk(key.name);
+    keyspace.edit_sorted_set(key, |set| pop(set, end, count, Layout::Pairs, reply))
 }

@@ -92,6 +92,7 @@ pub(super) fn create(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 
 pub(super) fn set_id(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let entries_read = Options::parse(args)?.entries_read;
+    keyspace.signal_waiters(args.key(1, keyspace));
     edit(args, keyspace, false, |editor| {
         existing_group(args, editor)?;
         args.check_subcommand_length(6, "XGROUP")?;
@@ -104,6 +105,7 @@ pub(super) fn set_id(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 }
 
 pub(super) fn destroy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    keyspace.signal_waiters(args.key(1, keyspace));
     edit(args, keyspace, false, |editor| {
         reply.integer(editor.remove_group(args.at(2)).is_some());
         Ok(())

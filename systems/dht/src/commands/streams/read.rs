@@ -1,7 +1,7 @@
 //! XREAD and XREADGROUP.
 //!
-//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only the last phase changes data. Blocking is not
-//! supported, but this design would allow a request that finds no entries to keep its resolved [`Source`]s and wait.
+//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only the last phase changes data. A request that
+//! blocks keeps its resolved IDs.
 
 use super::groups::note_attempt;
 use super::lag::Extent;
@@ -9,18 +9,20 @@ use super::parse::{self, is_option};
 use super::ranges::Selection;
 use super::replies::{no_key_or_group, write_array, write_entry, write_id};
 use crate::commands::args::Args;
+use crate::commands::attempt::Attempt;
 use crate::keyspace::streams::StreamEditor;
+use crate::keyspace::waiters::Condition;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::Type;
 use crate::values::stream::{Delivery, Entry, Id, Stream};
 use core::ops::Range;
+use core::time::Duration;
 use machine::Piece;
 use smallvec::SmallVec;
 use wire::resp::{Version, Writer};
 
-const CANNOT_WAIT: Error =
-    Error::new("ERR blocking is not supported yet: there are no entries to read, so try again without BLOCK");
 const NEW_NEEDS_GROUP: Error = Error::new(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
 );
@@ -47,7 +49,8 @@ pub(super) fn key_positions(words: &[&[u8]]) -> Range<usize> {
 struct Read<'r> {
     /// The maximum number of entries to return for each stream.
     count: usize,
-    may_block: bool,
+    /// The value of BLOCK in milliseconds, where 0 means no timeout.
+    block_ms: Option<u64>,
     /// The names of the group and the consumer.
     member: Option<[&'r [u8]; 2]>,
     is_no_ack: bool,
@@ -74,12 +77,11 @@ impl<'r> Read<'r> {
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             )),
         };
-        let mut read = Self { count: usize::MAX, may_block: false, member: None, is_no_ack: false };
+        let mut read = Self { count: usize::MAX, block_ms: None, member: None, is_no_ack: false };
         let mut index = 1;
         while !is_option(args, index, "STREAMS") {
             if is_option(args, index, "BLOCK") {
-                check_timeout(args, index + 1, now_ms)?;
-                read.may_block = true;
+                read.block_ms = Some(timeout_ms(args, index + 1, now_ms)?);
                 index += 2;
             } else if is_option(args, index, "COUNT") {
                 read.count = parse::unlimited_if_zero(parse::clamped_count(args, index + 1)?);
@@ -109,19 +111,45 @@ impl<'r> Read<'r> {
         Ok(read)
     }
 
-    /// Resolves all streams of the request. Fails if the request would have to wait.
-    fn sources(&self, args: &Args<'r>, keyspace: &mut Keyspace<'_>) -> Result<SmallVec<[Source<'r>; 4]>> {
+    /// Resolves the streams that this attempt may use.
+    fn sources(
+        &self,
+        args: &Args<'r>,
+        keyspace: &mut Keyspace<'_>,
+        attempt: &Attempt<'_>,
+    ) -> Result<SmallVec<[Source<'r>; 4]>> {
         let positions = key_positions(args.words);
         let mut sources = SmallVec::<[Source<'r>; 4]>::new();
-        for index in positions.clone() {
+        for index in positions.clone().filter(|index| attempt.may_use(args.at(*index))) {
             let key = args.key(index, keyspace);
             let (after, has_reply) =
                 self.resolve(key.name, keyspace.stream(key)?, args.at(index + positions.len()))?;
             sources.push(Source { key, after, has_reply });
         }
-        let must_wait =
-            self.may_block && !keyspace.is_in_exec && !sources.iter().any(|source| source.has_reply);
-        if must_wait { Err(CANNOT_WAIT) } else { Ok(sources) }
+        Ok(sources)
+    }
+
+    /// Ends an attempt that has found no entries.
+    fn block(
+        &self,
+        args: &Args<'_>,
+        sources: &[Source<'_>],
+        reply: &mut Reply<'_>,
+        attempt: &mut Attempt<'_>,
+    ) {
+        let Some(timeout_ms) = self.block_ms else { return reply.resp().null_array() };
+        let condition = Condition {
+            keys: key_positions(args.words),
+            destination: None,
+            // A consumer also gets an error when its stream is deleted.
+            wanted: self.member.is_none().then_some(Type::Stream),
+            timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
+        };
+        let resolved =
+            sources.iter().filter(|_| self.member.is_none() && matches!(attempt, Attempt::First(_)));
+        let ids =
+            resolved.map(|source| format!("{}-{}", source.after.ms, source.after.seq).into_bytes()).collect();
+        attempt.block(condition, ids, reply);
     }
 
     /// Returns the ID that a word stands for, and whether the stream will appear in the reply.
@@ -221,13 +249,14 @@ impl<'r> Read<'r> {
     }
 }
 
-fn check_timeout(args: &Args<'_>, index: usize, now_ms: i64) -> Result {
+fn timeout_ms(args: &Args<'_>, index: usize, now_ms: i64) -> Result<u64> {
     match args.integer(index) {
         Err(_) => Err("ERR timeout is not an integer or out of range".into()),
         Ok(..0) => Err("ERR timeout is negative".into()),
-        Ok(timeout_ms) => {
-            now_ms.checked_add(timeout_ms).map(drop).ok_or("ERR timeout is out of range".into())
-        }
+        Ok(timeout_ms) => now_ms
+            .checked_add(timeout_ms)
+            .map(|_| timeout_ms as u64)
+            .ok_or("ERR timeout is out of range".into()),
     }
 }
 
@@ -266,9 +295,18 @@ fn write_entries<'a>(
     has_entries
 }
 
-pub(super) fn xread(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+pub(super) fn xread(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+) -> Result {
     let read = Read::parse(args, false, keyspace.now_ms())?;
-    let mut sources = read.sources(args, keyspace)?;
+    let mut sources = read.sources(args, keyspace, attempt)?;
+    if !(sources.iter().any(|source| source.has_reply) && attempt.claim()) {
+        read.block(args, &sources, reply, attempt);
+        return Ok(());
+    }
     sources.retain(|source| source.has_reply);
     write_header(sources.len(), reply);
     for Source { key, after, .. } in sources {
@@ -280,13 +318,24 @@ pub(super) fn xread(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     Ok(())
 }
 
-pub(super) fn xreadgroup(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+pub(super) fn xreadgroup(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    attempt: &mut Attempt<'_>,
+) -> Result {
     let read = Read::parse(args, true, keyspace.now_ms())?;
     let member = read.member.expect("the parser requires GROUP");
+    let sources = read.sources(args, keyspace, attempt)?;
+    let is_claimed = sources.iter().any(|source| source.has_reply) && attempt.claim();
+    // Only the first attempt creates the consumer without delivering anything.
+    if !is_claimed && matches!(attempt, Attempt::Wake { .. }) {
+        return Ok(());
+    }
     // The number of streams comes first in the reply, and is known only at the end.
     let mut body = Vec::new();
     let mut count = 0;
-    for source in read.sources(args, keyspace)? {
+    for source in sources {
         if body.len() > args.limits.reply_max {
             // The entries in `body` are already recorded as delivered, so the request must not fail. The other streams are left unread.
             break;
@@ -298,14 +347,17 @@ pub(super) fn xreadgroup(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
             &mut Writer::new(&mut body, reply.version()),
         )?);
     }
-    write_header(count, reply);
-    reply.raw(Piece::Bytes(&body));
+    if count == 0 {
+        read.block(args, &[], reply, attempt);
+    } else {
+        write_header(count, reply);
+        reply.raw(Piece::Bytes(&body));
+    }
     Ok(())
 }
 
 fn write_header(streams: usize, reply: &mut Reply<'_>) {
     match reply.version() {
-        _ if streams == 0 => reply.resp().null_array(),
         Version::Two => reply.array(streams),
         Version::Three => reply.resp().map(streams),
     }

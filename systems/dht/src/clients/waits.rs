@@ -1,0 +1,121 @@
+//! Clients whose blocking command is waiting: timeouts, disconnects and CLIENT UNBLOCK.
+//!
+//! A waiting client has no place reserved among its replies, so that push messages still reach it.
+
+use super::Clients;
+use crate::clients::session::{Session, Wait};
+use crate::keyspace::waiters::{WaitToken, Waiter};
+use crate::protocol::errors::Error;
+use crate::timer::Timer;
+use machine::{ConnId, Context};
+use std::sync::Arc;
+
+/// The maximum number of timeouts that are handled in one event.
+const TIMEOUTS_PER_EVENT: usize = 1024;
+
+impl Clients {
+    /// Records that a client's blocking command is being executed. No further request is read until it has a reply.
+    pub(crate) fn begin_wait(&mut self, session: &mut Session, token: WaitToken) {
+        session.is_in_transaction = true;
+        session.wait = Some(Wait { token, waiter: None, deadline: None, is_cancelled: false });
+        if session.is_read_closed || self.is_shutting_down {
+            self.cancel_wait(session);
+        }
+    }
+
+    /// Records that the command of a client has blocked.
+    pub(crate) fn on_blocked(&mut self, session: &mut Session, waiter: Arc<Waiter>, cx: &mut impl Context) {
+        let wait = session.wait.as_mut().expect("a command blocks before its reply arrives");
+        wait.deadline = waiter.condition.timeout.and_then(|timeout| {
+            let nanos = cx.now().nanos().checked_add(timeout.as_nanos().try_into().ok()?)?;
+            Some(machine::Instant::from_nanos(nanos))
+        });
+        wait.waiter = Some(waiter);
+        if let Some(deadline) = wait.deadline {
+            self.sessions.deadlines.insert((deadline, session.conn));
+            if self.wait_timer.is_none_or(|due| deadline < due) {
+                self.wait_timer = Some(deadline);
+                cx.set_timer_at(Timer::Waits.id(), deadline);
+            }
+        }
+        self.close_if_cancelled(session);
+    }
+
+    /// Like [`on_blocked`](Self::on_blocked), for a command that has blocked in a later event.
+    pub(crate) fn on_blocked_late(&mut self, conn: ConnId, waiter: Arc<Waiter>, cx: &mut impl Context) {
+        let Some(mut session) = self.sessions.take(conn) else {
+            return self.sessions.ended_waits.push(waiter);
+        };
+        self.on_blocked(&mut session, waiter, cx);
+        self.release(session, cx);
+    }
+
+    /// Lets a client continue after the reply to its blocking command has been written.
+    pub(crate) fn end_wait(&mut self, session: &mut Session, is_served: bool, cx: &mut impl Context) {
+        self.sessions.end_wait(session, is_served);
+        // Input that arrived during the wait is delivered again only after a pause.
+        if session.has_unread {
+            session.pause(cx);
+        }
+    }
+
+    /// Makes sure that nothing more is consumed for a client that has gone or is about to be closed. As in Redis, a client that has only
+    /// shut down its write side counts as gone.
+    pub(super) fn cancel_wait(&mut self, session: &mut Session) {
+        if let Some(wait) = &mut session.wait {
+            wait.is_cancelled |= wait.token.take();
+            self.close_if_cancelled(session);
+        }
+    }
+
+    fn close_if_cancelled(&mut self, session: &mut Session) {
+        if session.wait.as_ref().is_some_and(|wait| wait.is_cancelled && wait.waiter.is_some()) {
+            self.sessions.end_wait(session, false);
+            (session.is_closing, session.has_unread) = (true, false);
+        }
+    }
+
+    /// Ends the wait of a blocked client with a null reply or an error. Returns false if the client is not blocked, or is being served.
+    fn interrupt_wait(&mut self, conn: ConnId, error: Option<Error>, cx: &mut impl Context) -> bool {
+        let Some(mut session) = self.sessions.take(conn) else { return false };
+        let is_ended = session.wait.as_ref().is_some_and(|wait| wait.waiter.is_some() && wait.token.take());
+        if is_ended {
+            let _ = self.try_reply(&mut session, |reply| {
+                reply.resp().null_array();
+                error.map_or(Ok(()), Err)
+            });
+            self.end_wait(&mut session, false, cx);
+        }
+        self.release(session, cx);
+        is_ended
+    }
+
+    /// Executes CLIENT UNBLOCK. Returns whether the client was connected to this core and blocked.
+    pub(crate) fn unblock(&mut self, id: u64, error: Option<Error>, cx: &mut impl Context) -> bool {
+        let conn = self
+            .sessions
+            .iter()
+            .find(|session| session.wait.is_some() && session.info.id == id)
+            .map(|session| session.conn);
+        conn.is_some_and(|conn| self.interrupt_wait(conn, error, cx))
+    }
+
+    pub(crate) fn on_wait_timer(&mut self, cx: &mut impl Context) {
+        for _ in 0..TIMEOUTS_PER_EVENT {
+            let Some(&(deadline, conn)) = self.sessions.deadlines.first().filter(|(due, _)| *due <= cx.now())
+            else {
+                break;
+            };
+            self.sessions.deadlines.remove(&(deadline, conn));
+            self.interrupt_wait(conn, None, cx);
+        }
+        self.wait_timer = self.sessions.deadlines.first().map(|(due, _)| *due);
+        cx.set_timer_at(Timer::Waits.id(), self.wait_timer);
+    }
+
+    /// Returns a waiter whose wait has ended, and which is still in the queues of its keys.
+    #[inline]
+    pub(crate) fn take_ended_wait(&mut self) -> Option<Arc<Waiter>> {
+        self.sessions.ended_waits.pop()
+    }
+}

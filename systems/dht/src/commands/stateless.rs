@@ -1,0 +1,49 @@
+//! Replies to the server commands that need no state of a connection or of the server. Scripts can use these commands too.
+
+use crate::commands::describe::describe;
+use crate::commands::server_command::{FixedReply, ServerCommand};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use machine::WallTime;
+use wire::resp::Writer;
+
+pub(crate) const NOT_FROM_SCRIPT: Error = Error::new("ERR This Redis command is not allowed from script");
+
+/// Writes the reply to a stateless command. Any other command fails with [`NOT_FROM_SCRIPT`].
+pub(crate) fn write_stateless(command: &ServerCommand<'_>, now: WallTime, reply: &mut Reply<'_>) -> Result {
+    let writer = &mut reply.resp();
+    match command {
+        ServerCommand::Ok => writer.ok(),
+        ServerCommand::Ping(None) => writer.simple("PONG"),
+        ServerCommand::Ping(Some(word)) | ServerCommand::Echo(word) => writer.bulk(word),
+        ServerCommand::Fixed(fixed) => write_fixed(*fixed, writer),
+        ServerCommand::Help(lines) => write_help(lines, writer),
+        ServerCommand::Time => write_time(now, writer),
+        ServerCommand::Describe(args) => describe(args, writer)?,
+        _ => return Err(NOT_FROM_SCRIPT),
+    }
+    Ok(())
+}
+
+fn write_fixed(reply: FixedReply, writer: &mut Writer<'_>) {
+    match reply {
+        FixedReply::Integer(number) => writer.integer(number),
+        FixedReply::Text(text) => writer.verbatim(*b"txt", text.as_bytes()),
+        FixedReply::EmptyArray => writer.array(0),
+        FixedReply::EmptyMap => writer.map(0),
+    }
+}
+
+/// TIME: the Unix time in seconds, and the microseconds within the current second.
+fn write_time(now: WallTime, writer: &mut Writer<'_>) {
+    let micros = now.micros();
+    writer.array(2);
+    for number in [micros / 1_000_000, micros % 1_000_000] {
+        writer.bulk(itoa::Buffer::new().format(number).as_bytes());
+    }
+}
+
+fn write_help(lines: &[&str], writer: &mut Writer<'_>) {
+    writer.array(lines.len());
+    lines.iter().for_each(|line| writer.simple(line));
+}

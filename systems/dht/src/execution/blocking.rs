@@ -1,0 +1,217 @@
+//! Executes blocking commands, and serves their [waiters](crate::keyspace::waiters).
+//!
+//! Waiters are served right after the command that has made their key ready, before any other command can see the key. The exception is a
+//! waiter that needs a key of another core, such as the destination of BLMOVE. A transaction then fetches that key, and the waiters behind
+//! it keep their places.
+
+use super::Engine;
+use crate::commands::attempt::{Attempt, Blocked};
+use crate::commands::request::{self, Request};
+use crate::commands::row::{DENYOOM, Handler, WRITE};
+use crate::config::Limits;
+use crate::execution::outbox::Shipment;
+use crate::execution::replies::{self, Header, Kind};
+use crate::execution::transaction::Transaction;
+use crate::keyspace::Keyspace;
+use crate::keyspace::store::Store;
+use crate::keyspace::waiters::{WaitToken, Waiter};
+use crate::protocol::buffer::Buffer;
+use crate::protocol::errors::Result;
+use crate::protocol::reply::Reply;
+use machine::CoreId;
+use smallvec::SmallVec;
+use state::Slot;
+use std::sync::Arc;
+
+/// The result of the first attempt of a blocking command.
+#[derive(Debug)]
+pub(crate) enum FirstAttempt {
+    Replied { must_wait: bool },
+    Blocked(Arc<Waiter>),
+}
+
+/// The result of a later attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wake {
+    Served,
+    NotServed,
+    /// A transaction will continue with this waiter.
+    Deferred,
+}
+
+impl Engine {
+    /// Executes a blocking command of this core's client, whose keys are here and not locked. Appends the reply unless the command blocks.
+    pub(crate) fn execute_blocking(&mut self, request: &Request<'_>, into: &mut Buffer) -> FirstAttempt {
+        self.surveys.record(request);
+        let mut admission = Ok(());
+        if request.command.has(WRITE) {
+            if request.is_pipelined {
+                self.pipelined_writes.record_keys(request);
+            }
+            admission = self.admit_write(request.command.has(DENYOOM).then_some(|| request.bytes()));
+        }
+        let mut store = self.store.take();
+        let waiter =
+            self.attempt_first(request, admission, (self.shard.core, None), store.as_mut_slice(), into);
+        self.store = store;
+        let must_wait = self.end_direct_execution();
+        waiter.map_or(FirstAttempt::Replied { must_wait }, FirstAttempt::Blocked)
+    }
+
+    /// Executes the blocking command of a transaction at its last stop.
+    pub(super) fn begin_wait(
+        &mut self,
+        transaction: &Transaction,
+        token: &WaitToken,
+        stores: &mut [Box<Store>],
+    ) {
+        let home = transaction.home;
+        let mut buffer = core::mem::take(self.outbox.replies(home));
+        let start = buffer.end();
+        request::for_each(&transaction.requests, |request| {
+            self.stats.work_for_core(request, home);
+            let header = Header { to: request.reply_to, kind: Kind::EndWait, is_write: transaction.writes };
+            let waiter = replies::write(header, &mut buffer, |into| {
+                self.attempt_first(request, transaction.check_admission(), (home, Some(token)), stores, into)
+            });
+            if let Some(waiter) = waiter {
+                buffer.truncate(start);
+                self.outbox.ship(home, Shipment::Blocked(request.reply_to.conn, waiter));
+            }
+        });
+        self.send_replies(transaction, buffer, start);
+    }
+
+    /// Returns the new waiter if the command has blocked.
+    fn attempt_first(
+        &mut self,
+        request: &Request<'_>,
+        admission: Result,
+        (home, token): (CoreId, Option<&WaitToken>),
+        stores: &mut [Box<Store>],
+        into: &mut Buffer,
+    ) -> Option<Arc<Waiter>> {
+        let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
+        let mut blocked = None;
+        let result = Reply::write(into, request.reply_to.format, |reply| {
+            admission?;
+            attempt(request, &self.limits, &mut keyspace, reply, Attempt::First(&mut blocked))
+        });
+        result.err().inspect(|error| self.stats.failed(request.command, error));
+        let Blocked { condition, last_words } = blocked?;
+        let kept = &request.words[..request.words.len() - last_words.len()];
+        let words: SmallVec<[&[u8]; 8]> =
+            kept.iter().copied().chain(last_words.iter().map(Vec::as_slice)).collect();
+        let mut encoded = Buffer::default();
+        encoded.bytes.reserve_exact(64 + request.bytes());
+        Request { words: &words, blob: None, ..*request }.encode(&mut encoded);
+        let token = token.cloned().unwrap_or_default();
+        let waiter =
+            Arc::new(Waiter { request: encoded, database: request.database, home, condition, token });
+        for name in &words[waiter.condition.keys.clone()] {
+            keyspace.add_waiter(keyspace.key(name), waiter.clone());
+        }
+        Some(waiter)
+    }
+
+    /// Serves the waiters of this core's ready keys outside a transaction.
+    #[inline]
+    pub(super) fn serve_own_waiters(&mut self) {
+        if self.store.as_ref().is_some_and(|store| store.waiters.has_ready_keys()) {
+            self.serve_from_own_store();
+        }
+    }
+
+    #[inline(never)]
+    fn serve_from_own_store(&mut self) {
+        let mut store = self.store.take();
+        self.serve_waiters(store.as_mut_slice(), None);
+        self.store = store;
+        // These transactions lock their keys before the next command can take an element.
+        for wake in core::mem::take(&mut self.wakes) {
+            self.submit(wake);
+        }
+    }
+
+    /// Serves the waiters of all ready keys. `holder` is the transaction that has collected the stores. The caller must then start the
+    /// transactions in `wakes`.
+    pub(super) fn serve_waiters(&mut self, stores: &mut [Box<Store>], holder: Option<&Transaction>) {
+        while let Some((database, name)) = Keyspace::new(stores, &mut self.journal, self.now).take_ready_key()
+        {
+            let key = Keyspace::new(stores, &mut self.journal, self.now).key(&name).in_database(database);
+            let (mut position, mut served) = (0, 0);
+            while let Some(waiter) =
+                Keyspace::new(stores, &mut self.journal, self.now).next_waiter(key, &mut position)
+            {
+                let mut outcome = Wake::NotServed;
+                request::for_each(&waiter.request, |request| {
+                    outcome = self.wake(&waiter, request, &name, stores, holder)
+                });
+                served += usize::from(outcome == Wake::Served);
+                if outcome == Wake::Deferred {
+                    break;
+                }
+            }
+            Keyspace::new(stores, &mut self.journal, self.now).remove_ended_waiters(key, served);
+            // No reply depends on the keys that were only examined.
+            self.journal.take_must_wait();
+        }
+    }
+
+    /// Executes the request of a waiter again, because the key `name` is ready.
+    fn wake(
+        &mut self,
+        waiter: &Waiter,
+        request: &Request<'_>,
+        name: &[u8],
+        stores: &mut [Box<Store>],
+        holder: Option<&Transaction>,
+    ) -> Wake {
+        let is_usable = |key: &[u8]| {
+            let slot = Slot::of(key);
+            (self.cluster.is_own(slot) && self.locks.is_unheld(slot))
+                || holder.is_some_and(|holder| holder.holds(key, &self.cluster))
+        };
+        let destination = waiter.condition.destination.map(|index| request.words[index]);
+        if !is_usable(name) || !destination.is_none_or(is_usable) {
+            self.wakes.push(Transaction::for_wake(waiter.database, name, destination, self.router(false)));
+            return Wake::Deferred;
+        }
+        let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
+        let mut is_claimed = false;
+        let wake = Attempt::Wake { token: &waiter.token, is_usable: &is_usable, is_claimed: &mut is_claimed };
+        let header =
+            Header { to: request.reply_to, kind: Kind::EndWait, is_write: request.command.has(WRITE) };
+        let mut buffer = core::mem::take(self.outbox.replies(waiter.home));
+        let start = buffer.end();
+        let result = replies::write(header, &mut buffer, |into| {
+            Reply::write(into, header.to.format, |reply| {
+                attempt(request, &self.limits, &mut keyspace, reply, wake)
+            })
+        });
+        let is_served = is_claimed || (result.is_err() && waiter.token.take());
+        if !is_served {
+            buffer.truncate(start);
+        } else if self.end_execution() {
+            self.hold_entries(waiter.home, &mut buffer, start);
+        }
+        self.outbox.add_replies(waiter.home, buffer);
+        result.err().filter(|_| is_served).inspect(|error| self.stats.failed(request.command, error));
+        if is_served { Wake::Served } else { Wake::NotServed }
+    }
+}
+
+fn attempt(
+    request: &Request<'_>,
+    limits: &Limits,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    mut attempt: Attempt<'_>,
+) -> Result {
+    let Handler::Blocking(execute) = request.command.handler else {
+        unreachable!("only blocking commands wait")
+    };
+    keyspace.database = request.database;
+    keyspace.client = request.reply_to.conn.to_bits();
+    execute(&request.args(limits, None), keyspace, reply, &mut attempt)
+}

@@ -1,0 +1,155 @@
+//! The last stop of a [transaction](crate::execution::transaction), which executes its requests and returns the borrowed keys.
+
+use super::{AT_HOME, Engine};
+use crate::execution::executor::{Executor, Interrupted};
+use crate::execution::locks::Access;
+use crate::execution::outbox::Shipment;
+use crate::execution::replies::{self, Header, Kind};
+use crate::execution::script_host::{BUDGET, Environment};
+use crate::execution::transaction::{Order, Purpose, Release, Retry, Transaction};
+use crate::keyspace::Keyspace;
+use crate::keyspace::store::Store;
+use crate::protocol::buffer::{Buffer, Mark};
+
+/// A transaction at its last stop, with the stores that it uses. This core's store is the last one, and holds the borrowed keys.
+#[derive(Debug)]
+pub(super) struct Collected {
+    pub(super) transaction: Box<Transaction>,
+    pub(super) stores: Vec<Box<Store>>,
+    /// The journal's change counter before the execution.
+    pub(super) changes: u64,
+}
+
+impl Engine {
+    /// Executes a transaction at its last stop, and releases all its stops.
+    pub(super) fn finish(&mut self, mut transaction: Box<Transaction>) {
+        self.advance_time(transaction.now);
+        // Evict before the borrowed keys are inserted into this core's store, because eviction must never choose one of them.
+        if transaction.may_write() {
+            let needs_memory = transaction.needs_memory || transaction.has_scripts;
+            transaction.admission = self.admit(needs_memory.then(|| transaction.requests.len()));
+        }
+        let mut stores: Vec<Box<Store>> =
+            transaction.stops.iter_mut().filter_map(|stop| stop.store.take()).collect();
+        let mut own = self.store.take().expect(AT_HOME);
+        let (_, earlier) = transaction.stops.split_last_mut().expect("a transaction has a stop");
+        earlier.iter_mut().flat_map(|stop| &mut stop.loans).for_each(|loan| own.accept(loan));
+        stores.push(own);
+        self.surveys.record_all(&transaction.requests);
+        let mut collected = Collected { transaction, stores, changes: self.journal.changes };
+        let Collected { transaction, stores, .. } = &mut collected;
+        match &transaction.purpose {
+            Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, *start),
+            Purpose::BeginExport(id) => self.begin_export_on(stores, *id),
+            Purpose::Wait(token) => self.begin_wait(transaction, token, stores),
+            Purpose::Wake { database, key } => {
+                let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
+                keyspace.signal_waiters(keyspace.key(key).in_database(*database));
+            }
+            Purpose::Commands | Purpose::Exec { .. } if transaction.needs_thread => {
+                return self.move_to_thread(collected);
+            }
+            Purpose::Commands | Purpose::Exec { .. } => return self.execute_rest(collected, true),
+        }
+        self.conclude(collected, None);
+    }
+
+    /// Executes the units of a transaction from its position on. `is_first` is false if the transaction has returned from a pool thread.
+    pub(super) fn execute_rest(&mut self, mut collected: Collected, is_first: bool) {
+        let Collected { transaction, stores, .. } = &mut collected;
+        let mut budget = BUDGET;
+        // An EXEC without commands is still executed once.
+        let mut is_pending = is_first || transaction.position != transaction.requests.end();
+        while is_pending {
+            let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
+            let start = buffer.end();
+            let result = self.execute_unit(transaction, stores, &mut budget, &mut buffer);
+            self.send_replies(transaction, buffer, start);
+            self.serve_waiters(stores, Some(transaction));
+            match result {
+                Ok(next) => transaction.position = next,
+                Err((Retry::OnThread, _)) if transaction.has_all_stores(self.shard) => {
+                    return self.move_to_thread(collected);
+                }
+                Err(interrupted) => return self.conclude(collected, Some(interrupted)),
+            }
+            is_pending = transaction.position != transaction.requests.end();
+        }
+        if transaction.blocks_client() && !transaction.has_server_commands {
+            let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
+            replies::write(header, self.outbox.replies(transaction.home), |_| ());
+        }
+        self.conclude(collected, None);
+    }
+
+    fn execute_unit(
+        &mut self,
+        transaction: &Transaction,
+        stores: &mut [Box<Store>],
+        budget: &mut u64,
+        into: &mut Buffer,
+    ) -> Result<Mark, Interrupted> {
+        let holds = |key: &[u8]| transaction.holds(key, &self.cluster);
+        let mut executor = Executor {
+            keyspace: Keyspace::new(stores, &mut self.journal, self.now),
+            environment: Environment {
+                limits: &self.limits,
+                stats: &mut self.stats,
+                admission: &transaction.admission,
+                scope: (!transaction.has_all_stores(self.shard)).then_some(&holds),
+                control: None,
+                budget: *budget,
+                warn: self.scripts.warn,
+                call_reply: &mut self.scripts.call_reply,
+            },
+        };
+        executor.keyspace.has_other_nodes = self.cluster.has_other_nodes();
+        let result = executor.execute_next(transaction, into);
+        *budget = executor.environment.budget;
+        result
+    }
+
+    /// Sends a buffer of replies to the transaction's client. The replies from `start` on are new, and may have to wait for the log.
+    pub(super) fn send_replies(&mut self, transaction: &Transaction, mut buffer: Buffer, start: Mark) {
+        if transaction.access == Access::Store {
+            self.journal.observe_all();
+        }
+        if transaction.saw_pending_write {
+            self.journal.wait_for_other_cores();
+        }
+        if self.end_execution() && buffer.end() != start {
+            self.hold_entries(transaction.home, &mut buffer, start);
+        }
+        self.outbox.add_replies(transaction.home, buffer);
+    }
+
+    /// Returns the borrowed keys and releases all locks. If a script was interrupted, the rest of the transaction starts again.
+    fn conclude(
+        &mut self,
+        Collected { mut transaction, mut stores, changes }: Collected,
+        retry: Option<Interrupted>,
+    ) {
+        self.serve_waiters(&mut stores, Some(&transaction));
+        let mut own = stores.pop().expect("this core's store is the last");
+        let has_changed = self.journal.changes != changes;
+        let snapshot =
+            if let Purpose::BeginSnapshot(start) = transaction.purpose { Some(start) } else { None };
+        let lock = transaction.stops.pop().and_then(|last| last.lock);
+        for mut stop in transaction.stops.drain(..).rev() {
+            stop.store = stores.pop();
+            stop.loans.iter_mut().for_each(|loan| own.lend(loan));
+            self.release(Release { stop, now: self.now, has_changed, snapshot }, transaction.access);
+        }
+        self.store = Some(own);
+        lock.into_iter().for_each(|lock| self.locks.release(lock));
+        for wake in core::mem::take(&mut self.wakes) {
+            self.send_on(wake);
+        }
+        if let Some((retry, script)) = retry {
+            transaction.escalate(retry, script, self.shard);
+            self.send_on(transaction);
+        } else if transaction.order == Order::Strict {
+            self.shard.all_cores().for_each(|core| self.outbox.ship(core, Shipment::EndStrictOrder));
+        }
+    }
+}

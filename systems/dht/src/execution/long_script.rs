@@ -1,0 +1,194 @@
+//! Runs a script that has exceeded its budget on a thread of the runtime's pool.
+//!
+//! The script holds the stores of all cores, as every script does in Redis. The cores stay responsive, so they can report BUSY and execute
+//! SCRIPT KILL.
+
+use super::Engine;
+use crate::commands::request;
+use crate::execution::executor::Executor;
+use crate::execution::last_stop::Collected;
+use crate::execution::outbox::{LongScriptEvent, Shipment};
+use crate::execution::replies::{self, Header, Kind};
+use crate::execution::script_control::ScriptControl;
+use crate::execution::script_host::Environment;
+use crate::execution::transaction::{Purpose, Transaction};
+use crate::keyspace::Keyspace;
+use crate::keyspace::journal::Journal;
+use crate::message::DhtContext;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::stats::Stats;
+use crate::stats::core_stats::StoreStats;
+use crate::timer::Timer;
+use machine::{Instant, Parcel, Ticket, Work};
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct LongScript {
+    /// The work that this core hands to the pool at the end of the turn.
+    queued: Option<Box<Job>>,
+    /// The time at which this core handed its work to the pool.
+    began_at: Instant,
+    /// Every core has this while a long script is running.
+    control: Option<Arc<ScriptControl>>,
+    is_busy: bool,
+    is_shutting_down: bool,
+}
+
+/// The data that the pool thread owns.
+#[derive(Debug)]
+struct Job {
+    collected: Collected,
+    control: Arc<ScriptControl>,
+    journal: Journal,
+    stats: Stats,
+    replies: Buffer,
+}
+
+impl Engine {
+    /// Lets a pool thread execute the next unit of a transaction that has all stores.
+    #[cold]
+    pub(super) fn move_to_thread(&mut self, mut collected: Collected) {
+        collected.transaction.needs_thread = false;
+        self.lent_stats = StoreStats::of(collected.stores.last().expect("this core's store is the last"));
+        let control = Arc::<ScriptControl>::default();
+        self.announce(LongScriptEvent::Began(control.clone()));
+        let (journal, stats) = (self.journal.fork(), Stats::new(self.shard));
+        self.long_script.queued =
+            Some(Box::new(Job { collected, control, journal, stats, replies: Buffer::default() }));
+    }
+
+    #[inline]
+    pub(super) fn start_long_script(&mut self, cx: &mut impl DhtContext) {
+        let Some(mut job) = self.long_script.queued.take() else { return };
+        let (limits, now, warn, has_other_nodes) =
+            (self.limits, self.now, self.scripts.warn, self.cluster.has_other_nodes());
+        let run = move || {
+            let Job { collected: Collected { transaction, stores, .. }, control, journal, stats, replies } =
+                &mut *job;
+            let mut executor = Executor {
+                keyspace: Keyspace::new(stores, journal, now),
+                environment: Environment {
+                    limits: &limits,
+                    stats,
+                    admission: &transaction.admission,
+                    scope: None,
+                    control: Some(control),
+                    budget: 0,
+                    warn,
+                    call_reply: &mut Buffer::default(),
+                },
+            };
+            executor.keyspace.has_other_nodes = has_other_nodes;
+            let next =
+                executor.execute_next(transaction, replies).expect("a script on a thread is not retried");
+            transaction.position = next;
+            Parcel::new(job, 0)
+        };
+        cx.run_blocking(Ticket(0), Work::new(run));
+        self.long_script.began_at = cx.now();
+        cx.set_timer(
+            Timer::LongScript.id(),
+            self.settings.script_busy_after.min(self.settings.script_time_max),
+        );
+    }
+
+    pub(crate) fn on_long_script_timer(&mut self, cx: &mut impl DhtContext) {
+        let Some(control) = &self.long_script.control else { return };
+        let deadline = self.long_script.began_at + self.settings.script_time_max;
+        if cx.now() >= deadline {
+            control.end_at_time_limit();
+        } else {
+            cx.set_timer_at(Timer::LongScript.id(), deadline);
+            self.announce(LongScriptEvent::Busy);
+        }
+    }
+
+    pub(crate) fn on_long_script_done(&mut self, result: Parcel, cx: &mut impl DhtContext) {
+        let Job { mut collected, journal, stats, replies, .. } =
+            *result.open::<Box<Job>>().expect("the pool runs only scripts");
+        cx.cancel_timer(Timer::LongScript.id());
+        self.announce(LongScriptEvent::Ended);
+        self.journal.merge(journal);
+        self.stats.merge(&stats.counters);
+        let Collected { transaction, stores, .. } = &mut collected;
+        let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
+        let start = buffer.end();
+        replies.copy(Mark::default(), replies.end(), &mut buffer);
+        self.send_replies(transaction, buffer, start);
+        self.serve_waiters(stores, Some(transaction));
+        self.execute_rest(collected, false);
+        self.configure_store();
+        self.run_granted();
+    }
+
+    fn announce(&mut self, event: LongScriptEvent) {
+        self.shard.other_cores().for_each(|core| self.outbox.ship(core, Shipment::LongScript(event.clone())));
+        self.on_long_script_event(event);
+    }
+
+    pub(super) fn on_long_script_event(&mut self, event: LongScriptEvent) {
+        let script = &mut self.long_script;
+        match event {
+            LongScriptEvent::Began(control) => {
+                if script.is_shutting_down {
+                    control.end_at_shutdown();
+                }
+                script.control = Some(control);
+            }
+            LongScriptEvent::Busy => {
+                script.is_busy = true;
+                let error = self.check_busy().expect_err("a script has begun");
+                for transaction in self.locks.withdraw(|transaction| transaction.can_be_refused()) {
+                    self.refuse(&transaction, &error);
+                }
+            }
+            LongScriptEvent::Ended => (script.control, script.is_busy) = (None, false),
+        }
+    }
+
+    /// Fails if a script has been running for longer than `busy-reply-threshold`.
+    pub(crate) fn check_busy(&self) -> Result {
+        self.long_script
+            .control
+            .as_ref()
+            .filter(|_| self.long_script.is_busy)
+            .map_or(Ok(()), |control| Err(control.busy()))
+    }
+
+    /// Answers the remaining requests of a transaction with an error.
+    pub(super) fn refuse(&mut self, transaction: &Transaction, error: &Error) {
+        let kind = if matches!(transaction.purpose, Purpose::Wait(_)) { Kind::EndWait } else { Kind::Reply };
+        let into = self.outbox.replies(transaction.home);
+        request::for_each(&transaction.requests, |request| {
+            self.stats.refused(Some(request.command), error);
+            let header = Header { to: request.reply_to, kind, is_write: false };
+            let _ = replies::write(header, into, |into| {
+                Reply::write(into, header.to.format, |_| Err(error.clone()))
+            });
+        });
+        if kind == Kind::Reply && transaction.blocks_client() {
+            replies::write(
+                Header { to: transaction.client(), kind: Kind::Unblock, is_write: false },
+                into,
+                |_| (),
+            );
+        }
+    }
+
+    /// Executes SCRIPT KILL or FUNCTION KILL.
+    pub(crate) fn kill_script(&self, is_function: bool) -> Result {
+        self.long_script
+            .control
+            .as_ref()
+            .ok_or("NOTBUSY No scripts in execution right now.")?
+            .kill(is_function)
+    }
+
+    /// Ends and rolls back the running long script and all later ones, so that they do not delay the shutdown.
+    pub(crate) fn end_long_scripts(&mut self) {
+        self.long_script.is_shutting_down = true;
+        self.long_script.control.iter().for_each(|control| control.end_at_shutdown());
+    }
+}

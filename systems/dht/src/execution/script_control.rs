@@ -1,0 +1,77 @@
+//! The state that a script on a pool thread shares with the cores, so that they can end it.
+
+use crate::protocol::errors::{Error, Result};
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use core::sync::atomic::{AtomicBool, AtomicU8};
+
+const READING: u8 = 0;
+const WRITING: u8 = 1;
+const KILLED: u8 = 2;
+const OUT_OF_TIME: u8 = 3;
+const SHUTTING_DOWN: u8 = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct ScriptControl {
+    state: AtomicU8,
+    is_function: AtomicBool,
+}
+
+impl ScriptControl {
+    /// Is called before each script, because one EXEC may contain several.
+    pub(super) fn begin(&self, is_function: bool) {
+        self.is_function.store(is_function, Release);
+        let _ = self.state.fetch_update(AcqRel, Acquire, |state| (state == WRITING).then_some(READING));
+    }
+
+    /// Is called after a script has been ended. A kill applies to one script only.
+    pub(super) fn acknowledge(&self) {
+        let _ = self.state.compare_exchange(KILLED, READING, AcqRel, Acquire);
+    }
+
+    /// Is called before each write. From then on, the script cannot be killed.
+    pub(super) fn begin_write(&self) {
+        let _ = self.state.compare_exchange(READING, WRITING, AcqRel, Acquire);
+    }
+
+    /// Returns the start of the error message if the script must end.
+    pub(super) fn reason_to_end(&self) -> Option<&'static str> {
+        match self.state.load(Acquire) {
+            READING | WRITING => None,
+            KILLED => Some("ERR Script killed by user with SCRIPT KILL..."),
+            OUT_OF_TIME => {
+                Some("ERR Script killed because it has reached the time limit (script-time-limit).")
+            }
+            _ => Some("ERR Script killed because the server is shutting down."),
+        }
+    }
+
+    /// Executes SCRIPT KILL or FUNCTION KILL.
+    pub(super) fn kill(&self, is_function: bool) -> Result {
+        const UNKILLABLE: &str = "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait \
+            the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.";
+        if is_function != self.is_function.load(Acquire) && self.state.load(Acquire) != WRITING {
+            return Err(self.busy());
+        }
+        match self.state.compare_exchange(READING, KILLED, AcqRel, Acquire) {
+            Err(WRITING) => Err(UNKILLABLE.into()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn end_at_time_limit(&self) {
+        self.state.store(OUT_OF_TIME, Release);
+    }
+
+    pub(super) fn end_at_shutdown(&self) {
+        self.state.store(SHUTTING_DOWN, Release);
+    }
+
+    /// The error that other clients get.
+    pub(super) fn busy(&self) -> Error {
+        Error::new(if self.is_function.load(Acquire) {
+            "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+        } else {
+            "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+        })
+    }
+}

@@ -1,0 +1,359 @@
+//! Runs a script, and executes the commands that it calls.
+//!
+//! A script may use any key, and may run for any time. It is first run optimistically, on the core and with the keys that it declares. If
+//! that is not enough, it is interrupted with a [`Retry`], and its caller rolls back its changes and runs it again.
+
+use super::call;
+use crate::commands::args::Args;
+use crate::commands::request::Request;
+use crate::commands::row::*;
+use crate::commands::scripts::parse_sha;
+use crate::commands::server_command::ServerCommand;
+use crate::commands::stateless::{NOT_FROM_SCRIPT, write_stateless};
+use crate::commands::table;
+use crate::config::Limits;
+use crate::execution::script_control::ScriptControl;
+use crate::execution::transaction::{Admission, Retry};
+use crate::keyspace::Keyspace;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::{Reply, ReplyFormat};
+use crate::stats::Stats;
+use scripting::{Failure, Host, Interrupt, Library, Program, Script, TICK_INSTRUCTIONS};
+use std::sync::Arc;
+use wire::resp::Version;
+
+/// The work that scripts may do on a core before they are moved to a pool thread, in Lua instructions. It takes about 10 ms.
+pub(super) const BUDGET: u64 = 2_000_000;
+/// The work that one command is assumed to cause, besides its bytes.
+const CALL_COST: u64 = 100;
+/// This many bytes of a command's words or reply count as one instruction.
+const BYTES_PER_INSTRUCTION: usize = 8;
+/// The maximum capacity that the buffer for the replies of called commands keeps between scripts.
+const REPLY_CAPACITY_MAX: usize = 64 * 1024;
+
+const UNKNOWN_COMMAND: Error = Error::new("ERR Unknown Redis command called from script");
+const WRONG_ARITY: Error = Error::new("ERR Wrong number of args calling Redis command from script");
+
+/// The circumstances in which scripts run.
+pub(super) struct Environment<'a> {
+    pub(super) limits: &'a Limits,
+    pub(super) stats: &'a mut Stats,
+    pub(super) admission: &'a Admission,
+    /// Returns whether a key is available. It is `None` if the keyspace has the stores of all cores.
+    pub(super) scope: Option<&'a dyn Fn(&[u8]) -> bool>,
+    /// It is present on a pool thread, where a script is never retried.
+    pub(super) control: Option<&'a ScriptControl>,
+    /// The part of [`BUDGET`] that is left.
+    pub(super) budget: u64,
+    pub(super) warn: Option<fn(&str)>,
+    /// Receives the reply of each called command.
+    pub(super) call_reply: &'a mut Buffer,
+}
+
+enum Loaded {
+    Script(Arc<Script>),
+    Function(Arc<Library>, usize),
+}
+
+/// The reason why a script has no result.
+enum Stop {
+    Error(Error),
+    Retry(Retry),
+}
+
+impl<E: Into<Error>> From<E> for Stop {
+    fn from(error: E) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+impl Environment<'_> {
+    /// Executes EVAL, FCALL or one of their variants, and appends the reply. The outer error means that the caller must roll back.
+    pub(super) fn run_script(
+        &mut self,
+        request: &Request<'_>,
+        name: ProgramName,
+        keyspace: &mut Keyspace<'_>,
+        into: &mut Buffer,
+    ) -> core::result::Result<Result, Retry> {
+        let mut retry = None;
+        let result = Reply::write(into, request.reply_to.format, |reply| {
+            self.load_and_run(request, name, keyspace, reply).or_else(|stop| match stop {
+                Stop::Error(error) => Err(error),
+                Stop::Retry(reason) => {
+                    retry = Some(reason);
+                    Ok(())
+                }
+            })
+        });
+        self.call_reply.truncate(Mark::default());
+        self.call_reply.bytes.shrink_to(REPLY_CAPACITY_MAX);
+        retry.map_or(Ok(result), Err)
+    }
+
+    fn load_and_run(
+        &mut self,
+        request: &Request<'_>,
+        name: ProgramName,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> core::result::Result<(), Stop> {
+        let args = request.args(self.limits, None);
+        let (loaded, key_count) = self.load(&args, name, keyspace)?;
+        let (program, flags) = match &loaded {
+            Loaded::Script(script) => (Program::Script(script), script.flags),
+            Loaded::Function(library, index) => {
+                (Program::Function(library, *index), library.functions[*index].flags)
+            }
+        };
+        if flags.has_shebang && !flags.no_writes {
+            if request.command.has(READONLY) {
+                return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+            }
+            self.admission.check(!flags.allow_oom)?;
+        }
+        if let Some(control) = self.control {
+            control.begin(name == ProgramName::Function);
+            keyspace.begin_undo();
+        }
+        let (keys, arguments) = args.words[3..].split_at(key_count);
+        let (version, reply_max) = (reply.version(), self.limits.reply_max.max(self.limits.request_max));
+        let mut interpreter = core::mem::take(&mut keyspace.programs().interpreter);
+        let mut host = ScriptHost {
+            environment: self,
+            keyspace,
+            request,
+            database: request.database,
+            is_read_only: flags.no_writes || request.command.has(READONLY),
+            ignores_memory_limit: flags.has_shebang,
+            retry: None,
+        };
+        let result =
+            interpreter.run(program, keys, arguments, &mut host, version, reply_max, reply.bytes_mut());
+        let retry = host.retry;
+        keyspace.programs().interpreter = interpreter;
+        let result = match result {
+            Ok(()) => Ok(()),
+            Err(Failure::Error(text)) => Err(text.into()),
+            Err(Failure::Interrupted { location }) => {
+                Err(retry.map_or_else(|| self.abandon(&location, keyspace).into(), Stop::Retry))
+            }
+        };
+        if self.control.is_some() {
+            keyspace.commit();
+        }
+        result
+    }
+
+    /// Returns the program that a request names, and the number of its keys.
+    fn load(
+        &self,
+        args: &Args<'_>,
+        name: ProgramName,
+        keyspace: &mut Keyspace<'_>,
+    ) -> core::result::Result<(Loaded, usize), Stop> {
+        const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+        let key_count = |not_a_number: Error| match wire::resp::integer(args.at(2)).ok_or(not_a_number)? {
+            ..0 => Err(Error::new("ERR Number of keys can't be negative")),
+            count if count as usize > args.len() - 3 => {
+                Err("ERR Number of keys can't be greater than number of args".into())
+            }
+            count => Ok(count as usize),
+        };
+        let sha = match name {
+            ProgramName::Body => scripting::sha(args.at(1)),
+            ProgramName::Sha => parse_sha(args.at(1)).ok_or(NO_SCRIPT)?,
+            ProgramName::Function => {
+                let (library, index) =
+                    keyspace.programs().function(args.at(1)).ok_or("ERR Function not found")?;
+                return Ok((
+                    Loaded::Function(library, index),
+                    key_count("ERR Bad number of keys provided".into())?,
+                ));
+            }
+        };
+        let key_count = key_count(Error::NOT_AN_INTEGER)?;
+        let now_us = keyspace.now.micros();
+        let script = match keyspace.programs().use_script(&sha, now_us) {
+            Some(script) => script,
+            None if name == ProgramName::Sha => return Err(NO_SCRIPT.into()),
+            None if self.scope.is_some() => return Err(Stop::Retry(Retry::NewScript)),
+            None => keyspace
+                .programs()
+                .interpreter
+                .load_script(args.at(1))
+                .inspect(|script| keyspace.cache_script(script))?,
+        };
+        Ok((Loaded::Script(script), key_count))
+    }
+
+    /// Rolls back a script on a pool thread that was ended from outside, and returns its error.
+    fn abandon(&self, location: &str, keyspace: &mut Keyspace<'_>) -> String {
+        let control = self.control.expect("a script on a core is interrupted only for a retry");
+        let reason = control.reason_to_end().expect("the script was interrupted");
+        control.acknowledge();
+        let kept = if keyspace.roll_back() {
+            ""
+        } else {
+            " Its changes are kept, because it has flushed or swapped a database."
+        };
+        format!("{reason}{kept} {location}")
+    }
+}
+
+struct ScriptHost<'h, 'e, 'k> {
+    environment: &'h mut Environment<'e>,
+    keyspace: &'h mut Keyspace<'k>,
+    /// The request that has started the script.
+    request: &'h Request<'h>,
+    database: u8,
+    is_read_only: bool,
+    /// As in Redis, a script that has begun to write is not stopped halfway by the memory limit.
+    ignores_memory_limit: bool,
+    retry: Option<Retry>,
+}
+
+impl ScriptHost<'_, '_, '_> {
+    fn interrupt(&mut self, retry: Retry) -> Interrupt {
+        self.retry = Some(retry);
+        Interrupt
+    }
+
+    /// Accounts for work, and fails if the script must not continue here.
+    fn spend(&mut self, instructions: u64) -> core::result::Result<(), Interrupt> {
+        match (self.environment.control, self.environment.budget.checked_sub(instructions)) {
+            (Some(control), _) => control.reason_to_end().map_or(Ok(()), |_| Err(Interrupt)),
+            (None, Some(left)) => {
+                self.environment.budget = left;
+                Ok(())
+            }
+            (None, None) => Err(self.interrupt(Retry::OnThread)),
+        }
+    }
+
+    /// Fails if scripts must not make this call.
+    fn check(&mut self, command: &Command, words: &[&[u8]]) -> Result {
+        if command.has(NOSCRIPT) {
+            return Err(NOT_FROM_SCRIPT);
+        }
+        if self.is_read_only && command.has(WRITE | MAY_REPLICATE) {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        let Environment { limits, admission, .. } = self.environment;
+        if command.keys_of(words).any(|key| key.len() > limits.key_max) {
+            return Err(Error::key_too_long(limits.key_max));
+        }
+        if self.keyspace.has_other_nodes
+            && self.environment.scope.is_none()
+            && !command.keys_of(words).all(|key| self.keyspace.owns(key))
+        {
+            return Err("ERR Script attempted to access a non local key in a cluster node".into());
+        }
+        if command.has(WRITE) {
+            admission.check(command.has(DENYOOM) && !self.ignores_memory_limit)?;
+            self.ignores_memory_limit = true;
+        }
+        Ok(())
+    }
+
+    /// Interrupts the script if this attempt cannot make the call.
+    fn prepare(&mut self, command: &Command, words: &[&[u8]]) -> core::result::Result<(), Interrupt> {
+        if let Some(is_available) = self.environment.scope
+            && (command.needs_stores(words) || !command.keys_of(words).all(is_available))
+        {
+            return Err(self.interrupt(Retry::UndeclaredKey));
+        }
+        match self.environment.control {
+            None if command.has(IRREVERSIBLE) => return Err(self.interrupt(Retry::OnThread)),
+            Some(control) if command.has(WRITE) => {
+                control.begin_write();
+                self.spend(0)?;
+                if command.has(IRREVERSIBLE) {
+                    self.keyspace.commit();
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, command: &'static Command, words: &[&[u8]], format: ReplyFormat) -> Result {
+        let Environment { limits, call_reply, .. } = &mut *self.environment;
+        let request = Request { command, words, blob: None, database: self.database, ..*self.request };
+        Reply::write(call_reply, format, |reply| match command.handler {
+            Handler::Server(parse) => match parse(request.args(limits, None))? {
+                ServerCommand::Select(database) => {
+                    self.database = database;
+                    reply.ok();
+                    Ok(())
+                }
+                other => write_stateless(&other, self.keyspace.now, reply),
+            },
+            _ => call(&request, limits, None, self.keyspace, reply),
+        })
+    }
+
+    fn refuse(&mut self, command: Option<&Command>, error: Error, format: ReplyFormat) {
+        self.environment.stats.refused(command, &error);
+        let _ = Reply::write(self.environment.call_reply, format, |_| Err(error));
+    }
+}
+
+fn resolve(words: &[&[u8]]) -> Result<&'static Command> {
+    let command = table::find(words[0]).ok_or(UNKNOWN_COMMAND)?;
+    let is_unknown = |error: &Error| error.text().starts_with("ERR unknown");
+    table::resolve(command, words)
+        .map_err(|error| if is_unknown(&error) { UNKNOWN_COMMAND } else { WRONG_ARITY })
+}
+
+impl Host for ScriptHost<'_, '_, '_> {
+    fn call(&mut self, words: &[&[u8]], version: Version) -> core::result::Result<&[u8], Interrupt> {
+        let format = if version == Version::Three { ReplyFormat::Resp3 } else { ReplyFormat::Resp2 };
+        self.environment.call_reply.truncate(Mark::default());
+        match resolve(words).map(|command| (command, self.check(command, words))) {
+            Err(error) => self.refuse(table::find(words[0]), error, format),
+            Ok((command, Err(error))) => self.refuse(Some(command), error, format),
+            Ok((command, Ok(()))) => {
+                self.prepare(command, words)?;
+                self.environment.stats.command_called(command);
+                if let Err(error) = self.execute(command, words, format) {
+                    self.environment.stats.failed(command, &error);
+                }
+            }
+        }
+        let bytes =
+            words.iter().map(|word| word.len()).sum::<usize>() + self.environment.call_reply.charged_len();
+        self.spend(CALL_COST + (bytes / BYTES_PER_INSTRUCTION) as u64)?;
+        self.environment.call_reply.make_contiguous();
+        Ok(&self.environment.call_reply.bytes)
+    }
+
+    fn tick(&mut self) -> core::result::Result<(), Interrupt> {
+        self.spend(TICK_INSTRUCTIONS.into())
+    }
+
+    fn is_permitted(&mut self, words: &[&[u8]]) -> core::result::Result<bool, &'static str> {
+        match resolve(words) {
+            Ok(_) => Ok(true),
+            Err(error) if error == UNKNOWN_COMMAND => Err("Invalid command passed to redis.acl_check_cmd()"),
+            Err(_) => Err("Wrong number of args for redis.acl_check_cmd()"),
+        }
+    }
+
+    fn log(&mut self, level: u8, text: &[u8]) {
+        /// `redis.LOG_NOTICE`, the lowest level that Redis logs by default.
+        const NOTICE: u8 = 2;
+        const LINE_MAX: usize = 1024;
+        if let Some(warn) = self.environment.warn.filter(|_| level >= NOTICE) {
+            warn(&format!(
+                "a script logs: {}",
+                String::from_utf8_lossy(&text[..text.len().min(LINE_MAX)]).escape_debug()
+            ));
+        }
+    }
+
+    fn random_seed(&mut self) -> u64 {
+        self.keyspace.random().next_u64()
+    }
+}

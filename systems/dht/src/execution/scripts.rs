@@ -1,0 +1,68 @@
+//! Scripts on this core: the fast path, and what the core has learned about the scripts that use undeclared keys.
+
+use super::Engine;
+use crate::commands::request::Request;
+use crate::commands::row::{ProgramName, READONLY};
+use crate::execution::script_host::{BUDGET, Environment};
+use crate::execution::transaction::{Admission, Retry, UndeclaredKeys};
+use crate::keyspace::Keyspace;
+use crate::protocol::buffer::Buffer;
+use state::Slot;
+
+#[derive(Debug, Default)]
+pub(super) struct Scripts {
+    pub(super) undeclared: UndeclaredKeys,
+    pub(super) warn: Option<fn(&str)>,
+    pub(super) call_reply: Buffer,
+}
+
+impl Engine {
+    /// Whether [`execute_script`](Self::execute_script) can be used for a request whose declared keys are in `slots`.
+    pub(crate) fn can_execute_script(&self, request: &Request<'_>, slots: &[Slot]) -> bool {
+        // The writes of a pipeline must be recorded by slot, which a transaction does.
+        self.can_execute_on(slots)
+            && (self.shard.cores == 1 || !(request.is_pipelined || self.scripts.undeclared.contains(request)))
+    }
+
+    /// Runs a script with all keys of this core, without a transaction, and appends its reply.
+    ///
+    /// Returns whether the reply must be [held](Self::hold) until the log is durable. After an error, nothing has changed.
+    pub(crate) fn execute_script(
+        &mut self,
+        request: &Request<'_>,
+        name: ProgramName,
+        into: &mut Buffer,
+    ) -> Result<bool, Retry> {
+        self.surveys.record(request);
+        let admission = if request.command.has(READONLY) {
+            Admission::default()
+        } else {
+            self.admit(Some(request.bytes()))
+        };
+        let is_own = |key: &[u8]| self.cluster.is_own(Slot::of(key));
+        let mut environment = Environment {
+            limits: &self.limits,
+            stats: &mut self.stats,
+            admission: &admission,
+            scope: (self.shard.cores > 1).then_some(&is_own),
+            control: None,
+            budget: BUDGET,
+            warn: self.scripts.warn,
+            call_reply: &mut self.scripts.call_reply,
+        };
+        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        keyspace.has_other_nodes = self.cluster.has_other_nodes();
+        let start = into.end();
+        keyspace.begin_undo();
+        let result = environment.run_script(request, name, &mut keyspace, into);
+        if let Ok(outcome) = &result {
+            keyspace.commit();
+            outcome.as_ref().err().inspect(|error| self.stats.failed(request.command, error));
+        } else {
+            keyspace.roll_back();
+            into.truncate(start);
+        }
+        let must_wait = self.end_direct_execution();
+        result.map(|_| must_wait)
+    }
+}

@@ -1,0 +1,68 @@
+//! Adds, finds and removes the [waiters](super::waiters) of a key.
+
+use super::{Key, Keyspace};
+use crate::keyspace::waiters::Waiter;
+use crate::values::Type;
+use std::sync::Arc;
+
+impl Keyspace<'_> {
+    pub(crate) fn add_waiter(&mut self, key: Key<'_>, waiter: Arc<Waiter>) {
+        let queue = self.store(key).waiters.queues.entry(key.name.into()).or_default();
+        queue.awaits_deletion |= waiter.condition.wanted.is_none();
+        queue.waiters.push_back(waiter);
+    }
+
+    /// Marks a key as ready. Changes that WATCH can see do this by themselves.
+    pub(crate) fn signal_waiters(&mut self, key: Key<'_>) {
+        self.store(key).waiters.signal(key.database, key.name);
+    }
+
+    /// Returns the database and the name of the next ready key, and removes its mark.
+    pub(crate) fn take_ready_key(&mut self) -> Option<(u8, Box<[u8]>)> {
+        self.stores.iter_mut().find_map(|store| {
+            let (database, key) = store.waiters.ready.pop_front()?;
+            store.waiters.queues.get_mut(&key).into_iter().for_each(|queue| queue.ready &= !(1 << database));
+            Some((database, key))
+        })
+    }
+
+    /// Returns the first waiter from `position` on that the key's current value may satisfy, and advances the position past it.
+    pub(crate) fn next_waiter(&mut self, key: Key<'_>, position: &mut usize) -> Option<Arc<Waiter>> {
+        let found = self.peek(key).map(|entry| Type::of(&entry));
+        let queue = self.store(key).waiters.queues.get(key.name)?;
+        if found.is_none() && !queue.awaits_deletion {
+            return None;
+        }
+        let mut candidates = queue.waiters.range(*position..).inspect(|_| *position += 1);
+        candidates.find(|waiter| waiter.is_waiting(key.database, found)).cloned()
+    }
+
+    /// Whether clients that are already waiting for a list will take all its elements. This can happen only while the first of them is
+    /// waiting for the lock of its destination.
+    pub(crate) fn is_list_reserved(&mut self, key: Key<'_>) -> bool {
+        if !self.store(key).waiters.queues.contains_key(key.name) {
+            return false;
+        }
+        let length = self.list(key).map_or(0, |list| list.len());
+        let waiters = self.store(key).waiters.queues[key.name].waiters.iter();
+        let ahead = waiters.filter(|waiter| waiter.condition.wanted.is_some());
+        ahead.filter(|waiter| waiter.is_waiting(key.database, Some(Type::List))).take(length).count()
+            == length
+    }
+
+    /// Records that `count` waits for a key have ended. The queue is compacted once half of it may consist of ended waits, so the cost
+    /// for each wait is constant.
+    pub(crate) fn remove_ended_waiters(&mut self, key: Key<'_>, count: usize) {
+        let queues = &mut self.store(key).waiters.queues;
+        let Some(queue) = queues.get_mut(key.name) else { return };
+        while queue.waiters.pop_front_if(|waiter| waiter.token.is_taken()).is_some() {}
+        queue.ended += count;
+        if queue.ended * 2 >= queue.waiters.len() {
+            queue.waiters.retain(|waiter| !waiter.token.is_taken());
+            queue.ended = 0;
+        }
+        if queue.waiters.is_empty() {
+            queues.remove(key.name);
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The loaded scripts and functions, and the interpreter that runs them.
+//!
+//! Every store has the same programs, because a command that changes them borrows all stores. Each interpreter compiles a program when it
+//! first runs it.
+
+use scripting::{Interpreter, Library, Script, Sha};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(crate) struct Programs {
+    pub(crate) interpreter: Interpreter,
+    /// The scripts of SCRIPT LOAD, which stay until SCRIPT FLUSH.
+    pub(super) loaded: BTreeMap<Sha, Arc<Script>>,
+    /// The scripts of EVAL, each with the time of its last use on this store, in microseconds.
+    pub(super) evictable: BTreeMap<Sha, (Arc<Script>, u64)>,
+    /// The library and the index of each function, by the function's name in lower case.
+    pub(super) functions: BTreeMap<Box<[u8]>, (Arc<Library>, usize)>,
+}
+
+impl Programs {
+    /// Returns a script, and records `now_us` as the time of its last use.
+    pub(crate) fn use_script(&mut self, sha: &Sha, now_us: u64) -> Option<Arc<Script>> {
+        self.loaded.get(sha).cloned().or_else(|| {
+            let (script, used_at) = self.evictable.get_mut(sha)?;
+            *used_at = now_us;
+            Some(script.clone())
+        })
+    }
+
+    pub(crate) fn has_script(&self, sha: &Sha) -> bool {
+        self.loaded.contains_key(sha) || self.evictable.contains_key(sha)
+    }
+
+    pub(crate) fn function(&self, name: &[u8]) -> Option<(Arc<Library>, usize)> {
+        self.functions.get(&name.to_ascii_lowercase()[..]).cloned()
+    }
+}

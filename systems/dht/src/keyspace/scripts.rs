@@ -1,0 +1,55 @@
+//! Changes the cached scripts of all stores. Scripts are not data, so these changes are not logged.
+
+use super::Keyspace;
+use crate::keyspace::programs::Programs;
+use scripting::{Script, Sha};
+use std::sync::Arc;
+
+/// The number of scripts that are kept although only EVAL has loaded them, as in Redis. The least recently used one is evicted.
+const EVICTABLE_MAX: usize = 500;
+
+impl Keyspace<'_> {
+    /// The programs of the executing core.
+    pub(crate) fn programs(&mut self) -> &mut Programs {
+        &mut self.stores.last_mut().expect("a keyspace has a store").programs
+    }
+
+    /// Adds a script that is never evicted. The keyspace must have the stores of all cores.
+    pub(crate) fn load_script(&mut self, script: &Arc<Script>) {
+        for store in self.stores.iter_mut() {
+            store.programs.evictable.remove(&script.sha);
+            store.programs.loaded.insert(script.sha, script.clone());
+        }
+    }
+
+    /// Adds a new script that may be evicted later. The keyspace must have the stores of all cores.
+    pub(crate) fn cache_script(&mut self, script: &Arc<Script>) {
+        let victim = (self.programs().evictable.len() >= EVICTABLE_MAX).then(|| self.least_recent_script());
+        for store in self.stores.iter_mut() {
+            if let Some(sha) = &victim {
+                store.programs.evictable.remove(sha);
+                store.programs.interpreter.forget_script(sha);
+            }
+            store.programs.evictable.insert(script.sha, (script.clone(), self.now.micros()));
+        }
+    }
+
+    fn least_recent_script(&self) -> Sha {
+        let mut last_uses: Vec<_> = self.stores[0].programs.evictable.keys().map(|sha| (0, sha)).collect();
+        for store in self.stores.iter() {
+            for ((latest, _), (_, used_at)) in last_uses.iter_mut().zip(store.programs.evictable.values()) {
+                *latest = (*latest).max(*used_at);
+            }
+        }
+        *last_uses.iter().min().expect("the cache is full").1
+    }
+
+    /// Removes all scripts. The keyspace must have the stores of all cores.
+    pub(crate) fn flush_scripts(&mut self) {
+        for store in self.stores.iter_mut() {
+            store.programs.loaded.clear();
+            store.programs.evictable.clear();
+            store.programs.interpreter.forget_scripts();
+        }
+    }
+}

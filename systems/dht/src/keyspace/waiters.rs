@@ -1,0 +1,125 @@
+//! The blocked commands that wait for keys, in the order of their arrival.
+//!
+//! A change marks its key as ready. The waiters of ready keys are served when the command, transaction or script has ended. A key's queue
+//! travels with its value when the key is lent to another core.
+//!
+//! A waiter may be in the queues of several cores, and its client may be connected to yet another core. Its [`WaitToken`] decides which of
+//! these cores ends the wait. The waiter then stays in the queues, where it is skipped until it is removed.
+
+use crate::protocol::buffer::Buffer;
+use crate::values::Type;
+use core::ops::Range;
+use core::sync::atomic::{AtomicBool, Ordering};
+use core::time::Duration;
+use machine::CoreId;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The right to end one wait. A core takes it before it serves the waiter, and the client's core takes it at a timeout or a disconnect.
+/// So a wait ends exactly once, and no element is consumed for a client that is known to have gone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WaitToken(Arc<AtomicBool>);
+
+impl WaitToken {
+    /// Returns false if the token had been taken already.
+    pub(crate) fn take(&self) -> bool {
+        !self.0.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn is_taken(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// What a blocked command waits for.
+#[derive(Clone, Debug)]
+pub(crate) struct Condition {
+    /// The indexes of the words that are the awaited keys.
+    pub(crate) keys: Range<usize>,
+    /// The index of another key that the command changes, such as the destination of BLMOVE.
+    pub(crate) destination: Option<usize>,
+    /// The type that an awaited key must have. With `None`, any change of the key can end the wait, including its deletion.
+    pub(crate) wanted: Option<Type>,
+    /// With `None`, the command waits indefinitely.
+    pub(crate) timeout: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    /// The encoded request, which is executed again when a key is ready.
+    pub(crate) request: Buffer,
+    pub(crate) database: u8,
+    /// The core to which the client is connected.
+    pub(crate) home: CoreId,
+    pub(crate) condition: Condition,
+    pub(crate) token: WaitToken,
+}
+
+/// The waiters of one key name in all databases.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    pub(super) waiters: VecDeque<Arc<Waiter>>,
+    /// The number of waits that have ended since the queue was last compacted.
+    pub(super) ended: usize,
+    /// Whether a waiter may have to be served although the key does not exist.
+    pub(super) awaits_deletion: bool,
+    /// One bit for each database in which the key is marked as ready.
+    pub(super) ready: u16,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    pub(super) queues: BTreeMap<Box<[u8]>, Queue>,
+    pub(super) ready: VecDeque<(u8, Box<[u8]>)>,
+}
+
+impl Waiters {
+    #[inline]
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Marks a key as ready if it has waiters.
+    #[inline]
+    pub(super) fn signal(&mut self, database: u8, key: &[u8]) {
+        if !self.queues.is_empty()
+            && let Some(queue) = self.queues.get_mut(key)
+            && queue.mark_ready(database)
+        {
+            self.ready.push_back((database, key.into()));
+        }
+    }
+
+    pub(super) fn signal_all(&mut self, database: u8) {
+        for (key, queue) in &mut self.queues {
+            self.ready.extend(queue.mark_ready(database).then(|| (database, key.clone())));
+        }
+    }
+
+    /// Removes the queue of a key, so that it can travel with the value.
+    pub(super) fn take(&mut self, key: &[u8]) -> Option<Queue> {
+        self.queues.remove(key).inspect(|queue| assert_eq!(queue.ready, 0, "a ready key is not lent"))
+    }
+
+    pub(super) fn restore(&mut self, key: &[u8], queue: Option<Queue>) {
+        self.queues.extend(queue.map(|queue| (key.into(), queue)));
+    }
+}
+
+impl Queue {
+    /// Returns false if the key was marked already.
+    fn mark_ready(&mut self, database: u8) -> bool {
+        let is_new = self.ready & 1 << database == 0;
+        self.ready |= 1 << database;
+        is_new
+    }
+}
+
+impl Waiter {
+    /// Whether the wait continues, and a key of this database with a value of the type `found` could end it.
+    pub(super) fn is_waiting(&self, database: u8, found: Option<Type>) -> bool {
+        self.database == database
+            && (self.condition.wanted.is_none() || self.condition.wanted == found)
+            && !self.token.is_taken()
+    }
+}

@@ -1,0 +1,58 @@
+//! Starts blocking commands on the client's core, and cleans up after them.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::request::{self, Request};
+use crate::commands::row::WRITE;
+use crate::commands::table::id_of;
+use crate::execution::blocking::FirstAttempt;
+use crate::execution::transaction::Transaction;
+use crate::keyspace::waiters::WaitToken;
+use crate::message::DhtContext;
+use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use machine::{ConnId, Ticket};
+use state::Slot;
+
+const END_WAIT: usize = id_of("end-wait");
+
+impl Dht {
+    pub(super) fn start_blocking(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+        slots: &[Slot],
+        cx: &mut impl DhtContext,
+    ) {
+        if !self.engine.can_execute_on(slots) {
+            let token = WaitToken::default();
+            let router = self.engine.router(session.is_at_core_port);
+            self.submit(session, Transaction::for_wait(&request, token.clone(), router));
+            return self.clients.begin_wait(session, token);
+        }
+        let start = self.clients.writer.buffer.end();
+        match self.engine.execute_blocking(&request, &mut self.clients.writer.buffer) {
+            FirstAttempt::Replied { must_wait } => {
+                self.end_reply(session, must_wait, request.command.has(WRITE), start)
+            }
+            FirstAttempt::Blocked(waiter) => {
+                self.clients.begin_wait(session, waiter.token.clone());
+                self.clients.on_blocked(session, waiter, cx);
+            }
+        }
+    }
+
+    /// Lets the owners of the awaited keys remove the waiters whose waits have ended.
+    #[inline]
+    pub(super) fn remove_ended_waiters(&mut self, cx: &mut impl DhtContext) {
+        while let Some(waiter) = self.clients.take_ended_wait() {
+            let nobody =
+                ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
+            request::for_each(&waiter.request, |request| {
+                for key in &request.words[waiter.condition.keys.clone()] {
+                    self.tell_owner(END_WAIT, nobody, waiter.database, key);
+                }
+            });
+            self.deliver_own_shipments(cx);
+        }
+    }
+}
