@@ -149,8 +149,8 @@ pub struct Faults {
     pub slow_turn: u64,
     /// The longest time for which a core is descheduled.
     pub slow_turn_max: Duration,
-    /// The probability that the service is given a long duration for an event, up to `slow_event_max`. The event is not
-    /// actually delayed.
+    /// The probability that the simulator reports an event to the service as slow, with a duration of up to `slow_event_max`. The event
+    /// is not actually delayed.
     pub slow_event: u64,
     /// The longest duration reported for a slow event.
     pub slow_event_max: Duration,

@@ -296,7 +296,7 @@ fn a_task_that_runs_too_long_is_killed_and_reported() {
 fn pipelined_tasks_are_cancelled_too() {
     let (mut simulation, log, slot) = start(1);
     let service = simulation.served()[0];
-    // After eight quick runs the slot is sent further tasks while it runs one.
+    // After eight quick runs, the worker pipelines tasks: it sends them to the slot while the slot is still busy.
     for ended in 1..=8 {
         simulation.take_received(slot);
         simulation.send(slot, report_on(ended, &[], b"value"));

@@ -47,7 +47,7 @@ impl<M> CoreContext<M> {
     }
 }
 
-/// Writes the process's memory usage. It is read only on collection, because that takes several microseconds.
+/// Writes the process's memory usage. Reading the usage takes several microseconds, so this is done only when metrics are collected.
 fn write_memory(into: &mut Metrics) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |field: &str| {

@@ -55,7 +55,8 @@ impl Table {
         self.mark_used(place.slot, place.segment, place.at(), now)
     }
 
-    /// Sets the idle time of an entry, up to 97 days, or its access counter. The one that the table does not track is ignored.
+    /// Sets an entry's idle time if the table tracks recency, or its access counter if the table tracks frequency. The other argument is
+    /// ignored. The idle time is capped at 97 days.
     pub fn set_usage(
         &mut self,
         place: Place,
