@@ -3,6 +3,7 @@
 pub mod auth;
 pub(crate) mod encoding_parameters;
 pub(crate) mod eviction_policy;
+pub(crate) mod keyspace_events;
 pub(crate) mod memory_amount;
 pub mod nodes;
 pub(crate) mod output_limits;

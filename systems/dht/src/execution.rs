@@ -149,7 +149,8 @@ impl Engine {
         self.sequencer = (self.shard.core == SEQUENCER).then(|| Sequencer::new(config, &self.recovered));
     }
 
-    pub(crate) fn configure(&mut self, limits: &Limits, encoding: EncodingParameters) {
+    pub(crate) fn configure(&mut self, limits: &Limits, settings: &Settings, encoding: EncodingParameters) {
+        self.settings = settings.clone();
         self.limits = *limits;
         self.encoding = encoding;
         self.stats.configure(limits);

@@ -34,8 +34,10 @@ mod timer;
 mod values;
 
 pub use config::eviction_policy::EvictionPolicy;
+pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
+pub use config::settings::{FullConfig, Settings};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 #[doc(hidden)]
 pub use log::import;
@@ -44,3 +46,4 @@ pub use log::{LOG_VERSION, export};
 pub use message::Message;
 pub use protocol::framed_text;
 pub use service::Dht;
+pub use service::with_settings::DhtWithSettings;

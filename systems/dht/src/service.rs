@@ -12,11 +12,13 @@ mod server_commands;
 mod shutdown;
 mod snapshots;
 mod transactions;
+pub(crate) mod with_settings;
 
 use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
 use crate::config::Config;
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::settings::Settings;
 use crate::execution::Engine;
 use crate::execution::outbox::Shipments;
 use crate::keyspace::export::ExportId;
@@ -42,6 +44,7 @@ use web::HttpEvent;
 pub struct Dht {
     shard: ShardInfo,
     config: Config,
+    settings: Settings,
     started_at: Instant,
     listeners: Listeners,
     /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
@@ -66,6 +69,7 @@ struct Listeners {
     metrics: Option<ListenerId>,
 }
 
+// `with_settings.rs` forwards each of these events.
 impl Service for Dht {
     type Config = Config;
     type Message = Message;
@@ -82,6 +86,7 @@ impl Service for Dht {
         }
         Self {
             shard,
+            settings: Settings::default(),
             started_at: Instant::ZERO,
             listeners: Listeners::default(),
             unix_socket: Box::default(),
@@ -340,7 +345,7 @@ impl Dht {
 
     /// Gives the limits, which may have changed, to the parts that enforce them.
     fn apply_limits(&mut self, cx: &mut impl DhtContext) {
-        self.engine.configure(&self.config.limits, self.encoding);
+        self.engine.configure(&self.config.limits, &self.settings, self.encoding);
         self.clients.limits = self.config.limits;
         self.clients.arm_idle_timer(cx);
     }

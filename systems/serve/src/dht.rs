@@ -16,7 +16,7 @@ use crate::logs::{self, Level};
 use crate::options::{self, Common};
 use crate::ports::{Guard, Ports};
 use ::dht::auth::Users;
-use ::dht::{Announce, Config, Dht, Durability, Limits};
+use ::dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits};
 use clap::{ArgAction, Args, Parser, Subcommand};
 use exchange::import::first_start::RedisFiles;
 use limits::LimitOptions;
@@ -205,13 +205,13 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     };
     let loading = Loading::new(&config);
     let resp_addresses = [&[listeners.resp], &config.core_ports[..]].concat();
-    let mut plan = common.runtime("dht", config, addresses);
+    let mut plan = common.runtime("dht", FullConfig::new(config, args.redis.settings()), addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
     let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
-    let temporary = redis_files.load(plan.node, &plan.config)?;
+    let temporary = redis_files.load(plan.node, &plan.config.base)?;
     plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));
     plan.recovery = RecoveryScope::All;
     plan.log_version = ::dht::LOG_VERSION;
@@ -227,7 +227,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             client::start_in_server(frame, this, credentials);
         }
     });
-    reactor::run_with_stand_in::<Dht>(plan, &resp_addresses, loading)?;
+    reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading)?;
     logs::say(Level::Info, "drained");
     Ok(())
 }

@@ -5,10 +5,13 @@
 
 use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
 use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
+use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::output_limits::OutputLimits;
+use crate::config::settings::Settings;
 use crate::config::{Config, Durability, Limits};
 use crate::protocol::errors::{Error, Result};
+use core::time::Duration;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
 
@@ -24,11 +27,20 @@ pub enum ConfigChange {
     SlowUs(i64),
     SlowMax(u32),
     LatencyMs(u64),
+    ScriptBusyMs(u64),
+    ScriptTimeMaxMs(u64),
+    ScriptMemoryMax(u64),
+    KeyspaceEvents(KeyspaceEvents),
     Encoding { index: u8, value: i64 },
 }
 
 impl ConfigChange {
-    pub(crate) fn apply(self, limits: &mut Limits, encoding: &mut EncodingParameters) {
+    pub(crate) fn apply(
+        self,
+        limits: &mut Limits,
+        settings: &mut Settings,
+        encoding: &mut EncodingParameters,
+    ) {
         match self {
             Self::ClientsMax(value) => limits.clients_max = value,
             Self::MemoryMax(value) => limits.memory_max = value,
@@ -39,6 +51,10 @@ impl ConfigChange {
             Self::SlowUs(value) => limits.slow_us = value,
             Self::SlowMax(value) => limits.slow_max = value,
             Self::LatencyMs(value) => limits.latency_ms = value,
+            Self::ScriptBusyMs(value) => settings.script_busy_after = Duration::from_millis(value),
+            Self::ScriptTimeMaxMs(value) => settings.script_time_max = Duration::from_millis(value),
+            Self::ScriptMemoryMax(value) => settings.script_memory_max = value as usize,
+            Self::KeyspaceEvents(value) => settings.keyspace_events = value,
             Self::Encoding { index, value } => encoding.set(index, value),
         }
     }
@@ -49,7 +65,6 @@ const FIXED: &[(&str, &str)] = &[
     ("activedefrag", "no"),
     ("cluster-require-full-coverage", "no"),
     ("min-replicas-to-write", "0"),
-    ("notify-keyspace-events", ""),
     ("rdbcompression", "no"),
     // Snapshots are never started on a schedule.
     ("save", ""),
@@ -63,6 +78,7 @@ const IMMUTABLE: &[&str] =
 /// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
 pub(crate) fn all(
     config: &Config,
+    settings: &Settings,
     encoding: EncodingParameters,
     unix_socket: &str,
 ) -> Vec<(&'static str, String)> {
@@ -73,17 +89,22 @@ pub(crate) fn all(
         ("appendfsync", if config.durability == Durability::Sync { "always" } else { "everysec" }.into()),
         ("appendonly", yes_or_no(config.durability != Durability::Memory)),
         ("bind", tcp.map_or_else(String::new, |at| at.ip().to_string())),
+        ("busy-reply-threshold", settings.script_busy_after.as_millis().to_string()),
         ("client-output-buffer-limit", limits.output.to_string()),
         ("cluster-enabled", yes_or_no(limits.cluster_enabled)),
         ("databases", limits.databases.to_string()),
         ("latency-monitor-threshold", limits.latency_ms.to_string()),
+        ("lua-time-limit", settings.script_busy_after.as_millis().to_string()),
         ("maxclients", limits.clients_max.to_string()),
         ("maxmemory", limits.memory_max.to_string()),
         ("maxmemory-clients", limits.clients_memory.to_string()),
         ("maxmemory-policy", limits.policy.name().into()),
         ("maxmemory-samples", SAMPLES.to_string()),
+        ("notify-keyspace-events", settings.keyspace_events.to_string()),
         ("port", tcp.map_or(0, |at| at.port()).to_string()),
         ("proto-max-bulk-len", limits.value_max.to_string()),
+        ("script-memory-limit", settings.script_memory_max.to_string()),
+        ("script-time-limit", settings.script_time_max.as_millis().to_string()),
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
         ("slowlog-max-len", limits.slow_max.to_string()),
         ("timeout", limits.idle_max_s.to_string()),
@@ -96,7 +117,7 @@ pub(crate) fn all(
 
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
 pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>> {
-    let known = all(config, EncodingParameters::default(), "");
+    let known = all(config, &Settings::default(), EncodingParameters::default(), "");
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a name repeats it as given. An error about a value uses the lowercase name.
@@ -146,6 +167,23 @@ fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result
         "slowlog-log-slower-than" => ConfigChange::SlowUs(number(name, value, -1, i64::MAX)?),
         "slowlog-max-len" => ConfigChange::SlowMax(number(name, value, 0, SLOW_MAX)?),
         "latency-monitor-threshold" => ConfigChange::LatencyMs(number(name, value, 0, i64::MAX as u64)?),
+        "busy-reply-threshold" | "lua-time-limit" => {
+            ConfigChange::ScriptBusyMs(number(name, value, 0, i64::MAX as u64)?)
+        }
+        "script-time-limit" => {
+            ConfigChange::ScriptTimeMaxMs(number(name, value, 1, Settings::SCRIPT_TIME_MS_MAX)?)
+        }
+        "script-memory-limit" => {
+            let bytes = parse_bytes(&text).ok_or_else(not_memory)?;
+            let min = Settings::SCRIPT_MEMORY_MIN as u64;
+            if !(min..=i64::MAX as u64).contains(&bytes) {
+                return Err(out_of_range(name, min, i64::MAX as u64));
+            }
+            ConfigChange::ScriptMemoryMax(bytes)
+        }
+        "notify-keyspace-events" => {
+            ConfigChange::KeyspaceEvents(text.parse().map_err(|why| failed(name, why))?)
+        }
         "maxmemory" => ConfigChange::MemoryMax(parse_bytes(&text).ok_or_else(not_memory)?),
         "maxmemory-clients" => {
             let not_share = || failed(name, "argument must be a memory or percent value");
@@ -181,8 +219,12 @@ where
     };
     match N::try_from(number) {
         Ok(number) if (min..=max).contains(&number) => Ok(number),
-        _ => Err(failed(name, &format!("argument must be between {min} and {max} inclusive"))),
+        _ => Err(out_of_range(name, min, max)),
     }
+}
+
+fn out_of_range<N: core::fmt::Display>(name: &str, min: N, max: N) -> Error {
+    failed(name, &format!("argument must be between {min} and {max} inclusive"))
 }
 
 fn failed(name: &str, why: &str) -> Error {

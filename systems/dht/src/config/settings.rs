@@ -1,17 +1,49 @@
-//! The settings that were added after [`Config`](super::Config) and [`Limits`](super::Limits) were released. Those two structs cannot
-//! get new fields.
+//! The settings that were added after [`Config`] and [`Limits`](super::Limits) were released. Those two structs cannot get new fields.
 
+use crate::config::Config;
+use crate::config::keyspace_events::KeyspaceEvents;
 use core::time::Duration;
 
-/// Further settings, which can all change while the service runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Settings {
-    /// Once a script has run for this long, other clients get the error BUSY instead of waiting for it (`busy-reply-threshold`).
-    pub(crate) script_busy_after: Duration,
-    /// A script that has run for this long is ended with an error, and its changes are rolled back.
-    pub(crate) script_time_max: Duration,
-    /// The memory of one Lua interpreter, in bytes. A script that needs more fails with an error.
-    pub(crate) script_memory_max: usize,
+/// The configuration of a [`DhtWithSettings`](crate::DhtWithSettings).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct FullConfig {
+    /// The part that a [`Dht`](crate::Dht) also has.
+    pub base: Config,
+    /// The further settings.
+    pub settings: Settings,
+}
+
+impl FullConfig {
+    /// Combines the two parts.
+    #[must_use]
+    pub fn new(base: Config, settings: Settings) -> Self {
+        Self { base, settings }
+    }
+}
+
+/// Further settings, which CONFIG SET and a reload can change while the service runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Once a script has run for this long, other clients get the error BUSY instead of waiting for it (`busy-reply-threshold`). With
+    /// zero, they always wait. The default is 5 seconds.
+    pub script_busy_after: Duration,
+    /// A script that has run for this long is ended with an error, and its changes are rolled back (`script-time-limit`). The default is
+    /// 5 minutes.
+    pub script_time_max: Duration,
+    /// The memory of one Lua interpreter, in bytes (`script-memory-limit`). A script that needs more fails with an error. The default is
+    /// 1 GiB.
+    pub script_memory_max: usize,
+    /// The events that are published as keyspace notifications (`notify-keyspace-events`). The default is none.
+    pub keyspace_events: KeyspaceEvents,
+}
+
+impl Settings {
+    /// The largest value of `script-time-limit`, in milliseconds.
+    pub const SCRIPT_TIME_MS_MAX: u64 = i32::MAX as u64;
+    /// The smallest value of `script-memory-limit`, in bytes. The libraries of Lua need a part of it.
+    pub const SCRIPT_MEMORY_MIN: usize = 1 << 20;
 }
 
 impl Default for Settings {
@@ -20,6 +52,7 @@ impl Default for Settings {
             script_busy_after: Duration::from_secs(5),
             script_time_max: Duration::from_secs(300),
             script_memory_max: 1 << 30,
+            keyspace_events: KeyspaceEvents::default(),
         }
     }
 }

@@ -88,10 +88,9 @@ impl Engine {
         };
         cx.run_blocking(Ticket(0), Work::new(run));
         self.long_script.began_at = cx.now();
-        cx.set_timer(
-            Timer::LongScript.id(),
-            self.settings.script_busy_after.min(self.settings.script_time_max),
-        );
+        let (busy_after, time_max) = (self.settings.script_busy_after, self.settings.script_time_max);
+        let delay = if busy_after.is_zero() { time_max } else { busy_after.min(time_max) };
+        cx.set_timer(Timer::LongScript.id(), delay);
     }
 
     pub(crate) fn on_long_script_timer(&mut self, cx: &mut impl DhtContext) {

@@ -214,7 +214,9 @@ impl Dht {
                 self.engine.stats.reset(current);
             }
             Query::Configure(changes) => {
-                changes.iter().for_each(|change| change.apply(&mut self.config.limits, &mut self.encoding));
+                for change in changes {
+                    change.apply(&mut self.config.limits, &mut self.settings, &mut self.encoding);
+                }
                 self.apply_limits(cx);
             }
         }

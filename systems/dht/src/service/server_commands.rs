@@ -206,10 +206,11 @@ impl Dht {
                 matches.then_some(if is_same { pattern } else { name.as_bytes() })
             })
         };
-        let wanted: Vec<(&[u8], String)> = parameters::all(&self.config, self.encoding, &self.unix_socket)
-            .into_iter()
-            .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
-            .collect();
+        let wanted: Vec<(&[u8], String)> =
+            parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket)
+                .into_iter()
+                .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
+                .collect();
         self.reply_resp(session, |writer| {
             writer.map(wanted.len());
             for (name, value) in &wanted {

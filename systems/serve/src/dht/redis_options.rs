@@ -1,9 +1,11 @@
 //! Options of `dht serve` that are named after Redis settings, and hidden options that only a redis.conf sets.
 
+use crate::values::bytes;
 use clap::{Args, value_parser};
-use dht::Limits;
 use dht::auth::Users;
+use dht::{KeyspaceEvents, Limits, Settings};
 use reactor::ExitError;
+use std::time::Duration;
 
 #[derive(Args)]
 pub(super) struct RedisOptions {
@@ -33,6 +35,19 @@ pub(super) struct RedisOptions {
         value_name = "MILLISECONDS"
     )]
     latency_monitor_threshold: u64,
+    /// Once a script has run for this long, other clients get the error BUSY instead of waiting for it; 0 for never
+    #[arg(long, env = "RINGWISE_BUSY_REPLY_THRESHOLD", default_value_t = 5000, value_name = "MILLISECONDS")]
+    busy_reply_threshold: u64,
+    /// A script that has run for this long is ended with an error, and its changes are rolled back
+    #[arg(long, env = "RINGWISE_SCRIPT_TIME_LIMIT", default_value_t = 300_000, value_name = "MILLISECONDS",
+          value_parser = value_parser!(u64).range(1..=Settings::SCRIPT_TIME_MS_MAX))]
+    script_time_limit: u64,
+    /// Memory limit for each Lua interpreter, at least 1mb. Every core has one for scripts and one for functions
+    #[arg(long, env = "RINGWISE_SCRIPT_MEMORY_LIMIT", default_value = "1gb", value_name = "BYTES", value_parser = script_memory)]
+    script_memory_limit: usize,
+    /// Keyspace notifications to publish, as the letters of Redis, such as KEA [default: none]
+    #[arg(long, env = "RINGWISE_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS")]
+    notify_keyspace_events: Option<KeyspaceEvents>,
     /// The users of a redis.conf: lines of `NAME >PASSWORD`, `NAME #SHA256` or `default nopass`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) acl_users: Option<String>,
@@ -53,6 +68,16 @@ impl RedisOptions {
         }
     }
 
+    /// Returns the settings that are not part of [`Limits`].
+    pub(super) fn settings(&self) -> Settings {
+        let mut settings = Settings::default();
+        settings.script_busy_after = Duration::from_millis(self.busy_reply_threshold);
+        settings.script_time_max = Duration::from_millis(self.script_time_limit);
+        settings.script_memory_max = self.script_memory_limit;
+        settings.keyspace_events = self.notify_keyspace_events.unwrap_or_default();
+        settings
+    }
+
     /// Adds the users of a redis.conf.
     pub(super) fn add_users(&self, users: &mut Users) -> Result<(), ExitError> {
         for line in self.acl_users.iter().flat_map(|lines| lines.lines()) {
@@ -70,6 +95,11 @@ impl RedisOptions {
         }
         Ok(())
     }
+}
+
+fn script_memory(text: &str) -> Result<usize, String> {
+    let size = isize::try_from(bytes(text)?).map_err(|_| "it is too large")? as usize;
+    if size < Settings::SCRIPT_MEMORY_MIN { Err("it must be at least 1mb".to_owned()) } else { Ok(size) }
 }
 
 fn mode(text: &str) -> Result<u32, String> {

@@ -19,6 +19,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("bind", "listen"),
     ("dir", "data"),
     ("loglevel", "log-level"),
+    ("lua-time-limit", "busy-reply-threshold"),
     ("maxclients", "max-clients"),
     ("maxmemory", "max-memory"),
     ("maxmemory-policy", "max-memory-policy"),
@@ -33,7 +34,7 @@ const WITHOUT_OPTION: &str = "
     activedefrag activerehashing always-show-logo aof-disable-auto-gc aof-load-corrupt-tail-max-size
     aof-load-truncated aof-rewrite-cpulist aof-rewrite-incremental-fsync aof-timestamp-enabled
     aof-use-rdb-preamble appenddirname appendfilename auto-aof-rewrite-min-size auto-aof-rewrite-percentage
-    bgsave-cpulist bind-source-addr bio-cpulist busy-reply-threshold client-query-buffer-limit
+    bgsave-cpulist bind-source-addr bio-cpulist client-query-buffer-limit
     cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down cluster-allow-replica-migration
     cluster-announce-bus-port cluster-announce-hostname cluster-announce-human-nodename cluster-announce-port
     cluster-announce-tls-port cluster-config-file cluster-link-sendbuf-limit cluster-migration-barrier
@@ -45,9 +46,9 @@ const WITHOUT_OPTION: &str = "
     jemalloc-bg-thread latency-tracking latency-tracking-info-percentiles
     lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del lazyfree-lazy-user-del
     lazyfree-lazy-user-flush lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-entries
-    list-max-listpack-size list-max-listpack-value loadmodule locale-collate logfile lua-time-limit masterauth
+    list-max-listpack-size list-max-listpack-value loadmodule locale-collate logfile masterauth
     masteruser max-new-connections-per-cycle max-new-tls-connections-per-cycle maxmemory-eviction-tenacity
-    maxmemory-samples min-replicas-max-lag min-replicas-to-write no-appendfsync-on-rewrite notify-keyspace-events
+    maxmemory-samples min-replicas-max-lag min-replicas-to-write no-appendfsync-on-rewrite
     oom-score-adj oom-score-adj-values pidfile proc-title-template propagation-error-behavior rdb-del-sync-files
     rdb-key-save-delay rdb-save-incremental-fsync rdbchecksum rdbcompression repl-backlog-size repl-backlog-ttl
     repl-disable-tcp-nodelay repl-diskless-load repl-diskless-sync repl-diskless-sync-delay

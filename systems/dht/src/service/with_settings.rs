@@ -1,0 +1,72 @@
+//! A second service type, because the configuration type of [`Dht`] is released and cannot get new fields.
+
+use super::Dht;
+use crate::config::settings::FullConfig;
+use crate::message::Message;
+use machine::{
+    Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId, Listening,
+    Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+};
+
+/// A [`Dht`] whose configuration also has [`Settings`](crate::Settings). A plain `Dht` starts with the default settings.
+#[derive(Debug)]
+pub struct DhtWithSettings(Dht);
+
+/// Passes events on to the inner service. Every event that `Dht` handles must be listed.
+macro_rules! forward {
+    ($($event:ident($($name:ident: $type:ty),*);)*) => {$(
+        #[inline]
+        fn $event(&mut self, $($name: $type,)* cx: &mut impl Context<Message = Message>) {
+            self.0.$event($($name,)* cx);
+        }
+    )*};
+}
+
+impl Service for DhtWithSettings {
+    type Config = FullConfig;
+    type Message = Message;
+
+    const CAUSAL_DELIVERY: bool = Dht::CAUSAL_DELIVERY;
+    const COALESCE_WAKEUPS: bool = Dht::COALESCE_WAKEUPS;
+
+    fn start(config: &FullConfig, cx: &mut impl Context<Message = Message>) -> Self {
+        Self(Dht { settings: config.settings.clone(), ..Dht::start(&config.base, cx) })
+    }
+
+    fn on_reload(&mut self, config: &FullConfig, cx: &mut impl Context<Message = Message>) {
+        self.0.settings = config.settings.clone();
+        self.0.on_reload(&config.base, cx);
+    }
+
+    fn on_recover(&mut self, stored: Recovered<'_>) {
+        self.0.on_recover(stored);
+    }
+
+    #[inline]
+    fn prefetch(&self, coming: &[&[u8]]) {
+        self.0.prefetch(coming);
+    }
+
+    fn metrics(&self, into: &mut Metrics) {
+        self.0.metrics(into);
+    }
+
+    forward! {
+        on_ready();
+        on_listen(listener: ListenerId, event: Listening);
+        on_open(conn: ConnId, opened: Opened);
+        on_bytes(conn: ConnId, input: &mut Input<'_>);
+        on_writable(conn: ConnId);
+        on_read_closed(conn: ConnId);
+        on_close(conn: ConnId, reason: DisconnectReason);
+        on_message(from: Peer, message: &Archived<Message>);
+        on_parcel(from: CoreId, parcel: Parcel);
+        on_work_done(ticket: Ticket, result: Parcel);
+        on_turn_end();
+        on_metrics(ticket: Ticket, cores: &[Metrics]);
+        on_event_timed(timing: EventTiming);
+        on_timer(timer: TimerId);
+        on_storage(event: StorageEvent);
+        on_shutdown(by: Instant);
+    }
+}
