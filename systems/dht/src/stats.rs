@@ -58,7 +58,7 @@ impl Stats {
         self.latency.threshold_ms = limits.latency_ms;
     }
 
-    /// Adds the counts that CONFIG RESETSTAT has cleared to `stats`, because a Prometheus counter must never decrease.
+    /// Returns `stats` plus the counts from before the last CONFIG RESETSTAT, because a Prometheus counter must never decrease.
     pub(crate) fn since_start(&self, mut stats: CoreStats) -> CoreStats {
         let before = &self.before_reset;
         stats.by_command.iter_mut().zip(&before.by_command).for_each(|(count, earlier)| *count += earlier);
@@ -76,7 +76,7 @@ impl Stats {
         stats
     }
 
-    /// Clears the counters that INFO shows. `current` has the values of all parts of this core.
+    /// Clears the counters that INFO shows. `current` must include the counters that the core's other components keep.
     pub(crate) fn reset(&mut self, current: CoreStats) {
         self.before_reset = self.since_start(current);
         self.counters = CoreStats::new(CoreId(self.counters.core));

@@ -39,7 +39,7 @@ pub(crate) struct Session {
     /// The input may contain complete requests that were left because the session was blocked. They are delivered again
     /// after a resume, even if the client has closed its side.
     pub(super) has_unread: bool,
-    /// The bytes of input in the current event or, between events, the bytes that the last one left unread.
+    /// During an event, the size of its input in bytes. Between events, the number of bytes that the previous event left unread.
     unread: usize,
     /// Bytes that are still to be read after the shutdown has begun.
     unread_at_shutdown: usize,
@@ -85,7 +85,7 @@ pub(crate) struct Multi {
     pub(crate) database: u8,
     /// The queued connection and server commands, which do not access keys.
     pub(crate) deferred: Buffer,
-    /// At least one queued command needs something other than individual keys of this core.
+    /// At least one queued command uses a key that this core does not own, or is not a plain command on keys.
     pub(crate) needs_transaction: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,

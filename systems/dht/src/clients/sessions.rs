@@ -70,6 +70,7 @@ impl Sessions {
 
     /// Discards a session that was taken out.
     pub(super) fn remove(&mut self, mut session: Box<Session>) {
+        session.wait.iter().for_each(|wait| wait.token.abandon());
         self.end_wait(&mut session, false);
         self.unused_copies.extend(session.waiting.into_copies());
         if !session.watched.is_empty() {

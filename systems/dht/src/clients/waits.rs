@@ -53,6 +53,7 @@ impl Clients {
     /// Lets a client continue after the reply to its blocking command has been written.
     pub(crate) fn end_wait(&mut self, session: &mut Session, is_served: bool, cx: &mut impl Context) {
         self.sessions.end_wait(session, is_served);
+        session.last_request_at = cx.now();
         // Input that arrived during the wait is delivered again only after a pause.
         if session.has_unread {
             session.pause(cx);
@@ -97,7 +98,11 @@ impl Clients {
             .iter()
             .find(|session| session.wait.is_some() && session.info.id == id)
             .map(|session| session.conn);
-        conn.is_some_and(|conn| self.interrupt_wait(conn, error, cx))
+        // The writer may hold replies for the client that has sent the command.
+        let own_replies = core::mem::take(&mut self.writer.buffer);
+        let is_ended = conn.is_some_and(|conn| self.interrupt_wait(conn, error, cx));
+        self.writer.buffer = own_replies;
+        is_ended
     }
 
     pub(crate) fn on_wait_timer(&mut self, cx: &mut impl Context) {

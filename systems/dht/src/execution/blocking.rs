@@ -15,6 +15,7 @@ use crate::execution::transaction::Transaction;
 use crate::keyspace::Keyspace;
 use crate::keyspace::store::Store;
 use crate::keyspace::waiters::{WaitToken, Waiter};
+use crate::message::LogState;
 use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::Result;
 use crate::protocol::reply::Reply;
@@ -173,11 +174,18 @@ impl Engine {
                 || holder.is_some_and(|holder| holder.holds(key, &self.cluster))
         };
         let destination = waiter.condition.destination.map(|index| request.words[index]);
+        let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
         if !is_usable(name) || !destination.is_none_or(is_usable) {
-            self.wakes.push(Transaction::for_wake(waiter.database, name, destination, self.router(false)));
+            if keyspace.begin_waking(keyspace.key(name).in_database(waiter.database)) {
+                self.wakes.push(Transaction::for_wake(
+                    waiter.database,
+                    name,
+                    destination,
+                    self.router(false),
+                ));
+            }
             return Wake::Deferred;
         }
-        let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
         let mut is_claimed = false;
         let wake = Attempt::Wake { token: &waiter.token, is_usable: &is_usable, is_claimed: &mut is_claimed };
         let header =
@@ -186,6 +194,9 @@ impl Engine {
         let start = buffer.end();
         let result = replies::write(header, &mut buffer, |into| {
             Reply::write(into, header.to.format, |reply| {
+                if let (LogState::Refusing(error), true) = (self.log_state, header.is_write) {
+                    return Err(error.into());
+                }
                 attempt(request, &self.limits, &mut keyspace, reply, wake)
             })
         });

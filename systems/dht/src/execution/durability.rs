@@ -117,7 +117,7 @@ impl Engine {
 }
 
 /// Replaces the acknowledgements of writes with an error, because it is not known whether those writes will survive.
-fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
+pub(super) fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
     let mut failed = Buffer::default();
     for entry in replies::entries(held) {
         let header = entry.header;

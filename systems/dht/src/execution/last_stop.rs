@@ -41,10 +41,11 @@ impl Engine {
         match &transaction.purpose {
             Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, *start),
             Purpose::BeginExport(id) => self.begin_export_on(stores, *id),
+            Purpose::Wait(token) if token.is_abandoned() => {}
             Purpose::Wait(token) => self.begin_wait(transaction, token, stores),
             Purpose::Wake { database, key } => {
                 let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
-                keyspace.signal_waiters(keyspace.key(key).in_database(*database));
+                keyspace.end_waking(keyspace.key(key).in_database(*database));
             }
             Purpose::Commands | Purpose::Exec { .. } if transaction.needs_thread => {
                 return self.move_to_thread(collected);
@@ -74,6 +75,10 @@ impl Engine {
                 Err(interrupted) => return self.conclude(collected, Some(interrupted)),
             }
             is_pending = transaction.position != transaction.requests.end();
+            if is_pending && !self.wakes.is_empty() {
+                let next = transaction.position;
+                return self.conclude(collected, Some((Retry::AfterWaiters, next)));
+            }
         }
         if transaction.blocks_client() && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
@@ -138,13 +143,12 @@ impl Engine {
         for mut stop in transaction.stops.drain(..).rev() {
             stop.store = stores.pop();
             stop.loans.iter_mut().for_each(|loan| own.lend(loan));
-            self.release(Release { stop, now: self.now, has_changed, snapshot }, transaction.access);
+            let wakes = self.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
+            self.release(Release { stop, now: self.now, has_changed, snapshot, wakes }, transaction.access);
         }
         self.store = Some(own);
+        core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
         lock.into_iter().for_each(|lock| self.locks.release(lock));
-        for wake in core::mem::take(&mut self.wakes) {
-            self.send_on(wake);
-        }
         if let Some((retry, script)) = retry {
             transaction.escalate(retry, script, self.shard);
             self.send_on(transaction);

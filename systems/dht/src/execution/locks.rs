@@ -113,6 +113,20 @@ impl<T> Locks<T> {
         self.open_gate();
     }
 
+    /// Requests an exclusive lock on one slot ahead of all waiting locks, including those at the gate.
+    pub(super) fn request_first(&mut self, slot: Slot, waiter: T) {
+        let key = self.locks.insert(Lock {
+            access: Access::Exclusive,
+            slots: vec![slot],
+            missing: 1,
+            waiter: Some(waiter),
+        });
+        self.slots.resize(Slot::COUNT, SlotLock::default());
+        self.slots[slot.index()].has_queue = true;
+        self.queues.entry(slot).or_default().push_front(key);
+        self.advance_queue(slot);
+    }
+
     pub(super) fn next_granted(&mut self) -> Option<(Key, T)> {
         let key = self.granted.pop_front_if(|_| !self.is_paused)?;
         Some((key, self.locks.get_mut(key)?.waiter.take()?))

@@ -5,6 +5,7 @@
 
 use super::Engine;
 use crate::commands::request;
+use crate::execution::durability::fail_writes;
 use crate::execution::executor::Executor;
 use crate::execution::last_stop::Collected;
 use crate::execution::outbox::{LongScriptEvent, Shipment};
@@ -14,7 +15,7 @@ use crate::execution::script_host::Environment;
 use crate::execution::transaction::{Purpose, Transaction};
 use crate::keyspace::Keyspace;
 use crate::keyspace::journal::Journal;
-use crate::message::DhtContext;
+use crate::message::{DhtContext, LogState};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -105,10 +106,17 @@ impl Engine {
     }
 
     pub(crate) fn on_long_script_done(&mut self, result: Parcel, cx: &mut impl DhtContext) {
-        let Job { mut collected, journal, stats, replies, .. } =
+        let Job { mut collected, journal, stats, mut replies, .. } =
             *result.open::<Box<Job>>().expect("the pool runs only scripts");
         cx.cancel_timer(Timer::LongScript.id());
         self.announce(LongScriptEvent::Ended);
+        if let LogState::Refusing(error) = self.log_state {
+            // The log has failed after the script was admitted.
+            collected.transaction.admission.log = Some(error.into());
+            if journal.changes > 0 {
+                replies = fail_writes(&replies, error);
+            }
+        }
         self.journal.merge(journal);
         self.stats.merge(&stats.counters);
         let Collected { transaction, stores, .. } = &mut collected;

@@ -52,6 +52,7 @@ impl Engine {
             // The transaction ends within this call, so it needs no lock here.
             if let Some(transaction) = self.check_order(transaction) {
                 self.finish(transaction);
+                self.run_granted();
             }
         } else if transaction.next_stop > 0 && stop.core < transaction.stops[0].core {
             // The transaction is visiting the cores in descending order, so it could deadlock if it waited here.
@@ -61,6 +62,16 @@ impl Engine {
             slots.dedup();
             self.locks.request(transaction.access, slots, transaction);
             self.run_granted();
+        }
+    }
+
+    /// Lets a transaction that serves waiters go ahead of everything that waits for their key. The caller must then release its own lock
+    /// on that key, and call [`run_granted`](Self::run_granted).
+    pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
+        match &wake.stops[0].loans[..] {
+            [key] => self.locks.request_first(key.slot, wake),
+            // A lock on two slots must keep its place in both queues, or it could deadlock.
+            _ => self.send_on(wake),
         }
     }
 
@@ -130,7 +141,13 @@ impl Engine {
         let passed = core::mem::take(&mut transaction.next_stop);
         for stop in &mut transaction.stops[..passed] {
             let visited = core::mem::replace(stop, stop.unvisited());
-            let release = Release { stop: visited, now: self.now, has_changed: false, snapshot: None };
+            let release = Release {
+                stop: visited,
+                now: self.now,
+                has_changed: false,
+                snapshot: None,
+                wakes: Vec::new(),
+            };
             self.release(release, transaction.access);
         }
     }
@@ -161,7 +178,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_release(&mut self, Release { mut stop, now, has_changed, snapshot }: Release) {
+    pub(super) fn on_release(&mut self, Release { mut stop, now, has_changed, snapshot, wakes }: Release) {
         self.advance_time(now);
         if let Some(store) = stop.store.take() {
             self.store = Some(store);
@@ -181,6 +198,7 @@ impl Engine {
         if let Some(start) = snapshot {
             self.snapshot.begin(start, self.journal.changes);
         }
+        wakes.into_iter().for_each(|wake| self.hand_over(wake));
         self.locks.release(stop.lock.expect("every stop but the last has a lock"));
         self.run_granted();
     }

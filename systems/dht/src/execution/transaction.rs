@@ -139,6 +139,8 @@ pub(crate) struct Release {
     /// The transaction has changed something.
     pub(super) has_changed: bool,
     pub(super) snapshot: Option<SnapshotStart>,
+    /// The transactions that serve the waiters of the returned keys. They get the locks next.
+    pub(super) wakes: Vec<Box<Transaction>>,
 }
 
 /// The errors that the writes of a transaction get, as determined when its execution begins.
@@ -161,6 +163,8 @@ pub(crate) enum Retry {
     /// The script must first be added to all stores.
     NewScript,
     UndeclaredKey,
+    /// The script has not begun, because the waiters that the previous script has woken must be served first.
+    AfterWaiters,
     /// The script has exceeded its budget, or needs a command that cannot be rolled back. Its last attempt runs on a pool thread.
     OnThread,
 }

@@ -17,6 +17,22 @@ impl Keyspace<'_> {
         self.store(key).waiters.signal(key.database, key.name);
     }
 
+    /// Records that a transaction will serve the waiters of a key. Returns false if one is already on its way.
+    pub(crate) fn begin_waking(&mut self, key: Key<'_>) -> bool {
+        let Some(queue) = self.store(key).waiters.queues.get_mut(key.name) else { return false };
+        let is_new = queue.waking & 1 << key.database == 0;
+        queue.waking |= 1 << key.database;
+        is_new
+    }
+
+    /// Marks a key as ready, because the transaction that serves its waiters has arrived.
+    pub(crate) fn end_waking(&mut self, key: Key<'_>) {
+        if let Some(queue) = self.store(key).waiters.queues.get_mut(key.name) {
+            queue.waking &= !(1 << key.database);
+        }
+        self.signal_waiters(key);
+    }
+
     /// Returns the database and the name of the next ready key, and removes its mark.
     pub(crate) fn take_ready_key(&mut self) -> Option<(u8, Box<[u8]>)> {
         self.stores.iter_mut().find_map(|store| {

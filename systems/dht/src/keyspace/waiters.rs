@@ -9,7 +9,7 @@
 use crate::protocol::buffer::Buffer;
 use crate::values::Type;
 use core::ops::Range;
-use core::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::{AtomicU8, Ordering};
 use core::time::Duration;
 use machine::CoreId;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,16 +18,28 @@ use std::sync::Arc;
 /// The right to end one wait. A core takes it before it serves the waiter, and the client's core takes it at a timeout or a disconnect.
 /// So a wait ends exactly once, and no element is consumed for a client that is known to have gone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WaitToken(Arc<AtomicBool>);
+pub(crate) struct WaitToken(Arc<AtomicU8>);
 
 impl WaitToken {
+    const TAKEN: u8 = 1;
+    const ABANDONED: u8 = 2;
+
     /// Returns false if the token had been taken already.
     pub(crate) fn take(&self) -> bool {
-        !self.0.swap(true, Ordering::AcqRel)
+        self.0.fetch_or(Self::TAKEN, Ordering::AcqRel) == 0
     }
 
     pub(crate) fn is_taken(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.0.load(Ordering::Acquire) != 0
+    }
+
+    /// Takes the token for a client whose connection is closed, so that not even the first attempt of its command is made.
+    pub(crate) fn abandon(&self) {
+        self.0.fetch_or(Self::ABANDONED, Ordering::AcqRel);
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.0.load(Ordering::Acquire) & Self::ABANDONED != 0
     }
 }
 
@@ -65,6 +77,8 @@ pub(super) struct Queue {
     pub(super) awaits_deletion: bool,
     /// One bit for each database in which the key is marked as ready.
     pub(super) ready: u16,
+    /// One bit for each database in which a transaction is on its way to serve the waiters.
+    pub(super) waking: u16,
 }
 
 #[derive(Debug, Default)]

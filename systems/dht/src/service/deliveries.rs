@@ -75,6 +75,8 @@ impl Dht {
             Kind::Unblock => {
                 session.is_in_transaction = false;
                 session.deferred = None;
+                // The time that a long script took does not count as idle time.
+                session.last_request_at = cx.now();
             }
         }
     }

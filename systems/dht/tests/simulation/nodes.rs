@@ -20,7 +20,7 @@ const SEEDS: u64 = 200;
 const CLIENTS: usize = 4;
 const BURSTS: usize = 12;
 const KEYS: u64 = 8;
-/// Longer than any request can take: a dial, a silent node, and a killed one that restarts.
+/// Must exceed the longest request, which may wait for a dial, for an unresponsive node, and for a killed node to restart.
 const TIMEOUT: Duration = Duration::from_secs(40);
 const FRAME: u16 = 5050;
 const RESP: u16 = 6379;

@@ -11,7 +11,7 @@ use wire::resp::{Version, Writer};
 /// A table that is nested more deeply is replaced by an error, as in Redis. Each level takes up to 2 KiB of the stack.
 const DEPTH_MAX: usize = 256;
 
-/// Converting a table takes about as long as this many instructions, and as many for each of its elements.
+/// The approximate cost of a conversion, in Lua instructions. It is charged once for each table and once for each element.
 const TABLE_INSTRUCTIONS: usize = 20;
 
 /// Writes one reply.

@@ -126,7 +126,7 @@ fn decoders_keep_the_memory_limit() {
         assert!(lua.load("cjson.decode('[')").exec().is_err());
         let result = evaluate(&lua, &format!("kept = {{}} for i = 1, 1000 do kept[i] = {decode} end"));
         assert!(result.contains("not enough memory"), "{result}");
-        // `mlua` may exceed the limit by the closures of a protected call.
+        // The memory use may slightly exceed the limit, because `mlua` allocates closures for a protected call.
         assert!(lua.used_memory() < LIMIT + 1024, "{}", lua.used_memory());
         assert_eq!(lua.set_memory_limit(0).unwrap(), LIMIT);
     }
