@@ -4,11 +4,13 @@ mod client_info;
 mod client_limits;
 mod forwarding;
 mod pace;
+mod pubsub;
 mod reply_order;
 pub(crate) mod session;
 mod sessions;
 mod slow_readers;
 mod streamed_reply;
+mod subscribers;
 mod waiting_replies;
 mod waits;
 
@@ -373,7 +375,10 @@ impl Clients {
         let now = cx.now();
         let idle = self.sessions.conns(|session| {
             let is_idle = !session.awaits_replies() && session.waiting.is_empty();
-            is_idle && !session.is_node && now.since(session.last_request_at) > idle_max
+            is_idle
+                && !session.is_node
+                && !session.is_subscribed()
+                && now.since(session.last_request_at) > idle_max
         });
         idle.iter().for_each(|conn| self.disconnect(*conn, cx));
         idle.len()
@@ -388,14 +393,14 @@ impl Clients {
 
     /// Returns the lines of CLIENT LIST. A session that is currently taken out of [`Sessions`] is omitted.
     pub(crate) fn list(&self, filter: &ClientFilter, now: Instant) -> String {
-        let selected = self.sessions.iter().filter(|session| session.info.matches(filter));
+        let selected = self.sessions.iter().filter(|session| session.matches(filter));
         selected.map(|session| session.describe(now, self.shard.core.0)).collect()
     }
 
     /// Executes CLIENT KILL on all sessions except the one, if any, that is currently taken out of [`Sessions`]. Returns how many were
     /// closed.
     pub(crate) fn kill(&mut self, filter: &ClientFilter, cx: &mut impl Context) -> usize {
-        let killed = self.sessions.conns(|session| session.info.matches(filter));
+        let killed = self.sessions.conns(|session| session.matches(filter));
         killed.iter().for_each(|conn| self.disconnect(*conn, cx));
         killed.len()
     }
@@ -447,6 +452,7 @@ impl Clients {
     pub(crate) fn report(&self, stats: &mut CoreStats) {
         stats.connections = self.sessions.len() as u64;
         stats.blocked = self.sessions.iter().filter(|session| session.is_waiting()).count() as u64;
+        stats.subscribers = self.sessions.iter().filter(|session| session.is_subscriber()).count() as u64;
         stats.client_bytes = self.sessions.iter().map(|session| session.memory() as u64).sum();
     }
 }

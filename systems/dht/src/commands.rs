@@ -23,6 +23,7 @@ mod lcs;
 mod lists;
 mod long_replies;
 mod pops;
+mod pubsub;
 mod random_elements;
 pub(crate) mod request;
 mod restore;

@@ -17,6 +17,7 @@ mod maintenance;
 mod memory;
 pub(crate) mod outbox;
 mod pipelined_writes;
+mod publishing;
 pub(crate) mod replies;
 mod route;
 mod script_control;
@@ -34,6 +35,7 @@ use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::settings::Settings;
 use crate::config::{Config, Limits};
 use crate::keyspace::Keyspace;
+use crate::keyspace::directory::TopicKind;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
@@ -54,6 +56,7 @@ use maintenance::Maintenance;
 use memory::MemoryLimit;
 use outbox::{Outbox, Shipment};
 use pipelined_writes::PipelinedWrites;
+use publishing::OutgoingEvents;
 use scripts::Scripts;
 use snapshot::SnapshotCopy;
 use state::Slot;
@@ -89,6 +92,7 @@ pub(crate) struct Engine {
     maintenance: Maintenance,
     surveys: Surveys,
     held: HeldReplies,
+    outgoing_events: OutgoingEvents,
     log_state: LogState,
     /// The value of the journal's change counter at the last batch.
     changes_sent: u64,
@@ -125,6 +129,7 @@ impl Engine {
             maintenance: Maintenance::default(),
             surveys: Surveys::default(),
             held: HeldReplies::default(),
+            outgoing_events: OutgoingEvents::new(),
             log_state: LogState::Open,
             changes_sent: 0,
             sequencer: None,
@@ -273,7 +278,8 @@ impl Engine {
             Shipment::EndStrictOrder => self.strict_transactions -= 1,
             Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
-            Shipment::Export(..) | Shipment::Blocked(..) => {
+            Shipment::Topic(change) => self.on_topic_change(from, change),
+            Shipment::Event(_) | Shipment::Export(..) | Shipment::Blocked(..) => {
                 unreachable!("the service receives these shipments")
             }
         }
@@ -305,6 +311,8 @@ impl Engine {
             self.stats.report(self.store().map_or_else(|| self.lent_stats.clone(), StoreStats::of));
         stats.slots = self.cluster.own_slot_count() as u64;
         stats.log_held = self.held.len() as u64;
+        stats.topics = [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
+            .map(|kind| self.journal.events.directory.topics(kind).len() as u64);
         stats.log_undone = self.recovered.undone;
         stats.is_log_refused = matches!(self.log_state, LogState::Refusing(_));
         self.snapshot.report(self.journal.changes, &mut stats);

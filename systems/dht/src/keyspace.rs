@@ -8,7 +8,9 @@ pub(crate) mod apply;
 mod blocking;
 mod collections;
 pub(crate) mod databases;
+pub(crate) mod directory;
 pub(crate) mod effect;
+pub(crate) mod events;
 pub(crate) mod export;
 mod field_expiries;
 pub(crate) mod field_prefetch;
@@ -31,7 +33,9 @@ pub(crate) mod waiters;
 mod watches;
 
 use crate::values::ValueRef;
+use directory::TopicKind;
 use effect::Effect;
+use events::Events;
 use journal::Journal;
 use machine::{Rng, WallTime};
 use state::table::{Detached, EntryLocation, Place};
@@ -135,6 +139,16 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub(crate) fn now_ms(&self) -> i64 {
         self.clock_ms as i64
+    }
+
+    #[inline]
+    pub(crate) fn events(&mut self) -> &mut Events {
+        &mut self.journal.events
+    }
+
+    /// Queues a message for the subscribers of a channel and of the patterns that match it, and returns their number.
+    pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
+        self.journal.events.publish(TopicKind::Channel, channel, message)
     }
 
     /// Returns a generator for one command's random choices.

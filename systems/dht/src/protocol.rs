@@ -6,4 +6,5 @@ pub(crate) mod continuation;
 pub(crate) mod errors;
 pub mod framed_text;
 pub(crate) mod glob_pattern;
+pub(crate) mod monitor_line;
 pub(crate) mod reply;

@@ -5,6 +5,7 @@ mod deliveries;
 mod dispatch;
 mod exports;
 mod framed;
+mod pubsub;
 mod queries;
 mod reading;
 mod scripts;
@@ -257,6 +258,8 @@ impl Service for Dht {
         {
             store.discard(copy);
         }
+        self.deliver_own_shipments(cx);
+        self.announce_topics();
         self.engine.end_turn(cx);
         self.clients.publish_count(cx);
         self.continue_shutdown(cx);

@@ -8,12 +8,14 @@ use super::Port;
 use crate::clients::client_info::ClientInfo;
 use crate::clients::forwarding::Forwarding;
 use crate::clients::pace::Pace;
+use crate::clients::subscribers::Subscriptions;
 use crate::clients::waiting_replies::WaitingReplies;
 use crate::commands::row::Command;
-use crate::commands::server_command::{ReplyMode, SyncOptions};
+use crate::commands::server_command::{ClientFilter, ReplyMode, SyncOptions};
 use crate::config::Limits;
 use crate::config::auth::DEFAULT;
 use crate::execution::transaction::{Queued, WatchedKeys};
+use crate::keyspace::directory::TopicKind;
 use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
@@ -63,6 +65,8 @@ pub(crate) struct Session {
     pub(crate) deferred: Option<Box<Deferred>>,
     pub(crate) watched: WatchedKeys,
     pub(super) wait: Option<Wait>,
+    /// It is `None` unless the client has at least one subscription.
+    pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) sync_options: SyncOptions,
     pub(crate) last_request_at: Instant,
@@ -142,6 +146,7 @@ impl Session {
             deferred: None,
             watched: WatchedKeys::new(),
             wait: None,
+            subscriptions: None,
             reply_mode: ReplyMode::On,
             sync_options: SyncOptions::default(),
             last_request_at: info.connected_at,
@@ -171,10 +176,48 @@ impl Session {
         (reader.is_at_start() && !self.must_authenticate).then(|| reader.limits())
     }
 
-    /// Whether requests run normally: the client is authenticated, is not in MULTI, and has replies turned on.
+    /// Whether requests run normally: the client is authenticated, is not in MULTI, has no subscription, and has replies turned on.
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
-        !self.must_authenticate && self.multi.is_none() && self.reply_mode == ReplyMode::On
+        !self.must_authenticate
+            && (self.multi.is_none() & self.subscriptions.is_none())
+            && self.reply_mode == ReplyMode::On
+    }
+
+    /// Whether the client is a subscriber or a monitor.
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscriptions.is_some()
+    }
+
+    pub(super) fn subscription_count(&self, kind: TopicKind) -> usize {
+        self.subscriptions.as_ref().map_or(0, |subscriptions| subscriptions[kind].len())
+    }
+
+    /// Whether the client has subscribed to a channel or a pattern.
+    pub(super) fn is_subscriber(&self) -> bool {
+        [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
+            .iter()
+            .any(|kind| self.subscription_count(*kind) > 0)
+    }
+
+    /// RESP2 cannot distinguish a message from a reply, so its subscribers may use only a few commands.
+    pub(crate) fn is_in_subscriber_mode(&self) -> bool {
+        self.version() == Version::Two && self.is_subscriber()
+    }
+
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.subscription_count(TopicKind::Monitor) > 0
+    }
+
+    /// Whether the runtime has every reply, so that a push can be written directly.
+    #[inline]
+    pub(super) fn has_sent_all_replies(&self) -> bool {
+        self.replies.is_idle() && self.waiting.is_empty() && self.withheld.is_empty()
+    }
+
+    /// Whether a filter of CLIENT LIST or CLIENT KILL selects this client.
+    pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
+        filter.is_subscriber.is_none_or(|wanted| wanted == self.is_subscriber()) && self.info.matches(filter)
     }
 
     /// The version of RESP; 2 for framed text.
@@ -361,7 +404,12 @@ impl Session {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let seconds = |since: Instant| now.since(since).as_secs();
         let last = self.last_command.map_or("NULL", |command| command.name);
-        let flags = [(self.multi.is_some(), 'x'), (self.is_waiting(), 'b')];
+        let flags = [
+            (self.is_monitor(), 'O'),
+            (self.is_subscriber(), 'P'),
+            (self.multi.is_some(), 'x'),
+            (self.is_waiting(), 'b'),
+        ];
         let flags: String = flags.iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
         let resp = match self.version() {
@@ -369,7 +417,7 @@ impl Session {
             Version::Three => 3,
         };
         format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub=0 psub=0 ssub=0 multi={} watch={} \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} watch={} \
              qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} obl={} oll={} omem={} tot-mem={} events=r cmd={last} user={} \
              redir=-1 resp={resp} lib-name={} lib-ver={} pipeline={} core={core}\n",
             info.id,
@@ -379,6 +427,9 @@ impl Session {
             seconds(info.connected_at),
             seconds(self.last_request_at),
             self.database,
+            self.subscription_count(TopicKind::Channel),
+            self.subscription_count(TopicKind::Pattern),
+            self.subscription_count(TopicKind::ShardChannel),
             self.multi.as_ref().map_or(-1, |multi| multi.queued.count as i64),
             self.watched.len(),
             self.unread,

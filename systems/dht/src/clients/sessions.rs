@@ -1,6 +1,7 @@
 //! All sessions of a core. While an event works on a session, that session is temporarily taken out of the collection.
 
 use crate::clients::session::Session;
+use crate::clients::subscribers::Subscribers;
 use crate::execution::transaction::WatchedKeys;
 use crate::keyspace::waiters::Waiter;
 use machine::{ConnId, Instant};
@@ -14,6 +15,7 @@ pub(super) struct Sessions {
     entries: Vec<Option<Box<Session>>>,
     len: usize,
     waiting_bytes: usize,
+    pub(super) subscribers: Subscribers,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
     /// The timeouts of blocked clients.
@@ -72,11 +74,18 @@ impl Sessions {
     pub(super) fn remove(&mut self, mut session: Box<Session>) {
         session.wait.iter().for_each(|wait| wait.token.abandon());
         self.end_wait(&mut session, false);
+        self.end_subscriptions(&mut session);
         self.unused_copies.extend(session.waiting.into_copies());
         if !session.watched.is_empty() {
             self.abandoned_watches.push((session.conn, session.watched));
         }
         self.len -= 1;
+    }
+
+    pub(super) fn end_subscriptions(&mut self, session: &mut Session) {
+        if let Some(subscriptions) = session.subscriptions.take() {
+            self.subscribers.remove_all(session.conn, &subscriptions);
+        }
     }
 
     /// Ends the wait of a session, if it has one. The core that serves a waiter removes it from the queue of the ready key.

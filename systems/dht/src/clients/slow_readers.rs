@@ -36,19 +36,33 @@ impl Clients {
     /// finds room.
     #[cold]
     fn waiting_room(&self, session: &Session) -> usize {
+        self.unread_max(session).saturating_sub(session.waiting.bytes()).min(REPLIES_PER_EVENT)
+    }
+
+    /// Whether another push may be queued for a client.
+    pub(super) fn has_room_for_push(&self, session: &Session) -> bool {
+        session.waiting.bytes() + session.replies.buffered_bytes() <= self.unread_max(session)
+    }
+
+    fn unread_max(&self, session: &Session) -> usize {
         let all = self.limits.clients_memory.of(self.limits.memory_max);
         let others = self.sessions.waiting_bytes() + self.counts.others_waiting();
         let hard = match self.output_limit(session).hard {
             0 => usize::MAX,
             hard => usize::try_from(hard).unwrap_or(usize::MAX),
         };
-        let allowed = hard.min(all.saturating_sub(others) / 4 * 3);
-        allowed.saturating_sub(session.waiting.bytes()).min(REPLIES_PER_EVENT)
+        hard.min(all.saturating_sub(others) / 4 * 3)
     }
 
     fn output_limit(&self, session: &Session) -> OutputLimit {
         let limits = &self.limits.output;
-        if session.is_node { limits.replica } else { limits.normal }
+        if session.is_node {
+            limits.replica
+        } else if session.is_subscribed() {
+            limits.pubsub
+        } else {
+            limits.normal
+        }
     }
 
     /// Resumes a paused client. If its requests were already read in this turn of the event loop, it is resumed in the next turn. If there

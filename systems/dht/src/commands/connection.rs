@@ -124,13 +124,11 @@ fn set_info(args: Args<'_>) -> Result<ServerCommand<'_>> {
     }
 }
 
-/// CLIENT LIST [TYPE NORMAL|MASTER|REPLICA|PUBSUB] | [ID number …]. All clients here are normal ones.
+/// CLIENT LIST [TYPE NORMAL|MASTER|REPLICA|PUBSUB] | [ID number …].
 fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let filter = match args.len() {
         1 => ClientFilter::default(),
-        3 if args.is(1, "TYPE") => {
-            ClientFilter { is_none: is_other_type(args.at(2))?, ..ClientFilter::default() }
-        }
+        3 if args.is(1, "TYPE") => with_type(ClientFilter::default(), args.at(2))?,
         3.. if args.is(1, "ID") => {
             let invalid = || Error::from("ERR Invalid client ID");
             let id = |word| integer(word).and_then(|id| u64::try_from(id).ok()).ok_or_else(invalid);
@@ -142,13 +140,15 @@ fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Query(Query::ListClients(filter)))
 }
 
-/// Parses a client type. Returns true for every type but NORMAL, because this server has only normal clients.
-fn is_other_type(word: &[u8]) -> Result<bool> {
-    let known = ["NORMAL", "MASTER", "REPLICA", "SLAVE", "PUBSUB"];
-    if known.iter().any(|kind| word.eq_ignore_ascii_case(kind.as_bytes())) {
-        return Ok(!word.eq_ignore_ascii_case(b"NORMAL"));
-    }
-    Err(format!("ERR Unknown client type '{}'", shown(word)).into())
+/// Restricts a filter to the client type that `word` names. No client of this server is a master or a replica.
+fn with_type(filter: ClientFilter, word: &[u8]) -> Result<ClientFilter> {
+    let is_subscriber = match &word.to_ascii_lowercase()[..] {
+        b"normal" => Some(false),
+        b"pubsub" => Some(true),
+        b"master" | b"replica" | b"slave" => None,
+        _ => return Err(format!("ERR Unknown client type '{}'", shown(word)).into()),
+    };
+    Ok(ClientFilter { is_none: is_subscriber.is_none(), is_subscriber, ..filter })
 }
 
 /// CLIENT KILL address, or CLIENT KILL [ID number] [TYPE type] [USER name] [ADDR address] [LADDR address]
@@ -168,7 +168,7 @@ fn kill(args: Args<'_>) -> Result<ServerCommand<'_>> {
                 let too_small = || Error::from("ERR client-id should be greater than 0");
                 filter.ids = Some(vec![id.ok_or_else(too_small)?]);
             }
-            () if args.is(index, "TYPE") => filter.is_none = is_other_type(value)?,
+            () if args.is(index, "TYPE") => filter = with_type(filter, value)?,
             () if args.is(index, "ADDR") => filter.address = Some(text(value)),
             () if args.is(index, "LADDR") => filter.listener = Some(text(value)),
             () if args.is(index, "USER") => filter.user = Some(text(value)),

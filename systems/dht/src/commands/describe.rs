@@ -3,7 +3,8 @@
 use crate::commands::args::Args;
 use crate::commands::bitmaps;
 use crate::commands::row::{
-    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, NO_MANDATORY_KEYS, READONLY, WRITE,
+    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, NO_MANDATORY_KEYS, PUBSUB,
+    READONLY, WRITE,
 };
 use crate::commands::set_options::COMPARISONS;
 use crate::commands::table::{self, subcommands, top_level};
@@ -180,7 +181,7 @@ fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result 
     if let (1.., Some(subcommand)) = (command.subcommands, words.get(1)) {
         command = by_full_name(&[words[0], subcommand].join(&b'|')).ok_or("ERR Invalid command specified")?;
     }
-    if command.keys.is_empty() {
+    if command.keys.is_empty() || command.has(PUBSUB) {
         return Err("ERR The command has no key arguments".into());
     }
     if !command.takes(words.len()) {

@@ -261,8 +261,27 @@ impl Command {
 
     /// Returns the keys of a request that has the right arity.
     pub(crate) fn keys_of<'r>(&self, words: &'r [&'r [u8]]) -> impl Iterator<Item = &'r [u8]> + use<'r> {
-        self.keys.iter().flat_map(|spec| spec.positions(words)).map(|position| words[position])
+        words_at(if self.has(PUBSUB) { &[] } else { self.keys }, words)
     }
+
+    /// Returns the shard channels of a request that has the right arity. They belong to slots like keys, but are never locked.
+    pub(crate) fn shard_channels_of<'r>(
+        &self,
+        words: &'r [&'r [u8]],
+    ) -> impl Iterator<Item = &'r [u8]> + use<'r> {
+        words_at(if self.has(PUBSUB) { self.keys } else { &[] }, words)
+    }
+
+    pub(crate) fn is_shown_to_monitors(&self) -> bool {
+        !self.has(ADMIN | SKIP_MONITOR) || matches!(self.handler, Handler::Script(_))
+    }
+}
+
+fn words_at<'r>(
+    specs: &'static [KeySpec],
+    words: &'r [&'r [u8]],
+) -> impl Iterator<Item = &'r [u8]> + use<'r> {
+    specs.iter().flat_map(|spec| spec.positions(words)).map(|position| words[position])
 }
 
 /// A set of the flags below.

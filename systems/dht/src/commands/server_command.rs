@@ -2,6 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::config::parameters::ConfigChange;
+use crate::keyspace::directory::TopicKind;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::Version;
 
@@ -30,6 +31,10 @@ pub(crate) enum ServerCommand<'r> {
     Discard,
     Watch(&'r [&'r [u8]]),
     Unwatch,
+    Subscribe(TopicKind, &'r [&'r [u8]]),
+    /// Without names, all subscriptions of this kind end.
+    Unsubscribe(TopicKind, &'r [&'r [u8]]),
+    Monitor,
     /// COMMAND and its subcommands.
     Describe(Args<'r>),
     Cluster(ClusterQuery<'r>),
@@ -199,6 +204,8 @@ pub enum InfoSections {
 pub struct ClientFilter {
     /// The filter names a client type that does not exist here, so it matches no client.
     pub is_none: bool,
+    /// `Some(true)` for the type PUBSUB, and `Some(false)` for the type NORMAL.
+    pub is_subscriber: Option<bool>,
     pub ids: Option<Vec<u64>>,
     pub address: Option<String>,
     pub listener: Option<String>,

@@ -1,9 +1,9 @@
 //! The table of all commands, which is assembled from the families at compile time, and the look-up of a name in it.
 
-use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec};
+use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB};
 use crate::commands::{
     bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys, lcs,
-    lists, restore, scan, scripts, server, sets, sort, sorted_sets, streams, strings, transactions,
+    lists, pubsub, restore, scan, scripts, server, sets, sort, sorted_sets, streams, strings, transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
@@ -26,6 +26,7 @@ const FAMILIES: &[Family] = &[
     dump::FAMILY,
     restore::FAMILY,
     transactions::FAMILY,
+    pubsub::FAMILY,
     connection::FAMILY,
     cluster::FAMILY,
     server::FAMILY,
@@ -59,10 +60,11 @@ pub(crate) static COMMANDS: [Command; COUNT] = {
             parent = id;
         }
         (row.id, row.parent) = (id as u16, parent as u16);
-        row.has_one_key = matches!(
-            (row.handler, row.keys),
-            (Handler::Keys(_), [KeySpec { begin: 1, find: Find::One, .. }])
-        );
+        row.has_one_key = !row.has(PUBSUB)
+            && matches!(
+                (row.handler, row.keys),
+                (Handler::Keys(_), [KeySpec { begin: 1, find: Find::One, .. }])
+            );
         if row.group.is_empty() {
             row.group = group;
         }
@@ -227,7 +229,7 @@ mod tests {
         for command in &COMMANDS {
             let is_optional = |spec: &KeySpec| matches!(spec.find, Find::Rest { .. } | Find::Options(_));
             let is_covered = |spec: &KeySpec| spec.begin < command.arity.unsigned_abs();
-            assert!(command.keys.first().is_none_or(is_covered), "{}", command.name);
+            assert!(command.has(PUBSUB) || command.keys.first().is_none_or(is_covered), "{}", command.name);
             assert!(
                 command.keys.iter().all(|spec| is_covered(spec) || is_optional(spec)),
                 "{}",

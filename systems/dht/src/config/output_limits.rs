@@ -11,7 +11,7 @@ pub struct OutputLimits {
     pub normal: OutputLimit,
     /// Other nodes.
     pub replica: OutputLimit,
-    /// Unused, because there are no subscriptions.
+    /// Subscribers and monitors. They are closed at the hard limit, because pausing them would not stop their messages.
     pub pubsub: OutputLimit,
 }
 

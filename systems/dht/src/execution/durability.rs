@@ -53,7 +53,8 @@ impl Engine {
     #[inline]
     pub(super) fn end_execution(&mut self) -> bool {
         self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;
-        self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_))
+        let must_wait = self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_));
+        if self.journal.events.count() > 0 { self.collect_events(must_wait) } else { must_wait }
     }
 
     /// Like [`end_execution`](Self::end_execution), outside a transaction. It also serves the waiters of the keys that have changed.
@@ -109,6 +110,7 @@ impl Engine {
     pub(crate) fn on_log_state(&mut self, state: LogState) {
         self.log_state = state;
         if let LogState::Refusing(error) = state {
+            self.outgoing_events.iter_mut().for_each(|(batch, _)| *batch = 0);
             for held in core::mem::take(&mut self.held.0) {
                 self.outbox.add_replies(held.home, fail_writes(&held.replies, error));
             }

@@ -82,7 +82,14 @@ impl Engine {
         }
         if transaction.blocks_client() && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
-            replies::write(header, self.outbox.replies(transaction.home), |_| ());
+            if self.holds_events() && (transaction.publishes || transaction.has_scripts) {
+                // The client's next request could publish on another core, and overtake the messages that wait here.
+                let mut entry = Buffer::default();
+                replies::write(header, &mut entry, |_| ());
+                self.hold_entries(transaction.home, &mut entry, Mark::default());
+            } else {
+                replies::write(header, self.outbox.replies(transaction.home), |_| ());
+            }
         }
         self.conclude(collected, None);
     }

@@ -2,6 +2,8 @@
 
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Release, Transaction};
+use crate::keyspace::directory::TopicChange;
+use crate::keyspace::events::Event;
 use crate::keyspace::export::{Chunk, ExportId};
 use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
@@ -28,6 +30,10 @@ pub(crate) enum Shipment {
     /// The command of one of the receiver's clients has blocked.
     Blocked(ConnId, Arc<Waiter>),
     LongScript(LongScriptEvent),
+    /// An event for the receiver's subscribers.
+    Event(Arc<Event>),
+    /// The number of the sender's subscribers to a topic has changed.
+    Topic(TopicChange),
     Log(LogInput),
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
@@ -86,6 +92,8 @@ impl Shipment {
                 Self::Export(_, ExportPart::Keys { chunks, .. }) => {
                     chunks.iter().map(|chunk| chunk.bytes.len()).sum()
                 }
+                Self::Event(event) => event.bytes(),
+                Self::Topic(change) => change.name.len(),
                 Self::Release(_)
                 | Self::EndStrictOrder
                 | Self::Blocked(..)
@@ -169,6 +177,12 @@ impl Outbox {
         let destination = self.to(core);
         destination.close_requests();
         destination.shipments.push_back(shipment);
+    }
+
+    /// Like [`ship`](Self::ship), but the shipment also follows the replies that are queued for `core`.
+    pub(super) fn ship_after_replies(&mut self, core: CoreId, shipment: Shipment) {
+        self.to(core).close_replies();
+        self.ship(core, shipment);
     }
 
     /// Sends a message after everything that was gathered for its destination.

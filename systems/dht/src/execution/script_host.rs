@@ -317,6 +317,10 @@ impl Host for ScriptHost<'_, '_, '_> {
             Ok((command, Ok(()))) => {
                 self.prepare(command, words)?;
                 self.environment.stats.command_called(command);
+                if self.keyspace.events().is_monitored() && command.is_shown_to_monitors() {
+                    let now = self.keyspace.now;
+                    self.keyspace.events().monitor(now, self.database, "lua", words);
+                }
                 if let Err(error) = self.execute(command, words, format) {
                     self.environment.stats.failed(command, &error);
                 }

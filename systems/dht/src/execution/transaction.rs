@@ -54,6 +54,8 @@ pub(crate) struct Transaction {
     /// The transaction contains connection or server commands, so its reply is assembled on the client's core.
     pub(super) has_server_commands: bool,
     pub(super) has_scripts: bool,
+    /// A command outside scripts may publish a message.
+    pub(super) publishes: bool,
     pub(super) scripts_may_write: bool,
     /// The next request is executed on a pool thread.
     pub(super) needs_thread: bool,
@@ -199,9 +201,9 @@ impl UndeclaredKeys {
 
 impl Transaction {
     /// Whether the client's further requests must wait until this transaction has been executed. They could overtake it at a later stop or
-    /// in a script's second attempt, or depend on one of its connection commands.
+    /// in a script's second attempt, overtake its messages, or depend on one of its connection commands.
     pub(crate) fn blocks_client(&self) -> bool {
-        self.stops.len() > 1 || self.has_server_commands || self.has_scripts
+        self.stops.len() > 1 || self.has_server_commands || self.has_scripts || self.publishes
     }
 
     /// The address of the client of a transaction that has one.

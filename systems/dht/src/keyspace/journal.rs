@@ -6,6 +6,7 @@
 
 use crate::config::Durability;
 use crate::keyspace::effect::{self, Effect};
+use crate::keyspace::events::Events;
 use crate::keyspace::watches::KeyWatch;
 use smallvec::SmallVec;
 use state::table::Detached;
@@ -32,6 +33,7 @@ pub(crate) struct Journal {
     must_wait: bool,
     /// Present while changes may still be [rolled back](super::undo).
     pub(super) undo: Option<Undo>,
+    pub(crate) events: Events,
 }
 
 #[derive(Debug)]
@@ -57,6 +59,7 @@ pub(super) struct Saved {
 pub(super) struct Position {
     bytes: usize,
     changes: u64,
+    events: usize,
 }
 
 impl Journal {
@@ -146,27 +149,30 @@ impl Journal {
     }
 
     pub(super) fn begin_undo(&mut self) {
-        let start = Position { bytes: self.effects.len(), changes: self.changes };
+        let start =
+            Position { bytes: self.effects.len(), changes: self.changes, events: self.events.count() };
         assert!(self.undo.replace(Undo { start, keys: BTreeMap::new() }).is_none(), "an undo is not nested");
     }
 
-    /// Discards the effects after a position.
+    /// Discards the effects and events after a position.
     pub(super) fn rewind(&mut self, to: Position) {
         self.effects.truncate(to.bytes);
         self.changes = to.changes;
+        self.events.rewind(to.events);
         // Slots may still depend on this batch, so it must be sent even if it is now empty.
         self.is_barrier |= !self.batch_of_slot.is_empty();
     }
 
     /// Returns an empty journal for commands that another thread executes while it holds all stores.
     pub(crate) fn fork(&self) -> Self {
-        Self { is_enabled: self.is_enabled, ..Self::default() }
+        Self { is_enabled: self.is_enabled, events: self.events.fork(), ..Self::default() }
     }
 
     /// Adds the effects of a [forked](Self::fork) journal to the current batch.
     pub(crate) fn merge(&mut self, mut fork: Self) {
         self.effects.append(&mut fork.effects);
         self.changes += fork.changes;
+        self.events.merge(fork.events);
         self.add_barrier(None);
     }
 
@@ -194,6 +200,11 @@ impl Journal {
         self.is_barrier = false;
         let next = Vec::with_capacity(self.effects.len().min(CAPACITY_MAX));
         (self.taken, core::mem::replace(&mut self.effects, next))
+    }
+
+    #[inline]
+    pub(crate) fn is_durable(&self, batch: u64) -> bool {
+        batch <= self.durable
     }
 
     pub(crate) fn set_durable(&mut self, batch: u64) {

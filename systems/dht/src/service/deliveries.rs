@@ -14,6 +14,10 @@ impl Dht {
         let shipment = match shipment {
             Shipment::Export(id, part) => return self.on_export_part(id, part, cx),
             Shipment::Blocked(conn, waiter) => return self.clients.on_blocked_late(conn, waiter, cx),
+            Shipment::Event(event) => {
+                self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;
+                return;
+            }
             other => other,
         };
         if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
@@ -22,12 +26,17 @@ impl Dht {
         self.clients.is_order_strict = self.engine.is_order_strict();
     }
 
-    /// Handles the shipments that this core has addressed to itself. The caller must first return any session that it has taken from
-    /// `Clients`.
+    /// Handles the shipments that this core has addressed to itself, and sends its events. The caller must first return any session that
+    /// it has taken from `Clients`.
     #[inline]
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
-        while let Some(shipment) = self.engine.outbox.take_own() {
-            self.on_shipment(self.shard.core, shipment, cx);
+        loop {
+            while let Some(shipment) = self.engine.outbox.take_own() {
+                self.on_shipment(self.shard.core, shipment, cx);
+            }
+            if !self.engine.send_events() {
+                return;
+            }
         }
     }
 

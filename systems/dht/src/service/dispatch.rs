@@ -1,9 +1,10 @@
 //! Checks a request, and routes it to whatever executes it.
 
 use super::Dht;
+use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
-use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, WRITE};
+use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, PUBSUB, WRITE};
 use crate::commands::table;
 use crate::execution::transaction::{Order, Transaction};
 use crate::message::DhtContext;
@@ -48,6 +49,8 @@ impl Dht {
     #[inline]
     pub(super) fn must_postpone(&mut self, session: &mut Session, command: Option<&Command>) -> bool {
         self.submit_scripts_before(session, command)
+            || command
+                .is_some_and(|command| !command.has_one_key && self.postpone_for_messages(session, command))
     }
 
     #[inline]
@@ -58,6 +61,7 @@ impl Dht {
             Some(command)
                 if command.has_one_key
                     && session.is_ordinary()
+                    && !self.engine.is_monitored()
                     && command.takes(parsed.words.len())
                     && parsed.words[1].len() <= self.config.limits.key_max
                     && self.engine.cluster.is_on_this_node(parsed.key.0) =>
@@ -106,6 +110,13 @@ impl Dht {
             command.keys_of(words).map(Slot::of).collect()
         };
         self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
+        if command.has(PUBSUB) {
+            let slots: SmallVec<[Slot; 16]> = command.shard_channels_of(words).map(Slot::of).collect();
+            self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
+        }
+        if session.is_subscribed() {
+            check_subscriber(session, command)?;
+        }
         if !command.has(ALLOW_BUSY) {
             self.engine.check_busy()?;
         }
@@ -115,7 +126,16 @@ impl Dht {
         if self.enqueue(session, &request, &slots)? {
             return Ok(());
         }
+        if self.engine.is_monitored() {
+            self.show_to_monitors(session, &request);
+        }
         match command.handler {
+            Handler::Keys(_) if command.has(PUBSUB) && self.engine.store().is_some() => {
+                // A cluster client adds up the replies of all ports to PUBSUB.
+                self.engine.report_own_subscribers(session.is_at_core_port);
+                self.execute_here(session, request, None);
+                self.engine.report_own_subscribers(false);
+            }
             Handler::Server(_) | Handler::Container => self.execute_server_request(session, &request, cx),
             Handler::Script(name) => self.start_script(session, request, name, &slots),
             Handler::Blocking(_) if command.may_block(words) => {

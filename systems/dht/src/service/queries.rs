@@ -113,10 +113,10 @@ impl Dht {
         results.add(self.answer(&query, cx));
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
-            Query::ListClients(filter) if session.info.matches(filter) => {
+            Query::ListClients(filter) if session.matches(filter) => {
                 results.text.push_str(&session.describe(cx.now(), self.shard.core.0));
             }
-            Query::KillClients { filter, .. } if !filter.skip_self && session.info.matches(filter) => {
+            Query::KillClients { filter, .. } if !filter.skip_self && session.matches(filter) => {
                 results.count += 1;
                 session.is_closing = true;
             }

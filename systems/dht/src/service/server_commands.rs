@@ -33,6 +33,7 @@ impl Dht {
             self.engine.stats.failed(request.command, &error);
             let _ = self.clients.try_reply(session, |_| Err(error));
         }
+        self.announce_topics();
     }
 
     /// Executes a command and writes its reply. On an error, the caller writes the reply.
@@ -65,6 +66,19 @@ impl Dht {
                     return Ok(());
                 }
             }
+            ServerCommand::Subscribe(kind, names) => return self.subscribe(session, kind, names),
+            ServerCommand::Unsubscribe(kind, names) => {
+                self.clients.unsubscribe(session, kind, names);
+                return Ok(());
+            }
+            ServerCommand::Monitor => return self.begin_monitoring(session),
+            ServerCommand::Ping(word) if session.is_in_subscriber_mode() => {
+                return self.reply_resp(session, |writer| {
+                    writer.array(2);
+                    writer.bulk(b"pong");
+                    writer.bulk(word.unwrap_or_default());
+                });
+            }
             ServerCommand::Exec => return self.exec(session),
             ServerCommand::Hello(hello) => return self.hello(session, hello),
             ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
@@ -78,6 +92,7 @@ impl Dht {
             }
             ServerCommand::Reset => {
                 self.end_multi(session);
+                self.clients.end_subscriptions(session);
                 session.reset(!self.config.users.is_open());
                 return self.reply_resp(session, |writer| writer.simple("RESET"));
             }

@@ -25,6 +25,10 @@ pub struct CoreStats {
     pub connections: u64,
     /// Clients whose command has blocked.
     pub blocked: u64,
+    /// Clients that have subscribed to a channel or a pattern.
+    pub subscribers: u64,
+    /// The channels, patterns and shard channels that have subscribers on any core.
+    pub topics: [u64; 3],
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,

@@ -112,6 +112,7 @@ fn clients(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "maxclients", info.limits.clients_max);
     line(text, "blocked_clients", sum(cores, |stats| stats.blocked));
     line(text, "tracking_clients", 0);
+    line(text, "pubsub_clients", sum(cores, |stats| stats.subscribers));
     line(text, "clients_in_timeout_table", 0);
     line(text, "idle_clients_closed", sum(cores, |stats| stats.idle_closed));
     line(text, "overfull_clients_closed", sum(cores, |stats| stats.overfull_closed));
@@ -201,8 +202,12 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "client_output_buffer_limit_disconnections", sum(cores, |stats| stats.overfull_closed));
     line(text, "keyspace_hits", sum(cores, |stats| stats.hits));
     line(text, "keyspace_misses", sum(cores, |stats| stats.misses));
-    line(text, "pubsub_channels", 0);
-    line(text, "pubsub_patterns", 0);
+    let topics = cores.first().map(|stats| stats.topics).unwrap_or_default();
+    for (name, count) in
+        ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"].into_iter().zip(topics)
+    {
+        line(text, name, count);
+    }
     line(text, "total_error_replies", sum(cores, |stats| stats.errors.iter().map(|(_, count)| count).sum()));
     line(text, "forwarded_to_core", sum(cores, |stats| stats.forwarded_to_core));
     line(text, "core_hops", sum(cores, |stats| stats.forwarded_to_core));

@@ -1,0 +1,183 @@
+//! Changes the subscriptions of this core's clients, and delivers [events](crate::keyspace::events) to them.
+//!
+//! A message is encoded once for each version of RESP. The runtime gathers everything that a turn writes to a connection into one send.
+
+use super::Clients;
+use crate::clients::session::Session;
+use crate::keyspace::directory::{TopicChange, TopicKind};
+use crate::keyspace::events::Event;
+use crate::protocol::errors::Result;
+use crate::protocol::glob_pattern;
+use machine::blob::BLOB_MIN;
+use machine::{Blob, ConnId, Context, Piece};
+use std::sync::Arc;
+use wire::resp::{Version, Writer};
+
+/// The maximum number of one client's subscriptions of each kind.
+const SUBSCRIPTIONS_MAX: usize = 1 << 20;
+
+impl Clients {
+    /// Subscribes a client to topics, and confirms each of them.
+    pub(crate) fn subscribe(&mut self, session: &mut Session, kind: TopicKind, names: &[&[u8]]) -> Result {
+        if session.subscription_count(kind) + names.len() > SUBSCRIPTIONS_MAX {
+            return Err(format!(
+                "ERR a client may have at most {SUBSCRIPTIONS_MAX} subscriptions of each kind"
+            )
+            .into());
+        }
+        for name in names {
+            self.add_subscription(session, kind, name);
+            self.confirm(session, kind, "subscribe", Some(name));
+        }
+        Ok(())
+    }
+
+    /// Subscribes a client to a topic without a confirmation. Returns false if it had subscribed already.
+    pub(crate) fn add_subscription(&mut self, session: &mut Session, kind: TopicKind, name: &[u8]) -> bool {
+        let name: Arc<[u8]> = name.into();
+        let is_new = session.subscriptions.get_or_insert_default()[kind].insert(name.clone());
+        if is_new {
+            self.sessions.subscribers.add(session.conn, kind, name);
+        }
+        is_new
+    }
+
+    /// Ends subscriptions, and confirms each of them. If `names` is empty, all subscriptions of this kind end.
+    pub(crate) fn unsubscribe(&mut self, session: &mut Session, kind: TopicKind, names: &[&[u8]]) {
+        let names: Vec<Arc<[u8]>> = match (names, &session.subscriptions) {
+            ([], Some(subscriptions)) => subscriptions[kind].iter().cloned().collect(),
+            _ => names.iter().map(|name| Arc::from(*name)).collect(),
+        };
+        if names.is_empty() {
+            self.confirm(session, kind, "unsubscribe", None);
+        }
+        for name in names {
+            if let Some(name) = session.subscriptions.as_mut().and_then(|all| all[kind].take(&name)) {
+                self.sessions.subscribers.remove(session.conn, kind, name);
+            }
+            self.confirm(session, kind, "unsubscribe", Some(&name));
+        }
+        session.subscriptions.take_if(|all| TopicKind::ALL.iter().all(|kind| all[*kind].is_empty()));
+    }
+
+    /// Ends all subscriptions of a client without confirmations.
+    pub(crate) fn end_subscriptions(&mut self, session: &mut Session) {
+        self.sessions.end_subscriptions(session);
+    }
+
+    /// Returns the oldest change of subscriptions that has yet to be recorded in the directory.
+    #[inline]
+    pub(crate) fn take_topic_change(&mut self) -> Option<TopicChange> {
+        self.sessions.subscribers.changes.pop_front()
+    }
+
+    /// Like every push, a confirmation is sent even after CLIENT REPLY OFF.
+    fn confirm(&mut self, session: &mut Session, kind: TopicKind, action: &str, name: Option<&[u8]>) {
+        let count = |kind| session.subscription_count(kind);
+        let (prefix, count) = match kind {
+            TopicKind::ShardChannel => ("s", count(kind)),
+            TopicKind::Pattern => ("p", count(kind) + count(TopicKind::Channel)),
+            _ => ("", count(kind) + count(TopicKind::Pattern)),
+        };
+        let start = self.writer.buffer.end();
+        let mut writer = Writer::new(&mut self.writer.buffer.bytes, session.version());
+        writer.push(3);
+        writer.bulk([prefix, action].concat().as_bytes());
+        match name {
+            Some(name) => writer.bulk(name),
+            None => writer.null(),
+        }
+        writer.integer(count as i64);
+        self.writer.keep_order(session, start);
+    }
+
+    /// Sends an event to its receivers on this core. Returns the number of receivers that were closed because they do not read.
+    ///
+    /// No session may be taken out of the collection.
+    pub(crate) fn deliver_event(&mut self, event: &Event, cx: &mut impl Context) -> usize {
+        match event {
+            Event::Command(line) => self.fan_out(TopicKind::Monitor, b"", |_| line.clone(), cx),
+            Event::Message { kind: kind @ TopicKind::ShardChannel, channel, message } => {
+                self.fan_out(*kind, channel, |version| encode(&[b"smessage", channel, message], version), cx)
+            }
+            Event::Message { kind, channel, message } => {
+                let mut closed = self.fan_out(
+                    *kind,
+                    channel,
+                    |version| encode(&[b"message", channel, message], version),
+                    cx,
+                );
+                let patterns = self.sessions.subscribers.topics[TopicKind::Pattern].keys();
+                let matching: Vec<_> =
+                    patterns.filter(|pattern| glob_pattern::matches(pattern, channel)).cloned().collect();
+                for pattern in matching {
+                    let encode = |version| encode(&[b"pmessage", &pattern, channel, message], version);
+                    closed += self.fan_out(TopicKind::Pattern, &pattern, encode, cx);
+                }
+                closed
+            }
+        }
+    }
+
+    /// Sends a push to all subscribers of a topic. Returns the number of subscribers that were closed.
+    fn fan_out(
+        &mut self,
+        kind: TopicKind,
+        name: &[u8],
+        encode: impl Fn(Version) -> Vec<u8>,
+        cx: &mut impl Context,
+    ) -> usize {
+        let Some(conns) = self.sessions.subscribers.topics[kind].get(name) else { return 0 };
+        let mut encoded: [Option<Blob>; 2] = [None, None];
+        let mut backlogged = Vec::new();
+        for conn in conns {
+            let Some(session) = self.sessions.get(*conn).filter(|session| !session.is_closing) else {
+                continue;
+            };
+            let version = session.version();
+            let push =
+                encoded[usize::from(version == Version::Three)].get_or_insert_with(|| encode(version).into());
+            if session.has_sent_all_replies() && cx.writable_bytes(*conn) > 0 {
+                cx.write_piece(*conn, shared(push));
+            } else {
+                backlogged.push((*conn, push.clone()));
+            }
+        }
+        backlogged.into_iter().map(|(conn, push)| usize::from(!self.push_to(conn, shared(&push), cx))).sum()
+    }
+
+    /// Appends an encoded push after a client's outstanding replies. Returns false if the client was closed instead, because it has reached
+    /// its limit of unread bytes.
+    pub(crate) fn push_to(&mut self, conn: ConnId, push: Piece<'_>, cx: &mut impl Context) -> bool {
+        let Some(mut session) = self.sessions.take(conn) else { return true };
+        if self.has_room_for_push(&session) {
+            self.reply_raw(&mut session, push);
+            self.release(session, cx);
+            return true;
+        }
+        if let Some(warn) = self.warn {
+            warn(&format!(
+                "closed the subscriber {}: its unread messages have reached the limit client-output-buffer-limit or maxmemory-clients",
+                session.info.address
+            ));
+        }
+        cx.abort(conn);
+        self.sessions.remove(session);
+        false
+    }
+}
+
+fn encode(words: &[&[u8]], version: Version) -> Vec<u8> {
+    /// An upper bound on the bytes that RESP adds to each word.
+    const FRAMING_BYTES: usize = 20;
+    let mut bytes = Vec::with_capacity(words.iter().map(|word| word.len() + FRAMING_BYTES).sum());
+    let mut writer = Writer::new(&mut bytes, version);
+    writer.push(words.len());
+    words.iter().for_each(|word| writer.bulk(word));
+    bytes
+}
+
+/// A long push is shared by all its receivers. Copying a short one is cheaper.
+fn shared(push: &Blob) -> Piece<'_> {
+    if push.len() < BLOB_MIN { Piece::Bytes(push) } else { Piece::Blob(push.clone()) }
+}

@@ -1,0 +1,94 @@
+//! Sends [events](crate::keyspace::events) to the cores that have receivers for them, and keeps the directory of topics up to date.
+//!
+//! Events leave a core in the order in which they were produced, and after the replies of their commands. Under `sync`, they wait for the
+//! log whenever those replies do.
+
+use super::Engine;
+use crate::commands::request::Request;
+use crate::execution::outbox::Shipment;
+use crate::keyspace::directory::TopicChange;
+use crate::keyspace::events::Addressed;
+use machine::CoreId;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The events of finished commands, each with the batch of the log that must be durable before the event is sent.
+pub(super) type OutgoingEvents = VecDeque<(u64, Addressed)>;
+
+impl Engine {
+    /// Takes the events of an execution from the journal. `must_wait` is whether its reply waits for the log.
+    ///
+    /// Returns whether the events wait. If they do, the reply must wait too, so that the client's next message cannot overtake them.
+    #[inline(never)]
+    pub(super) fn collect_events(&mut self, must_wait: bool) -> bool {
+        let must_wait = must_wait || self.holds_events();
+        let batch = if must_wait { self.journal.last_batch() } else { 0 };
+        self.outgoing_events.extend(self.journal.events.drain().map(|event| (batch, event)));
+        must_wait
+    }
+
+    /// Whether events are waiting for the log.
+    pub(crate) fn holds_events(&self) -> bool {
+        self.outgoing_events.back().is_some_and(|(batch, _)| !self.journal.is_durable(*batch))
+    }
+
+    /// Whether [`send_events`](Self::send_events) would send an event of a finished command.
+    #[inline]
+    pub(crate) fn has_ready_events(&self) -> bool {
+        self.outgoing_events.front().is_some_and(|(batch, _)| self.journal.is_durable(*batch))
+    }
+
+    /// Ships the events that need not wait any longer, and returns whether there were any. It must not be called during an execution.
+    #[inline]
+    pub(crate) fn send_events(&mut self) -> bool {
+        if self.journal.events.count() > 0 {
+            // These events come from outside a data command, for example from the expiry of a key.
+            self.journal.observe_all();
+            self.end_execution();
+        }
+        let has_ready = self.has_ready_events();
+        if has_ready {
+            self.ship_ready_events();
+        }
+        has_ready
+    }
+
+    #[inline(never)]
+    fn ship_ready_events(&mut self) {
+        while let Some((_, Addressed { event, cores })) =
+            self.outgoing_events.pop_front_if(|(batch, _)| self.journal.is_durable(*batch))
+        {
+            cores
+                .into_iter()
+                .for_each(|core| self.outbox.ship_after_replies(core, Shipment::Event(event.clone())));
+        }
+    }
+
+    /// Records a change of this core's subscribers in the directories of all cores.
+    pub(crate) fn announce_topic(&mut self, change: TopicChange) {
+        self.shard.other_cores().for_each(|core| self.outbox.ship(core, Shipment::Topic(change.clone())));
+        self.on_topic_change(self.shard.core, change);
+    }
+
+    pub(super) fn on_topic_change(&mut self, core: CoreId, change: TopicChange) {
+        Arc::make_mut(&mut self.journal.events.directory).apply(core, change);
+    }
+
+    /// Makes PUBSUB report only the subscribers of this core, or those of all cores again.
+    pub(crate) fn report_own_subscribers(&mut self, is_restricted: bool) {
+        self.journal.events.reported_core = is_restricted.then_some(self.shard.core);
+    }
+
+    /// Whether a client of any core has sent MONITOR.
+    #[inline]
+    pub(crate) fn is_monitored(&self) -> bool {
+        self.journal.events.is_monitored()
+    }
+
+    /// Shows a request of the client at the address `source` to the monitors.
+    pub(crate) fn monitor(&mut self, request: &Request<'_>, source: &str) {
+        if request.command.is_shown_to_monitors() {
+            self.journal.events.monitor(self.now, request.database, source, request.words);
+        }
+    }
+}

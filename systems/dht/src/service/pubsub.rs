@@ -1,0 +1,91 @@
+//! Publish/subscribe and MONITOR on the client's core: the order of a publisher's messages, and the commands that a subscriber may use.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::request::{self, Request};
+use crate::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
+use crate::keyspace::directory::TopicKind;
+use crate::protocol::errors::Result;
+
+impl Dht {
+    /// Returns true, and blocks the session, if its next request could overtake an earlier message or write.
+    ///
+    /// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
+    /// therefore waits for the replies to all earlier ones. It is not known whether a script publishes, but a script that runs elsewhere
+    /// blocks its client anyway. So a script has to wait only for the messages that this core holds.
+    #[inline(never)]
+    pub(super) fn postpone_for_messages(&self, session: &mut Session, command: &Command) -> bool {
+        let (flags, may_run_script) = match &session.multi {
+            Some(multi) if command.name == "exec" => (multi.queued.flags, true),
+            Some(_) => return false,
+            None => (command.flags, matches!(command.handler, Handler::Script(_))),
+        };
+        let could_overtake = flags & PUBSUB != 0 || (may_run_script && self.engine.holds_events());
+        // A client may receive its own messages. They are delivered before its next request changes its subscriptions or gets a reply.
+        let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;
+        let must_wait =
+            (could_overtake && session.is_pipelining()) || (may_receive && self.engine.has_ready_events());
+        session.is_at_barrier |= must_wait;
+        must_wait
+    }
+
+    /// Records the changes of this core's subscriptions in the directory.
+    #[inline]
+    pub(super) fn announce_topics(&mut self) {
+        while let Some(change) = self.clients.take_topic_change() {
+            self.engine.announce_topic(change);
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, session: &mut Session, kind: TopicKind, names: &[&[u8]]) -> Result {
+        if kind == TopicKind::ShardChannel && session.is_in_transaction {
+            return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
+        }
+        self.clients.subscribe(session, kind, names)
+    }
+
+    /// Executes MONITOR. As in Redis, a repeated MONITOR gets no reply.
+    pub(super) fn begin_monitoring(&mut self, session: &mut Session) -> Result {
+        if session.is_in_transaction {
+            return Err("ERR MONITOR isn't allowed for DENY BLOCKING client".into());
+        }
+        if self.clients.add_subscription(session, TopicKind::Monitor, b"") {
+            self.clients.reply(session, |reply| reply.ok());
+        }
+        Ok(())
+    }
+
+    /// Shows a request to the monitors. The requests that a client has queued are shown before its EXEC.
+    #[cold]
+    pub(super) fn show_to_monitors(&mut self, session: &Session, request: &Request<'_>) {
+        let source = session.info.address.to_string();
+        if let Some(multi) =
+            session.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed)
+        {
+            request::for_each(&multi.queued.requests, |queued| self.engine.monitor(queued, &source));
+        }
+        self.engine.monitor(request, &source);
+    }
+}
+
+/// Fails if a subscriber or a monitor must not use a command.
+pub(super) fn check_subscriber(session: &Session, command: &Command) -> Result {
+    let changes_subscriptions = command.has(PUBSUB) && command.has(NOSCRIPT);
+    if session.is_in_subscriber_mode()
+        && !changes_subscriptions
+        && !["ping", "quit", "reset"].contains(&command.name)
+    {
+        let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
+        return Err(format!(
+            "ERR Can't execute '{}': only {allowed} are allowed in this context",
+            command.name
+        )
+        .into());
+    }
+    let uses_keys =
+        command.has(READONLY | WRITE | MAY_REPLICATE) || matches!(command.handler, Handler::Script(_));
+    if uses_keys && session.is_monitor() {
+        return Err("ERR Replica can't interact with the keyspace".into());
+    }
+    Ok(())
+}
