@@ -6,10 +6,12 @@ equal, and whatever depends on the server alone is asked for in a way that the t
 """
 
 import _bitmap_requests
+import _blocking_requests
 import _dump_requests
 import _geo_requests
 import _hyperloglog_requests
 import _restore_requests
+import _script_requests
 import _set_requests
 import _sort_requests
 import _sorted_set_requests
@@ -26,6 +28,9 @@ MORE_FAMILIES = {
     "bitmap": _bitmap_requests.FAMILY,
     "hyperloglog": _hyperloglog_requests.FAMILY,
     "geo": _geo_requests.FAMILY,
+    "blocking_list": _blocking_requests.LIST_FAMILY,
+    "blocking_sorted_set": _blocking_requests.SORTED_SET_FAMILY,
+    "script": _script_requests.FAMILY,
     "sort": _sort_requests.FAMILY,
     "dump": _dump_requests.FAMILY,
     "restore": _restore_requests.FAMILY,
@@ -146,6 +151,10 @@ class Maker:
 
     def command(self):
         return self.random.choice([name for name in NAMES if name in self.names])
+
+    def request_words(self, name):
+        """Returns all words of a request of another command."""
+        return request(self.random, self.relative, name, self.names).words
 
     def keys(self, most=5):
         return [self.key() for _ in range(self.random.randint(1, most))]
@@ -473,6 +482,7 @@ SERVER = {
     "wait": lambda m: m.one(
         ["0", "0"], ["0", "100"], ["1", "1"], ["0", "-1"], ["abc", "0"], ["0", "abc"], ["-1", "10"]
     ),
+    "waitaof": lambda m: [m.one("0", "0", "0", "1", "2", "abc"), m.one("0", "0", "1", "-1", "abc"), m.one("1", "-1", "abc")],
     "save": nothing,
     "bgsave": lambda m: m.one([], ["SCHEDULE"], ["NOSUCH"]),
     "lastsave": nothing,

@@ -8,7 +8,7 @@ idle time that occurs. The times in replies are compared with a tolerance.
 import re
 
 from _request_family import Family
-from _resp import Error, decoded
+from _resp import decoded
 
 LARGEST = b"%d" % (2**64 - 1)
 EDGE_IDS = [b"0", b"0-0", b"0-1", LARGEST, b"3-" + LARGEST, LARGEST + b"-" + LARGEST, b"+3-01", b" 2"]
@@ -212,10 +212,6 @@ def same_but_for_times(theirs, ours, _):
     return is_same(theirs, ours, None)
 
 
-def cannot_wait(theirs, ours, _):
-    return theirs is None and isinstance(ours, Error) and b"blocking is not supported" in ours
-
-
 def number_after(words, index):
     return int(words[index + 1]) if index + 1 < len(words) and INTEGER.fullmatch(words[index + 1]) else -1
 
@@ -234,12 +230,9 @@ def is_comparable(request, version):
     idle_min_ms = number_after(words, 3) if b"CLAIM" in name else options.get(b"IDLE", 0)
     if 0 < idle_min_ms < int(IDLE_MIN_MS):
         return False
-    if 0 <= options.get(b"BLOCK", -1) < 2**62:
-        # Skip requests that would block Redis for long. Also skip those that would create a consumer, because Redis,
-        # unlike dht, creates the consumer before it blocks.
-        would_create = name == b"XREADGROUP" and (b">" in words or EDGE_IDS[5] in words)
-        if options[b"BLOCK"] != 1 or would_create:
-            return False
+    if 0 <= options.get(b"BLOCK", -1) < 2**62 and options[b"BLOCK"] != 1:
+        # This request could block for long.
+        return False
     if version < (7, 4) and name.startswith(b"XREAD"):
         # Redis 7.0 does not support the ID `+`, and its error messages are different.
         is_balanced = b"STREAMS" not in words or (len(words) - words.index(b"STREAMS")) % 2 == 1
@@ -269,7 +262,6 @@ FAMILY = Family(
     never_spoilt=["xadd automatic"],
     allowed=[
         (["xpending", "xinfo|consumers", "xinfo|stream"], same_but_for_times, "the clock, and there is no radix tree"),
-        (["xread"], cannot_wait, "blocking is not supported yet"),
     ],
     is_comparable=is_comparable,
 )

@@ -4,6 +4,7 @@ mod client_info;
 mod client_limits;
 mod forwarding;
 mod pace;
+mod pause;
 mod pubsub;
 mod reply_order;
 pub(crate) mod session;
@@ -14,7 +15,7 @@ mod subscribers;
 mod waiting_replies;
 mod waits;
 
-use crate::commands::server_command::ClientFilter;
+use crate::commands::server_command::{ClientFilter, Pause};
 use crate::config::auth::DEFAULT;
 use crate::config::{Config, Limits};
 use crate::execution::transaction::WatchedKeys;
@@ -62,6 +63,7 @@ pub(crate) struct Clients {
     /// The output buffer of a connection to another node is full. Framed text is not read, because it might have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
     is_log_congested: bool,
+    pub(crate) pause: Option<Pause>,
     /// A client's next request is read only when the previous one has its reply.
     pub(crate) is_order_strict: bool,
     /// Clients that are resumed in the next turn of the event loop.
@@ -86,6 +88,7 @@ impl Clients {
             shutdown_requested_by: Vec::new(),
             is_forwarding_blocked: false,
             is_log_congested: false,
+            pause: None,
             is_order_strict: false,
             next_turn: Vec::new(),
             is_shutting_down: false,
@@ -400,7 +403,9 @@ impl Clients {
     /// Executes CLIENT KILL on all sessions except the one, if any, that is currently taken out of [`Sessions`]. Returns how many were
     /// closed.
     pub(crate) fn kill(&mut self, filter: &ClientFilter, cx: &mut impl Context) -> usize {
-        let killed = self.sessions.conns(|session| session.matches(filter));
+        let killed = self
+            .sessions
+            .conns(|session| session.info.is_old_enough(filter, cx.now()) && session.matches(filter));
         killed.iter().for_each(|conn| self.disconnect(*conn, cx));
         killed.len()
     }
@@ -452,6 +457,7 @@ impl Clients {
     pub(crate) fn report(&self, stats: &mut CoreStats) {
         stats.connections = self.sessions.len() as u64;
         stats.blocked = self.sessions.iter().filter(|session| session.is_waiting()).count() as u64;
+        stats.blocked_with_timeout = self.sessions.deadlines.len() as u64;
         stats.subscribers = self.sessions.iter().filter(|session| session.is_subscriber()).count() as u64;
         stats.client_bytes = self.sessions.iter().map(|session| session.memory() as u64).sum();
     }

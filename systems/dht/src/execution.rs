@@ -96,6 +96,8 @@ pub(crate) struct Engine {
     log_state: LogState,
     /// The value of the journal's change counter at the last batch.
     changes_sent: u64,
+    /// A client in WAITAOF waits for the next batch.
+    is_batch_awaited: bool,
     /// Present on core 0 after the recovery.
     sequencer: Option<Sequencer>,
     snapshot: SnapshotCopy,
@@ -132,6 +134,7 @@ impl Engine {
             outgoing_events: OutgoingEvents::new(),
             log_state: LogState::Open,
             changes_sent: 0,
+            is_batch_awaited: false,
             sequencer: None,
             snapshot: SnapshotCopy::default(),
             exports: Exports::default(),
@@ -310,6 +313,10 @@ impl Engine {
         let mut stats =
             self.stats.report(self.store().map_or_else(|| self.lent_stats.clone(), StoreStats::of));
         stats.slots = self.cluster.own_slot_count() as u64;
+        if let Some(Store { waiters, .. }) = self.store() {
+            stats.blocking_keys = waiters.count_keys(|_| true);
+            stats.blocking_keys_on_deletion = waiters.count_keys(|condition| condition.wanted.is_none());
+        }
         stats.log_held = self.held.len() as u64;
         stats.topics = [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
             .map(|kind| self.journal.events.directory.topics(kind).len() as u64);

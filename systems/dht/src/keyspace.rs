@@ -164,7 +164,11 @@ impl<'a> Keyspace<'a> {
 
     /// The same as [`peek`](Self::peek), but counted as a hit or a miss.
     pub(crate) fn inspect(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
-        let place = self.find(key);
+        let now = self.now;
+        let place = self.find_stored(key).and_then(|place| {
+            let is_live = self.entry(key, place).expiry.is_none_or(|expiry| expiry > now);
+            if is_live { Some(place) } else { self.expire_on_read(key, place) }
+        });
         self.count_look_up(key, place.is_some());
         Some(self.entry(key, place?))
     }
@@ -172,7 +176,10 @@ impl<'a> Keyspace<'a> {
     /// Returns the value of a key, marks it as used, and counts a hit or a miss.
     #[inline]
     pub(crate) fn read(&mut self, key: Key<'_>) -> Option<ValueRef<'_>> {
-        let place = self.find_and_touch(key);
+        let now = self.now;
+        let place = self.find_stored(key).and_then(|place| {
+            if self.table_mut(key).touch(place, now) { Some(place) } else { self.expire_on_read(key, place) }
+        });
         self.count_look_up(key, place.is_some());
         Some(ValueRef::of(&self.entry(key, place?)))
     }
@@ -291,6 +298,12 @@ impl<'a> Keyspace<'a> {
         self.store(key).counters.expired += 1;
         self.remove_at(key, place);
         None
+    }
+
+    /// A read can leave an expired key in place during CLIENT PAUSE. A write cannot, because it may create the key again.
+    #[cold]
+    fn expire_on_read(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
+        if self.journal.are_removals_suspended { None } else { self.expire(key, place) }
     }
 
     fn remove_at(&mut self, key: Key<'_>, place: Place) {

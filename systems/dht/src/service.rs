@@ -1,10 +1,12 @@
 //! The service of one core. This file receives the events and routes them.
 
+mod acknowledgements;
 mod blocking;
 mod deliveries;
 mod dispatch;
 mod exports;
 mod framed;
+mod pause;
 mod pubsub;
 mod queries;
 mod reading;
@@ -297,6 +299,7 @@ impl Service for Dht {
             Some(Timer::LastSnapshot) => self.on_shutdown_deadline(cx),
             Some(Timer::ExportStep) => self.engine.on_export_timer(cx),
             Some(Timer::ExportCheck) => self.check_exports(cx),
+            Some(Timer::Pause) => self.set_pause(None, cx),
             Some(Timer::Waits) => self.clients.on_wait_timer(cx),
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
@@ -325,7 +328,10 @@ impl Service for Dht {
 impl Dht {
     fn on_sequencer_message(&mut self, message: FromSequencer, cx: &mut impl DhtContext) {
         match message {
-            FromSequencer::Durable(batch) => self.engine.on_durable(batch),
+            FromSequencer::Durable(batch) => {
+                self.engine.on_durable(batch);
+                self.clients.on_durable(batch, cx);
+            }
             FromSequencer::State(state) => {
                 self.engine.on_log_state(state);
                 self.clients.set_log_congested(state == LogState::Congested, cx);

@@ -30,12 +30,14 @@ pub(crate) enum Timer {
     ExportCheck,
     /// Ends the blocking commands whose timeouts have passed.
     Waits,
+    /// Ends CLIENT PAUSE.
+    Pause,
     /// Fires when a long script makes the server busy, and again when the script reaches its time limit.
     LongScript,
 }
 
 impl Timer {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -49,6 +51,7 @@ impl Timer {
         Self::ExportStep,
         Self::ExportCheck,
         Self::Waits,
+        Self::Pause,
         Self::LongScript,
     ];
 

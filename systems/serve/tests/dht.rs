@@ -22,6 +22,7 @@ fn matches_every_transcript() {
         ("hashes.txt", include_str!("../../dht/transcripts/hashes.txt")),
         ("field_expiry.txt", include_str!("../../dht/transcripts/field_expiry.txt")),
         ("lists.txt", include_str!("../../dht/transcripts/lists.txt")),
+        ("scripts.txt", include_str!("../../dht/transcripts/scripts.txt")),
         ("expiry.txt", include_str!("../../dht/transcripts/expiry.txt")),
         ("connection.txt", include_str!("../../dht/transcripts/connection.txt")),
         ("cluster.txt", include_str!("../../dht/transcripts/cluster.txt")),

@@ -21,6 +21,11 @@ pub(crate) struct ClientInfo {
 }
 
 impl ClientInfo {
+    /// Applies the option MAXAGE of CLIENT KILL.
+    pub(crate) fn is_old_enough(&self, filter: &ClientFilter, now: Instant) -> bool {
+        now.since(self.connected_at).as_secs() >= filter.age_min_s
+    }
+
     /// Whether the filter selects this client. The caller handles the client that sent the command.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
         let is_text =

@@ -11,7 +11,7 @@ use crate::clients::pace::Pace;
 use crate::clients::subscribers::Subscriptions;
 use crate::clients::waiting_replies::WaitingReplies;
 use crate::commands::row::Command;
-use crate::commands::server_command::{ClientFilter, ReplyMode, SyncOptions};
+use crate::commands::server_command::{Acknowledgements, ClientFilter, ReplyMode, SyncOptions};
 use crate::config::Limits;
 use crate::config::auth::DEFAULT;
 use crate::execution::transaction::{Queued, WatchedKeys};
@@ -98,12 +98,34 @@ pub(crate) struct Multi {
 /// A blocking command that has no reply yet.
 #[derive(Debug)]
 pub(super) struct Wait {
+    pub(super) awaited: Awaited,
     pub(super) token: WaitToken,
     /// It is `None` until the first attempt of the command has blocked.
     pub(super) waiter: Option<Arc<Waiter>>,
     pub(super) deadline: Option<Instant>,
     /// This core has taken the token, because the client has gone.
     pub(super) is_cancelled: bool,
+}
+
+impl Wait {
+    /// Returns false until the first attempt of a command on keys has blocked.
+    pub(super) fn has_blocked(&self) -> bool {
+        self.waiter.is_some() || self.awaited != Awaited::Keys
+    }
+}
+
+/// The event that ends a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    Keys,
+    EndOfPause,
+    /// WAIT or WAITAOF.
+    Acknowledgements {
+        wanted: Acknowledgements,
+        is_durable: bool,
+        /// The batch of this core's journal that follows the client's writes, until it is durable.
+        batch: Option<u64>,
+    },
 }
 
 /// The connection and server commands of a running EXEC.
@@ -337,7 +359,11 @@ impl Session {
 
     /// Whether the client's command has blocked.
     pub(super) fn is_waiting(&self) -> bool {
-        self.wait.as_ref().is_some_and(|wait| wait.waiter.is_some())
+        self.wait.as_ref().is_some_and(Wait::has_blocked)
+    }
+
+    pub(super) fn awaited(&self) -> Option<Awaited> {
+        self.wait.as_ref().map(|wait| wait.awaited)
     }
 
     pub(super) fn awaits_replies(&self) -> bool {

@@ -1,6 +1,6 @@
 //! All sessions of a core. While an event works on a session, that session is temporarily taken out of the collection.
 
-use crate::clients::session::Session;
+use crate::clients::session::{Awaited, Session};
 use crate::clients::subscribers::Subscribers;
 use crate::execution::transaction::WatchedKeys;
 use crate::keyspace::waiters::Waiter;
@@ -20,6 +20,8 @@ pub(super) struct Sessions {
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
     /// The timeouts of blocked clients.
     pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
+    /// The clients in WAITAOF, each with the batch that must become durable.
+    pub(super) awaited_batches: BTreeSet<(u64, ConnId)>,
     /// Waiters whose waits have ended, and which have yet to be removed from the queues of their keys.
     pub(super) ended_waits: Vec<Arc<Waiter>>,
     /// A long reply is written from a copy of its collection. These copies are no longer needed and are waiting to be freed.
@@ -95,6 +97,9 @@ impl Sessions {
         wait.token.take();
         if let Some(deadline) = wait.deadline {
             self.deadlines.remove(&(deadline, session.conn));
+        }
+        if let Awaited::Acknowledgements { batch: Some(batch), .. } = wait.awaited {
+            self.awaited_batches.remove(&(batch, session.conn));
         }
         self.ended_waits.extend(wait.waiter.filter(|waiter| !is_served || waiter.condition.keys.len() > 1));
     }

@@ -3,10 +3,11 @@
 //! A waiting client has no place reserved among its replies, so that push messages still reach it.
 
 use super::Clients;
-use crate::clients::session::{Session, Wait};
+use crate::clients::session::{Awaited, Session, Wait};
 use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::protocol::errors::Error;
 use crate::timer::Timer;
+use core::time::Duration;
 use machine::{ConnId, Context};
 use std::sync::Arc;
 
@@ -16,8 +17,27 @@ const TIMEOUTS_PER_EVENT: usize = 1024;
 impl Clients {
     /// Records that a client's blocking command is being executed. No further request is read until it has a reply.
     pub(crate) fn begin_wait(&mut self, session: &mut Session, token: WaitToken) {
+        self.begin_wait_for(session, Awaited::Keys, token);
+    }
+
+    /// Blocks a client in WAIT or WAITAOF.
+    pub(crate) fn begin_timed_wait(
+        &mut self,
+        session: &mut Session,
+        awaited: Awaited,
+        timeout: Option<Duration>,
+        cx: &mut impl Context,
+    ) {
+        if let Awaited::Acknowledgements { batch: Some(batch), .. } = awaited {
+            self.sessions.awaited_batches.insert((batch, session.conn));
+        }
+        self.begin_wait_for(session, awaited, WaitToken::default());
+        self.set_timeout(session, timeout, cx);
+    }
+
+    pub(super) fn begin_wait_for(&mut self, session: &mut Session, awaited: Awaited, token: WaitToken) {
         session.is_in_transaction = true;
-        session.wait = Some(Wait { token, waiter: None, deadline: None, is_cancelled: false });
+        session.wait = Some(Wait { awaited, token, waiter: None, deadline: None, is_cancelled: false });
         if session.is_read_closed || self.is_shutting_down {
             self.cancel_wait(session);
         }
@@ -26,11 +46,18 @@ impl Clients {
     /// Records that the command of a client has blocked.
     pub(crate) fn on_blocked(&mut self, session: &mut Session, waiter: Arc<Waiter>, cx: &mut impl Context) {
         let wait = session.wait.as_mut().expect("a command blocks before its reply arrives");
-        wait.deadline = waiter.condition.timeout.and_then(|timeout| {
+        let timeout = waiter.condition.timeout;
+        wait.waiter = Some(waiter);
+        self.set_timeout(session, timeout, cx);
+        self.close_if_cancelled(session);
+    }
+
+    fn set_timeout(&mut self, session: &mut Session, timeout: Option<Duration>, cx: &mut impl Context) {
+        let Some(wait) = &mut session.wait else { return };
+        wait.deadline = timeout.and_then(|timeout| {
             let nanos = cx.now().nanos().checked_add(timeout.as_nanos().try_into().ok()?)?;
             Some(machine::Instant::from_nanos(nanos))
         });
-        wait.waiter = Some(waiter);
         if let Some(deadline) = wait.deadline {
             self.sessions.deadlines.insert((deadline, session.conn));
             if self.wait_timer.is_none_or(|due| deadline < due) {
@@ -38,7 +65,27 @@ impl Clients {
                 cx.set_timer_at(Timer::Waits.id(), deadline);
             }
         }
-        self.close_if_cancelled(session);
+    }
+
+    /// Handles the clients in WAITAOF whose writes have become durable.
+    pub(crate) fn on_durable(&mut self, durable: u64, cx: &mut impl Context) {
+        while let Some(&(_, conn)) =
+            self.sessions.awaited_batches.first().filter(|(batch, _)| *batch <= durable)
+        {
+            self.sessions.awaited_batches.pop_first();
+            let Some(mut session) = self.sessions.take(conn) else { continue };
+            if let Some(Wait { awaited: Awaited::Acknowledgements { wanted, is_durable, batch }, .. }) =
+                &mut session.wait
+            {
+                (*is_durable, *batch) = (true, None);
+                let wanted = *wanted;
+                if wanted.is_satisfied(true) {
+                    self.reply(&mut session, |reply| wanted.write_reply(true, &mut reply.resp()));
+                    self.end_wait(&mut session, true, cx);
+                }
+            }
+            self.release(session, cx);
+        }
     }
 
     /// Like [`on_blocked`](Self::on_blocked), for a command that has blocked in a later event.
@@ -70,19 +117,28 @@ impl Clients {
     }
 
     fn close_if_cancelled(&mut self, session: &mut Session) {
-        if session.wait.as_ref().is_some_and(|wait| wait.is_cancelled && wait.waiter.is_some()) {
+        if session.wait.as_ref().is_some_and(|wait| wait.is_cancelled && wait.has_blocked()) {
             self.sessions.end_wait(session, false);
             (session.is_closing, session.has_unread) = (true, false);
         }
     }
 
-    /// Ends the wait of a blocked client with a null reply or an error. Returns false if the client is not blocked, or is being served.
+    /// Ends the wait of a blocked client as if it had timed out, or with an error. Returns false if the client is not blocked, is paused,
+    /// or is being served.
     fn interrupt_wait(&mut self, conn: ConnId, error: Option<Error>, cx: &mut impl Context) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
-        let is_ended = session.wait.as_ref().is_some_and(|wait| wait.waiter.is_some() && wait.token.take());
+        let is_ended = session.wait.as_ref().is_some_and(|wait| {
+            wait.has_blocked() && wait.awaited != Awaited::EndOfPause && wait.token.take()
+        });
+        let awaited = session.awaited();
         if is_ended {
             let _ = self.try_reply(&mut session, |reply| {
-                reply.resp().null_array();
+                match awaited {
+                    Some(Awaited::Acknowledgements { wanted, is_durable, .. }) => {
+                        wanted.write_reply(is_durable, &mut reply.resp())
+                    }
+                    _ => reply.resp().null_array(),
+                }
                 error.map_or(Ok(()), Err)
             });
             self.end_wait(&mut session, false, cx);

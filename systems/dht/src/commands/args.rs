@@ -75,6 +75,12 @@ impl<'r> Args<'r> {
         integer(self.at(index)).ok_or(Error::NOT_AN_INTEGER)
     }
 
+    /// Parses a timeout in milliseconds, which is at most `i64::MAX`.
+    pub(super) fn timeout_ms(&self, index: usize) -> Result<u64> {
+        let timeout = self.integer(index).map_err(|_| "ERR timeout is not an integer or out of range")?;
+        Ok(u64::try_from(timeout).map_err(|_| "ERR timeout is negative")?)
+    }
+
     /// Parses an integer whose negation does not overflow.
     pub(super) fn negatable_integer(&self, index: usize) -> Result<i64> {
         const OUT_OF_RANGE: &str =

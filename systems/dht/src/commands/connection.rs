@@ -28,14 +28,14 @@ pub(super) const FAMILY: Family = Family { group: "connection", categories: &["c
     on_server("client|maint_notifications", -3, OPEN, ignored_switch, "Has no effect, because this server announces no maintenance."),
     on_server("client|no-evict", 3, ADMIN | OPEN, ignored_switch, "Has no effect, because clients are never evicted."),
     on_server("client|no-touch", 3, OPEN, ignored_switch, "Has no effect."),
-    on_server("client|pause", -3, ADMIN | OPEN, pause, "Is refused unless the timeout is 0."),
+    on_server("client|pause", -3, ADMIN | OPEN, pause, "Delays all commands, or those that may write."),
     on_server("client|reply", 3, OPEN, reply, "Turns replies off or on."),
     on_server("client|setinfo", 4, OPEN, set_info, "Sets the name or the version of the client's library."),
     on_server("client|setname", 3, OPEN, set_name, "Sets the name of the connection."),
     on_server("client|tracking", -3, OPEN, tracking, "Accepts only OFF, because keys are not tracked."),
     on_server("client|trackinginfo", 2, OPEN, |_| Ok(ServerCommand::TrackingInfo), "Reports that tracking is off."),
     on_server("client|unblock", -3, ADMIN | OPEN, unblock, "Ends the blocking command of another client."),
-    on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Ok), "Has no effect."),
+    on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Query(Query::Pause(None))), "Ends the pause of writes."),
     on_server("echo", 2, LOADING | STALE | FAST, |args| Ok(ServerCommand::Echo(args.at(1))), "Returns its argument."),
     on_server("hello", -1, HANDSHAKE, hello, "Selects the protocol version, and can authenticate."),
     on_server("ping", -1, FAST, ping, "Returns PONG or its argument."),
@@ -152,7 +152,7 @@ fn with_type(filter: ClientFilter, word: &[u8]) -> Result<ClientFilter> {
 }
 
 /// CLIENT KILL address, or CLIENT KILL [ID number] [TYPE type] [USER name] [ADDR address] [LADDR address]
-/// [SKIPME YES|NO]. The first form can close the client itself, the second only with SKIPME NO.
+/// [MAXAGE seconds] [SKIPME YES|NO]. The first form can close the client itself, the second only with SKIPME NO.
 fn kill(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let text = |word: &[u8]| String::from_utf8_lossy(&word[..word.len().min(WORD_MAX)]).into_owned();
     if args.len() == 2 {
@@ -169,6 +169,13 @@ fn kill(args: Args<'_>) -> Result<ServerCommand<'_>> {
                 filter.ids = Some(vec![id.ok_or_else(too_small)?]);
             }
             () if args.is(index, "TYPE") => filter = with_type(filter, value)?,
+            () if args.is(index, "MAXAGE") => {
+                let age = integer(value).ok_or("ERR maxage is not an integer or out of range")?;
+                filter.age_min_s = u64::try_from(age)
+                    .ok()
+                    .filter(|age| *age > 0)
+                    .ok_or("ERR maxage should be greater than 0")?;
+            }
             () if args.is(index, "ADDR") => filter.address = Some(text(value)),
             () if args.is(index, "LADDR") => filter.listener = Some(text(value)),
             () if args.is(index, "USER") => filter.user = Some(text(value)),
@@ -189,19 +196,13 @@ fn reply(args: Args<'_>) -> Result<ServerCommand<'_>> {
     }
 }
 
-/// Parses CLIENT PAUSE. Only a timeout of 0 is accepted, because the cores cannot all pause their clients at the same moment.
+/// `CLIENT PAUSE timeout [WRITE | ALL]`.
 fn pause(args: Args<'_>) -> Result<ServerCommand<'_>> {
     args.check_subcommand_length(3, "CLIENT")?;
     if args.len() == 3 && !args.is(2, "WRITE") && !args.is(2, "ALL") {
         return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
-    let text = match integer(args.at(1)) {
-        None => "ERR timeout is not an integer or out of range",
-        Some(timeout) if timeout < 0 => "ERR timeout is negative",
-        Some(0) => return Ok(ServerCommand::Ok),
-        Some(_) => "ERR clients cannot be paused here",
-    };
-    Err(text.into())
+    Ok(ServerCommand::Pause { timeout_ms: args.timeout_ms(1)?, is_all: !args.is(2, "WRITE") })
 }
 
 /// Parses CLIENT TRACKING. Only OFF is accepted, because this server does not notify clients when a key changes.

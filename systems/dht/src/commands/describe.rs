@@ -138,7 +138,7 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
     CATEGORIES.split(' ').filter(|category| {
         command.categories.unwrap_or_default().contains(category)
             || match *category {
-                "read" => command.has(READONLY),
+                "read" => command.has(READONLY) && command.group != "scripting",
                 "write" => command.has(WRITE),
                 "admin" | "dangerous" => command.has(ADMIN),
                 "blocking" => command.has(BLOCKING),

@@ -8,7 +8,7 @@ use crate::commands::row::*;
 use crate::commands::server_command::{
     FixedReply, InfoSections, LatencyQuery, Query, ServerCommand, SnapshotRequest,
 };
-use crate::commands::server_replication::{NO_REPLICAS, replconf};
+use crate::commands::server_replication::{NO_REPLICAS, replconf, wait, waitaof};
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result, shown};
 use crate::protocol::reply::Reply;
@@ -78,7 +78,9 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
     on_server("sync", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Sync), "Sends an RDB file of all keys, as for redis-cli --rdb."),
     on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
-    on_server("wait", 3, BLOCKING, wait, "Returns 0, because there are no replicas.").in_categories(CONNECTION).in_group("generic"),
+    on_server("wait", 3, BLOCKING, wait, "Waits for replicas, of which there are none.").in_categories(CONNECTION).in_group("generic"),
+    on_server("waitaof", 4, BLOCKING, waitaof, "Waits until the client's writes are durable.")
+        .in_categories(CONNECTION).in_group("generic"),
 ]};
 
 fn query(query: Query) -> Result<ServerCommand<'static>> {
@@ -185,16 +187,6 @@ fn shutdown(args: Args<'_>) -> Result<ServerCommand<'_>> {
         (true, true) => Err(Error::SYNTAX),
         (true, false) => Err("ERR No shutdown in progress.".into()),
         (false, _) => Ok(ServerCommand::Shutdown { saves: (saves || is_nosave).then_some(saves) }),
-    }
-}
-
-/// WAIT count timeout: there are no replicas to wait for.
-fn wait(args: Args<'_>) -> Result<ServerCommand<'_>> {
-    args.integer(1)?;
-    match args.integer(2) {
-        Err(_) => Err("ERR timeout is not an integer or out of range".into()),
-        Ok(timeout) if timeout < 0 => Err("ERR timeout is negative".into()),
-        Ok(_) => fixed(FixedReply::Integer(0)),
     }
 }
 

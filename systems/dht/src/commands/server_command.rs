@@ -4,7 +4,7 @@ use crate::commands::args::Args;
 use crate::config::parameters::ConfigChange;
 use crate::keyspace::directory::TopicKind;
 use rkyv::{Archive, Deserialize, Serialize};
-use wire::resp::Version;
+use wire::resp::{Version, Writer};
 
 /// A command that the client's own core carries out.
 #[derive(Debug)]
@@ -52,10 +52,40 @@ pub(crate) enum ServerCommand<'r> {
         saves: Option<bool>,
     },
     Query(Query),
+    /// CLIENT PAUSE.
+    Pause {
+        timeout_ms: u64,
+        is_all: bool,
+    },
+    Wait(Acknowledgements),
     /// SCRIPT KILL or FUNCTION KILL.
     KillScript {
         is_function: bool,
     },
+}
+
+/// The arguments of WAIT or WAITAOF.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Acknowledgements {
+    /// Whether the client's writes must be durable on this node. It is `None` for WAIT.
+    pub(crate) local: Option<bool>,
+    pub(crate) needs_replicas: bool,
+    /// 0 means no timeout.
+    pub(crate) timeout_ms: u64,
+}
+
+impl Acknowledgements {
+    pub(crate) fn is_satisfied(self, is_durable: bool) -> bool {
+        !self.needs_replicas && (is_durable || self.local != Some(true))
+    }
+
+    pub(crate) fn write_reply(self, is_durable: bool, writer: &mut Writer<'_>) {
+        if self.local.is_some() {
+            writer.array(2);
+            writer.integer(i64::from(is_durable));
+        }
+        writer.integer(0);
+    }
 }
 
 /// A reply that does not depend on the state of the server.
@@ -180,6 +210,8 @@ pub enum Query {
         is_error: bool,
     },
     Configure(Vec<ConfigChange>),
+    /// CLIENT PAUSE, or CLIENT UNPAUSE with `None`.
+    Pause(Option<Pause>),
     /// The newest entries of the SLOWLOG, at most this many.
     Slowlog(u32),
     SlowlogLen,
@@ -187,6 +219,21 @@ pub enum Query {
     Latency(LatencyQuery),
     /// The last survey of the keys, for the status page.
     KeySurvey,
+}
+
+impl Query {
+    /// Whether the query changes state that must be the same on all cores. The client's next request waits until all have applied it.
+    pub(crate) fn changes_all_cores(&self) -> bool {
+        matches!(self, Self::Configure(_) | Self::Pause(_))
+    }
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pause {
+    /// The end of the pause on the node's monotonic clock, in nanoseconds.
+    pub until_ns: u64,
+    /// If false, only commands that may write are delayed.
+    pub is_all: bool,
 }
 
 /// The sections of INFO that a client asks for.
@@ -210,6 +257,8 @@ pub struct ClientFilter {
     pub address: Option<String>,
     pub listener: Option<String>,
     pub user: Option<String>,
+    /// The minimum age of the connection, in seconds.
+    pub age_min_s: u64,
     /// The filter excludes the client that sent the command.
     pub skip_self: bool,
 }

@@ -1,13 +1,30 @@
-//! Parses the replication commands. They serve only clients that want an RDB file, such as `redis-cli --rdb`.
+//! Parses the replication commands. There are no replicas, so SYNC serves only clients that want an RDB file, such as `redis-cli --rdb`.
 
 use crate::commands::args::Args;
-use crate::commands::server_command::{ServerCommand, SyncOptions};
+use crate::commands::server_command::{Acknowledgements, ServerCommand, SyncOptions};
 use crate::protocol::errors::{Error, Result, shown};
 
 /// The error for a client that acts as a replica, and so expects a stream of writes after the RDB file.
 pub(crate) const NO_REPLICAS: Error = Error::new(
     "ERR a Redis replica cannot follow this server: SYNC only sends a file, after REPLCONF capa eof rdb-only 1, as in redis-cli --rdb",
 );
+
+/// `WAIT replicas timeout`.
+pub(super) fn wait(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let needs_replicas = args.integer(1)? > 0;
+    Ok(ServerCommand::Wait(Acknowledgements { local: None, needs_replicas, timeout_ms: args.timeout_ms(2)? }))
+}
+
+/// `WAITAOF local replicas timeout`.
+pub(super) fn waitaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let local = match args.integer(1)? {
+        count @ (0 | 1) => Some(count == 1),
+        _ => return Err("ERR value is out of range, value must between 0 and 1".into()),
+    };
+    let replicas = args.integer(2).ok().filter(|count| *count >= 0);
+    let needs_replicas = replicas.ok_or("ERR value is out of range, must be positive")? > 0;
+    Ok(ServerCommand::Wait(Acknowledgements { local, needs_replicas, timeout_ms: args.timeout_ms(3)? }))
+}
 
 /// `REPLCONF [option value …]`.
 pub(super) fn replconf(args: Args<'_>) -> Result<ServerCommand<'_>> {

@@ -78,12 +78,23 @@ impl Engine {
         buffer.move_tail(start, self.held.buffer(self.journal.last_batch(), home));
     }
 
+    /// Returns the number of a batch that follows all effects which have been sent to the log so far. The sequencer appends that batch at
+    /// once and reports when it is durable.
+    pub(crate) fn request_durability(&mut self) -> u64 {
+        self.is_batch_awaited = true;
+        self.journal.wait_for_other_cores();
+        self.journal.take_must_wait();
+        self.journal.last_batch()
+    }
+
     pub(super) fn send_effects(&mut self) {
         if self.journal.has_batch() {
             let (number, effects) = self.journal.take_batch();
             let changes =
                 self.journal.changes - core::mem::replace(&mut self.changes_sent, self.journal.changes);
-            self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::Batch { number, effects, changes }));
+            let is_awaited = core::mem::take(&mut self.is_batch_awaited);
+            self.outbox
+                .ship(SEQUENCER, Shipment::Log(LogInput::Batch { number, effects, changes, is_awaited }));
         }
     }
 

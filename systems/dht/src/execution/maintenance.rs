@@ -62,6 +62,11 @@ impl Maintenance {
 }
 
 impl Engine {
+    /// Suspends or resumes expiry and eviction.
+    pub(crate) fn suspend_removals(&mut self, is_suspended: bool) {
+        self.journal.are_removals_suspended = is_suspended;
+    }
+
     /// Sets the timer if there is work, or moves it to an earlier time.
     #[inline]
     pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
@@ -71,10 +76,11 @@ impl Engine {
         {
             BUSY_INTERVAL
         } else {
-            let expiry_wait = store.next_expiry().map(|expiry| {
-                let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
-                wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
-            });
+            let expiry_wait =
+                store.next_expiry().filter(|_| !self.journal.are_removals_suspended).map(|expiry| {
+                    let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
+                    wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
+                });
             let purge_wait = self.maintenance.freed_at.map(|_| PURGE_WAIT);
             let Some(wait) = expiry_wait.into_iter().chain(purge_wait).min() else { return };
             wait
@@ -91,7 +97,9 @@ impl Engine {
         let Some(store) = &mut self.store else { return };
         Keyspace::new(core::slice::from_mut(store), &mut self.journal, self.now).expire_some();
         self.maintenance.has_backlog = self.maintenance.reclaim(store, self.now)
-            || store.next_expiry().is_some_and(|expiry| expiry <= self.now);
+            || store
+                .next_expiry()
+                .is_some_and(|expiry| expiry <= self.now && !self.journal.are_removals_suspended);
         for _ in 0..EVICTIONS_MAX {
             if !(self.must_evict() && self.evict()) {
                 break;

@@ -117,7 +117,10 @@ impl Engine {
 
     /// Whether the maintenance timer should evict keys of this core.
     pub(super) fn must_evict(&self) -> bool {
-        self.limits.memory_max > 0 && self.excess(0) > 0 && self.has_most_evictable()
+        self.limits.memory_max > 0
+            && !self.journal.are_removals_suspended
+            && self.excess(0) > 0
+            && self.has_most_evictable()
     }
 
     /// Evicts one key. Returns false if none could be found.

@@ -31,6 +31,8 @@ pub(crate) struct Journal {
     is_barrier: bool,
     /// Whether a command has used data that is not yet durable since the last [`take_must_wait`](Self::take_must_wait).
     must_wait: bool,
+    /// During CLIENT PAUSE, expired keys stay in their tables, where they are invisible, and no key is evicted.
+    pub(crate) are_removals_suspended: bool,
     /// Present while changes may still be [rolled back](super::undo).
     pub(super) undo: Option<Undo>,
     pub(crate) events: Events,

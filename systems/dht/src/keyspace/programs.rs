@@ -3,7 +3,7 @@
 //! Every store has the same programs, because a command that changes them borrows all stores. Each interpreter compiles a program when it
 //! first runs it.
 
-use scripting::{Interpreter, Library, Script, Sha};
+use scripting::{Flags, Interpreter, Library, Script, Sha};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,6 +26,13 @@ impl Programs {
             *used_at = now_us;
             Some(script.clone())
         })
+    }
+
+    pub(crate) fn script_flags(&self, sha: &Sha) -> Option<Flags> {
+        self.loaded
+            .get(sha)
+            .or_else(|| self.evictable.get(sha).map(|(script, _)| script))
+            .map(|script| script.flags)
     }
 
     pub(crate) fn has_script(&self, sha: &Sha) -> bool {

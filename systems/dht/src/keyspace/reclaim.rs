@@ -47,6 +47,9 @@ fn evictable(table: &Table, policy: EvictionPolicy) -> u64 {
 impl Keyspace<'_> {
     /// Removes a bounded number of expired keys and fields from the first store.
     pub(crate) fn expire_some(&mut self) {
+        if self.journal.are_removals_suspended {
+            return;
+        }
         for database in self.stores[0].databases.numbers() {
             self.expire_keys(0, database);
             self.expire_fields(database);
@@ -55,6 +58,9 @@ impl Keyspace<'_> {
 
     /// Removes a bounded number of expired keys. A snapshot in progress may miss these keys, which is harmless because they have expired.
     pub(super) fn expire_keys(&mut self, store: usize, database: u8) {
+        if self.journal.are_removals_suspended {
+            return;
+        }
         if self.journal.undo.is_some() {
             // These removals could not be rolled back.
             return;

@@ -93,6 +93,16 @@ impl Waiters {
         !self.ready.is_empty()
     }
 
+    /// Counts the keys that have a waiter whose condition matches `filter`.
+    pub(crate) fn count_keys(&self, filter: impl Fn(&Condition) -> bool) -> u64 {
+        let count_databases = |queue: &Queue| {
+            let waiting =
+                queue.waiters.iter().filter(|waiter| !waiter.token.is_taken() && filter(&waiter.condition));
+            u64::from(waiting.fold(0_u16, |databases, waiter| databases | 1 << waiter.database).count_ones())
+        };
+        self.queues.values().map(count_databases).sum()
+    }
+
     /// Marks a key as ready if it has waiters.
     #[inline]
     pub(super) fn signal(&mut self, database: u8, key: &[u8]) {

@@ -30,6 +30,8 @@ pub(crate) enum LogInput {
         number: u64,
         effects: Vec<u8>,
         changes: u64,
+        /// The sender must learn when this batch is durable, even under `batch`.
+        is_awaited: bool,
     },
     /// The snapshot with this number includes the effects of all earlier batches, and of no later batch.
     SnapshotPoint(u64),
@@ -60,7 +62,7 @@ pub(crate) struct Sequencer {
 
 #[derive(Debug, Default)]
 struct Group {
-    /// Under `sync`, the number of the last batch that each core contributed to this group.
+    /// The number of the last batch in this group that each core waits for.
     batches: Vec<(CoreId, u64)>,
     changes: u64,
     bytes: usize,
@@ -85,10 +87,10 @@ impl Sequencer {
     pub(crate) fn on_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
         match input {
             LogInput::Batch { .. } if self.state == LogState::Refusing(StorageError::DiskFailed) => {}
-            LogInput::Batch { number, effects, changes } => {
+            LogInput::Batch { number, effects, changes, is_awaited } => {
                 self.record.add(&effects);
                 self.pending.changes += changes;
-                if self.durability == Durability::Sync {
+                if is_awaited || self.durability == Durability::Sync {
                     self.pending.batches.retain(|(core, _)| *core != from);
                     self.pending.batches.push((from, number));
                 }
@@ -125,7 +127,7 @@ impl Sequencer {
                 Some((_, group)) => group.batches.extend(batches),
                 None => acknowledge(batches, cx),
             }
-        } else if self.durability == Durability::Sync
+        } else if !self.pending.batches.is_empty()
             || self.record.len() >= BATCH_BYTES
             || self.snapshots.is_stopping()
         {

@@ -1,6 +1,7 @@
 //! Checks a request, and routes it to whatever executes it.
 
 use super::Dht;
+use super::acknowledgements::postpone_waitaof;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
@@ -47,10 +48,20 @@ impl Dht {
     /// Returns true if the next request must stay in the input for now. The session is then blocked, and the request is read again when
     /// the session is resumed.
     #[inline]
-    pub(super) fn must_postpone(&mut self, session: &mut Session, command: Option<&Command>) -> bool {
+    pub(super) fn must_postpone(
+        &mut self,
+        session: &mut Session,
+        command: Option<&'static Command>,
+        words: &[&[u8]],
+    ) -> bool {
+        if self.clients.pause.is_some() && self.postpone_in_pause(session, command, words) {
+            return true;
+        }
         self.submit_scripts_before(session, command)
-            || command
-                .is_some_and(|command| !command.has_one_key && self.postpone_for_messages(session, command))
+            || command.is_some_and(|command| {
+                !command.has_one_key
+                    && (self.postpone_for_messages(session, command) || postpone_waitaof(session, command))
+            })
     }
 
     #[inline]

@@ -73,6 +73,9 @@ impl Dht {
                 return self.execute_other_frame(session, request, text);
             }
         };
+        if self.clients.wait_if_paused(session, command != GET) {
+            return Ok(());
+        }
         let value_length = value.map_or(0, <[u8]>::len);
         let blob = consume(input, used, Some(used - value_length..used));
         let limits = &self.config.limits;

@@ -84,9 +84,11 @@ impl Results {
                 reply.count(self.count as usize)
             }
             Query::KillClients { .. } if self.count == 0 => return Err("ERR No such client".into()),
-            Query::KillClients { .. } | Query::ResetStats | Query::Configure(_) | Query::ResetSlowlog => {
-                reply.ok()
-            }
+            Query::KillClients { .. }
+            | Query::ResetStats
+            | Query::Configure(_)
+            | Query::Pause(_)
+            | Query::ResetSlowlog => reply.ok(),
             Query::Slowlog(count) => slowlog::write(self.slowlog, *count as usize, &mut reply.resp()),
             Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
             Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
@@ -116,7 +118,11 @@ impl Dht {
             Query::ListClients(filter) if session.matches(filter) => {
                 results.text.push_str(&session.describe(cx.now(), self.shard.core.0));
             }
-            Query::KillClients { filter, .. } if !filter.skip_self && session.matches(filter) => {
+            Query::KillClients { filter, .. }
+                if !filter.skip_self
+                    && session.info.is_old_enough(filter, cx.now())
+                    && session.matches(filter) =>
+            {
                 results.count += 1;
                 session.is_closing = true;
             }
@@ -132,7 +138,7 @@ impl Dht {
             .queries
             .insert(PendingQuery { asker: Asker::Client(session.reserve_reply()), missing, results })
             .to_bits();
-        session.is_at_barrier |= matches!(query, Query::Configure(_));
+        session.is_at_barrier |= query.changes_all_cores();
         let message = Message::Query { id, query };
         for core in self.shard.other_cores() {
             self.engine.stats.counters.forwarded_to_core += 1;
@@ -162,7 +168,7 @@ impl Dht {
 
     pub(super) fn answer_core(&mut self, from: CoreId, id: u64, query: &Query, cx: &mut impl DhtContext) {
         let result = self.answer(query, cx);
-        if self.shard.core == CoreId(0) && matches!(query, Query::Configure(_)) {
+        if self.shard.core == CoreId(0) && query.changes_all_cores() {
             self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::Repeat(query.clone())));
         }
         cx.send_to_core(from, Message::QueryDone { id, result });
@@ -208,6 +214,7 @@ impl Dht {
             }
             Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
             Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
+            Query::Pause(pause) => self.set_pause(*pause, cx),
             Query::ResetSlowlog => stats.slowlog.events.clear(),
             Query::ResetStats => {
                 let current = self.core_stats();

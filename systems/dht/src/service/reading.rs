@@ -75,7 +75,7 @@ impl Dht {
     ) {
         let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
         let command = words.first().and_then(|name| table::find(name));
-        if self.must_postpone(session, command) {
+        if self.must_postpone(session, command, &words) {
             return;
         }
         self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
@@ -128,14 +128,14 @@ impl Dht {
         }
         let mut words = &words[..];
         for request in &batch {
+            let own_words;
+            (own_words, words) = words.split_at(request.words.into());
             if session.is_closing
                 || self.clients.is_blocked(session)
-                || self.must_postpone(session, request.command)
+                || self.must_postpone(session, request.command, own_words)
             {
                 break;
             }
-            let own_words;
-            (own_words, words) = words.split_at(request.words.into());
             let used = request.bytes as usize;
             self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
             self.dispatch(

@@ -5,7 +5,9 @@ use crate::clients::session::Session;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
-use crate::commands::server_command::{ClientCommand, Credentials, Hello, Query, ReplyMode, ServerCommand};
+use crate::commands::server_command::{
+    ClientCommand, Credentials, Hello, Pause, Query, ReplyMode, ServerCommand,
+};
 use crate::commands::stateless::write_stateless;
 use crate::config::auth::DEFAULT;
 use crate::config::{REDIS_VERSION, parameters};
@@ -82,6 +84,11 @@ impl Dht {
             ServerCommand::Exec => return self.exec(session),
             ServerCommand::Hello(hello) => return self.hello(session, hello),
             ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
+            ServerCommand::Pause { timeout_ms, is_all } => {
+                let until_ns = cx.now().nanos().saturating_add(timeout_ms.saturating_mul(1_000_000));
+                return self.query_every_core(session, Query::Pause(Some(Pause { until_ns, is_all })), cx);
+            }
+            ServerCommand::Wait(wanted) => return self.await_acknowledgements(session, wanted, cx),
             ServerCommand::Snapshot(request) => return self.request_snapshot(session, request, cx),
             ServerCommand::Sync => return self.sync(session, cx),
             ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),

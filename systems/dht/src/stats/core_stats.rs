@@ -25,6 +25,10 @@ pub struct CoreStats {
     pub connections: u64,
     /// Clients whose command has blocked.
     pub blocked: u64,
+    pub blocked_with_timeout: u64,
+    /// The keys that clients are waiting for, and those among them whose deletion would end a wait.
+    pub blocking_keys: u64,
+    pub blocking_keys_on_deletion: u64,
     /// Clients that have subscribed to a channel or a pattern.
     pub subscribers: u64,
     /// The channels, patterns and shard channels that have subscribers on any core.

@@ -113,7 +113,9 @@ fn clients(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "blocked_clients", sum(cores, |stats| stats.blocked));
     line(text, "tracking_clients", 0);
     line(text, "pubsub_clients", sum(cores, |stats| stats.subscribers));
-    line(text, "clients_in_timeout_table", 0);
+    line(text, "clients_in_timeout_table", sum(cores, |stats| stats.blocked_with_timeout));
+    line(text, "total_blocking_keys", sum(cores, |stats| stats.blocking_keys));
+    line(text, "total_blocking_keys_on_nokey", sum(cores, |stats| stats.blocking_keys_on_deletion));
     line(text, "idle_clients_closed", sum(cores, |stats| stats.idle_closed));
     line(text, "overfull_clients_closed", sum(cores, |stats| stats.overfull_closed));
 }

@@ -23,6 +23,7 @@ mod serializability;
 mod slow_readers;
 mod slowlog;
 mod transcripts;
+mod waitaof;
 mod workload;
 
 use dht::{Config, Dht, Durability, Limits};

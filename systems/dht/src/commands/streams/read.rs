@@ -250,14 +250,9 @@ impl<'r> Read<'r> {
 }
 
 fn timeout_ms(args: &Args<'_>, index: usize, now_ms: i64) -> Result<u64> {
-    match args.integer(index) {
-        Err(_) => Err("ERR timeout is not an integer or out of range".into()),
-        Ok(..0) => Err("ERR timeout is negative".into()),
-        Ok(timeout_ms) => now_ms
-            .checked_add(timeout_ms)
-            .map(|_| timeout_ms as u64)
-            .ok_or("ERR timeout is out of range".into()),
-    }
+    let timeout_ms = args.timeout_ms(index)?;
+    now_ms.checked_add_unsigned(timeout_ms).ok_or("ERR timeout is out of range")?;
+    Ok(timeout_ms)
 }
 
 fn meaningless(symbol: char) -> Error {

@@ -1,0 +1,43 @@
+"""Requests of the blocking commands for compare_redis.py. compare_blocking.py compares waits that another client ends."""
+
+import _sorted_set_requests
+from _data_requests import LISTS, initial_list
+from _request_family import Family
+
+SHORT_TIMEOUTS = [b"0.001", b"1e-3", b"0.0001"]
+INVALID_TIMEOUTS = [b"-1", b"abc", b"", b"nan", b"9223372036854775807", b"1e100", b"0.001 "]
+SORTED_SETS = _sorted_set_requests.COMMANDS
+
+
+def timeout(m):
+    return m.one(*(INVALID_TIMEOUTS if m.chance(0.15) else SHORT_TIMEOUTS))
+
+
+def pop(m):
+    return [*m.keys(), timeout(m)]
+
+
+LIST_COMMANDS = {
+    "blpop": pop,
+    "brpop": pop,
+    "blmove": lambda m: [*LISTS["lmove"](m), timeout(m)],
+    "brpoplpush": lambda m: [m.key(), m.key(), timeout(m)],
+    "blmpop": lambda m: [timeout(m), *LISTS["lmpop"](m)],
+}
+SORTED_SET_COMMANDS = {"bzpopmin": pop, "bzpopmax": pop, "bzmpop": lambda m: [timeout(m), *SORTED_SETS["zmpop"](m)]}
+
+
+def is_comparable(request, version):
+    """Returns false if a spoilt request could wait for long. Redis 7.0 does not detect the overflow of a timeout."""
+    if request.name not in LIST_COMMANDS | SORTED_SET_COMMANDS or len(request.words) < 2:
+        return True
+    invalid = INVALID_TIMEOUTS if version >= (7, 2) else INVALID_TIMEOUTS[:4]
+    return request.words[1 if request.name.endswith("mpop") else -1] in SHORT_TIMEOUTS + invalid
+
+
+LIST_FAMILY = Family(LIST_COMMANDS, create=lambda m, key: [initial_list(m, key)], is_comparable=is_comparable)
+SORTED_SET_FAMILY = Family(
+    SORTED_SET_COMMANDS,
+    create=_sorted_set_requests.create,
+    allowed=[(list(SORTED_SET_COMMANDS), _sorted_set_requests.same_scores, "scores, as for ZPOPMIN")],
+)
