@@ -6,6 +6,7 @@
 mod ahead;
 mod clients;
 mod deny;
+mod frameworks;
 mod fuzz;
 mod minutes;
 mod new_system;
@@ -57,6 +58,7 @@ const PARTS: &[Part] = &[
     Part { name: "documents", included_in: &[Ci, All], run: documents },
     Part { name: "clients", included_in: &[Fast, All], run: clients::run_some },
     Part { name: "more clients", included_in: &[All], run: clients::run_more },
+    Part { name: "frameworks", included_in: &[All], run: frameworks::check },
     Part { name: "released", included_in: &[All], run: released::check },
     Part { name: "deny", included_in: &[Ci, All], run: deny::check },
     Part {

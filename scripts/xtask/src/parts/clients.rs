@@ -129,21 +129,15 @@ fn script(root: &Path, python: &str, file: &Path, under_test: &str) -> Command {
 }
 
 /// Returns the command that starts a server and runs a client program against it.
-fn with_server(root: &Path, python: &str, words: &[String]) -> Command {
+pub(super) fn with_server(root: &Path, python: &str, words: &[String]) -> Command {
     let helper = root.join("scripts/clients/_beside.py");
     with(script(root, python, &helper, DHT), |command| command.args(words))
 }
 
 /// Installs the Node clients and their libraries under target/, and returns the command line of each.
 fn node(root: &Path) -> Result<Vec<Vec<String>>, String> {
-    let (from, folder) = (root.join("scripts/clients/node"), root.join("target/node"));
-    let describe = |error: std::io::Error| format!("{}: {error}", from.display());
-    std::fs::create_dir_all(&folder).map_err(describe)?;
-    for entry in std::fs::read_dir(&from).map_err(describe)?.flatten() {
-        std::fs::copy(entry.path(), folder.join(entry.file_name())).map_err(describe)?;
-    }
-    let words = ["ci", "--silent", "--no-fund", "--no-audit"];
-    run(with(program("npm"), |command| command.args(words).current_dir(&folder)))?;
+    let folder = root.join("target/node");
+    install_node(&root.join("scripts/clients/node"), &folder)?;
     let word = |word: &str| match word.ends_with(".js") {
         true => folder.join(word).display().to_string(),
         false => word.to_owned(),
@@ -151,8 +145,19 @@ fn node(root: &Path) -> Result<Vec<Vec<String>>, String> {
     Ok(NODE.iter().map(|words| words.split(' ').map(word).collect()).collect())
 }
 
+/// Copies the files of the Node package `from` into `folder`, and installs its locked dependencies there.
+pub(super) fn install_node(from: &Path, folder: &Path) -> Result<(), String> {
+    let describe = |error: std::io::Error| format!("{}: {error}", from.display());
+    std::fs::create_dir_all(folder).map_err(describe)?;
+    for entry in std::fs::read_dir(from).map_err(describe)?.flatten().filter(|entry| entry.path().is_file()) {
+        std::fs::copy(entry.path(), folder.join(entry.file_name())).map_err(describe)?;
+    }
+    let words = ["ci", "--silent", "--no-fund", "--no-audit"];
+    run(with(program("npm"), |command| command.args(words).current_dir(folder)))
+}
+
 /// Fails if any needed program is missing. The error message gives the command that installs it.
-fn missing(needed: &[(&str, &str)]) -> Result<(), String> {
+pub(super) fn missing(needed: &[(&str, &str)]) -> Result<(), String> {
     // Debian puts these directories only in root's `PATH`.
     let for_root =
         |program: &str| ["/usr/sbin", "/sbin"].iter().any(|folder| Path::new(folder).join(program).exists());

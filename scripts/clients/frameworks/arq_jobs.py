@@ -1,0 +1,66 @@
+"""arq, which claims jobs with WATCH and MULTI."""
+
+import asyncio
+import sys
+
+import _harness
+import arq
+from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
+from _server import run
+from arq.connections import RedisSettings
+
+WORKER = [sys.executable, "-m", "arq", "arq_jobs.Settings"]
+
+
+async def square(_context, number):
+    return number * number
+
+
+async def retry_once(context):
+    if context["job_try"] == 1:
+        raise arq.Retry(defer=0.5)
+    return "retried"
+
+
+async def hang_once(_context):
+    return _harness.hang_once()
+
+
+class Settings:
+    functions = (square, retry_once, hang_once)
+    redis_settings = RedisSettings.from_dsn(URL)
+    # The job of a dead worker runs again 10 seconds after this timeout, which is 5 minutes by default.
+    job_timeout = 10
+
+
+async def check_jobs():
+    pool = await arq.create_pool(Settings.redis_settings)
+    with worker(*WORKER):
+        jobs = [await pool.enqueue_job("square", number, _job_id=f"square-{number}") for number in NUMBERS]
+        assert await pool.enqueue_job("square", 0, _job_id="square-0") is None
+        assert [await job.result(WAIT_SECONDS_MAX) for job in jobs] == SQUARES
+        retried = await pool.enqueue_job("retry_once", _defer_by=0.5)
+        assert await retried.result(WAIT_SECONDS_MAX) == "retried"
+    await pool.aclose()
+
+
+async def check_killed_worker():
+    pool = await arq.create_pool(Settings.redis_settings)
+    with worker(*WORKER):
+        job = await pool.enqueue_job("hang_once")
+        wait_for_hang()
+    with worker(*WORKER):
+        assert await job.result(WAIT_SECONDS_MAX) == "recovered"
+    await pool.aclose()
+
+
+def test_unique_jobs_delays_and_retries():
+    asyncio.run(check_jobs())
+
+
+def test_job_of_killed_worker_runs_again():
+    asyncio.run(check_killed_worker())
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

@@ -1,0 +1,58 @@
+"""Celery, with dht as its broker and result store."""
+
+import sys
+import time
+
+import _harness
+from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
+from _server import run
+from celery import Celery, chord
+
+WORKER = [sys.executable, "-m", "celery", "--app", "celery_jobs", "worker", "--concurrency", "2"]
+VISIBILITY_SECONDS = 3
+
+app = Celery("celery_jobs", broker=URL, backend=URL)
+# By default, Celery redelivers the job of a dead worker after an hour.
+app.conf.broker_transport_options = {"visibility_timeout": VISIBILITY_SECONDS, "unacked_mutex_expire": 1}
+
+
+@app.task
+def square(number):
+    return number * number
+
+
+@app.task
+def total(numbers):
+    return sum(numbers)
+
+
+@app.task(autoretry_for=[RuntimeError], default_retry_delay=1)
+def fail_once():
+    return _harness.fail_once()
+
+
+@app.task(acks_late=True)
+def hang_once():
+    return _harness.hang_once()
+
+
+def test_chords_retries_and_remote_control():
+    with worker(*WORKER):
+        assert chord(square.s(number) for number in NUMBERS)(total.s()).get(WAIT_SECONDS_MAX) == sum(SQUARES)
+        assert (square.s(2) | square.s()).apply_async(countdown=1, priority=5).get(WAIT_SECONDS_MAX) == 16
+        assert fail_once.delay().get(WAIT_SECONDS_MAX) == "retried"
+        wait_until(lambda: app.control.ping(limit=1))
+
+
+def test_job_of_killed_worker_is_redelivered():
+    with worker(*WORKER):
+        result = hang_once.delay()
+        wait_for_hang()
+    # A worker looks for overdue jobs when it starts, and rarely after that.
+    time.sleep(VISIBILITY_SECONDS + 1)
+    with worker(*WORKER):
+        assert result.get(WAIT_SECONDS_MAX) == "recovered"
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

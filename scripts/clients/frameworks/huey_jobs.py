@@ -1,0 +1,56 @@
+"""Huey, with priorities, which use BZPOPMIN."""
+
+import sys
+
+import _harness
+from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
+from _server import run
+from huey import PriorityRedisHuey
+
+WORKER = [sys.executable, "-m", "huey.bin.huey_consumer", "huey_jobs.huey"]
+
+huey = PriorityRedisHuey("jobs", url=URL)
+
+
+@huey.task()
+@huey.lock_task("square")
+def square(number):
+    return number * number
+
+
+@huey.task(retries=1, retry_delay=1)
+def fail_once():
+    _harness.client.set("outcome", _harness.fail_once())
+
+
+@huey.task(priority=1)
+def hang_once():
+    return _harness.hang_once()
+
+
+def result(handle):
+    return handle.get(blocking=True, timeout=WAIT_SECONDS_MAX)
+
+
+def test_pipelines_schedules_and_retries():
+    with worker(*WORKER):
+        assert result(huey.enqueue(square.s(2).then(square))) == [4, 16]
+        assert result(square.schedule((3,), delay=1)) == 9
+        fail_once()
+        wait_until(lambda: _harness.client.get("outcome") == b"retried")
+
+
+def test_queued_jobs_survive_killed_worker():
+    """Huey does not redeliver the job that was running."""
+    handles = [square(number) for number in NUMBERS]
+    hang_once()
+    with worker(*WORKER):
+        wait_for_hang()
+    assert huey.pending_count() == len(NUMBERS)
+    with worker(*WORKER):
+        assert [result(handle) for handle in handles] == SQUARES
+
+
+if __name__ == "__main__":
+    # Huey names a task after its module, so the tests must import this file under the same name as the worker.
+    run(__import__("huey_jobs"))
