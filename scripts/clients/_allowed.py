@@ -18,6 +18,11 @@ SECONDS_APART_MAX = 2
 BEYOND_SECONDS = 16_000_000_000_000
 MILLISECONDS_APART_MAX = 1000 * SECONDS_APART_MAX
 CLIENT_NAME_MAX = 1024
+# The commands whose number of keys is word 1, and those for which it is word 2.
+KEY_COUNT_AT = [
+    re.compile(rb"[lz]mpop|[sz]intercard|z(union|inter|diff)|msetex"),
+    re.compile(rb"eval.*|fcall.*|b[lz]mpop|z(union|inter|diff)store"),
+]
 PARAMETERS_AFTER_7_0 = {b"set-max-listpack-entries", b"set-max-listpack-value"}
 CLIENT_FIELDS_LEAST = {"id", "addr", "name", "age", "idle", "flags", "db", "cmd", "user", "resp"}
 INFO_SECTIONS = {"server", "clients", "memory", "persistence", "stats", "cpu", "cluster", "keyspace"}
@@ -374,6 +379,14 @@ TABLE = [
 ]
 
 
+def has_malformed_key_count(words):
+    """In COMMAND GETKEYS, Redis reads a number of keys such as `1.0` leniently, although the command itself refuses it."""
+    for index, names in enumerate(KEY_COUNT_AT, 1):
+        if len(words) > index and names.fullmatch(words[0].lower()):
+            return not re.fullmatch(rb"0|-?[1-9]\d?", words[index])
+    return False
+
+
 def is_comparable(request, version):
     """Returns false for the few requests that this version of Redis gets wrong, that changed before 7.4, or that
     exceed a limit of the dht."""
@@ -393,6 +406,8 @@ def is_comparable(request, version):
         return not request.words or request.words[1] not in (b"", b" 1")
     if version < (7, 2) and request.name in ("lrem", "lpos"):
         return smallest not in request.words
+    if request.name.startswith("command|getkeys") and has_malformed_key_count(request.words[2:]):
+        return False
     if version < (7, 2) and request.name.startswith("command|getkeys"):
         return len(request.words) > 3
     return True

@@ -69,15 +69,10 @@ COMMANDS = {
 }
 
 
-def both_lists(theirs, ours, _):
-    return isinstance(theirs, list) and isinstance(ours, list)
-
-
 FAMILY = Family(
     COMMANDS,
     # The cache of scripts outlives an episode, and episodes alternate between two dht processes.
     preceded_by={name: ["script|load", CALL] for name in ("evalsha", "evalsha_ro", "script|exists")},
     # Redis 7.0 has other error messages.
     forms=dict.fromkeys(COMMANDS, "waitaof"),
-    allowed=[(["script|help"], both_lists, "the text is the server's own")],
 )

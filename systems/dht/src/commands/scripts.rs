@@ -24,7 +24,7 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
 ]};
 
 const HELP: &[&str] = &[
-    "SCRIPT <subcommand> [<argument> ...]. The subcommands are:",
+    "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "EXISTS <sha1> [<sha1> ...]",
     "    Returns 1 for each script that is cached, and 0 for any other.",
     "FLUSH [ASYNC|SYNC]",
