@@ -12,6 +12,7 @@ mod sessions;
 mod slow_readers;
 mod streamed_reply;
 mod subscribers;
+pub(crate) mod tracking;
 mod waiting_replies;
 mod waits;
 
@@ -34,6 +35,7 @@ use session::Session;
 use sessions::Sessions;
 use state::table::Object;
 use std::net::SocketAddr;
+use tracking::Tracking;
 
 /// A blocked client is paused only once it has sent this many further bytes. Until then, a disconnect is noticed at once.
 const INPUT_DURING_WAIT_MAX: usize = 1024 * 1024;
@@ -259,6 +261,21 @@ impl Clients {
         self.sessions.take(conn)
     }
 
+    pub(crate) fn get(&self, conn: ConnId) -> Option<&Session> {
+        self.sessions.get(conn)
+    }
+
+    /// Returns the connections of the sessions that match `predicate`, except a session that is taken out.
+    pub(crate) fn find(&self, predicate: impl Fn(&Session) -> bool) -> Vec<ConnId> {
+        self.sessions.conns(predicate)
+    }
+
+    /// Returns the tracking state of a client that has disconnected.
+    #[inline]
+    pub(crate) fn take_abandoned_tracking(&mut self) -> Option<(ConnId, Box<Tracking>)> {
+        self.sessions.abandoned_tracking.pop()
+    }
+
     /// Returns the watches of a client that has disconnected.
     #[inline]
     pub(crate) fn take_abandoned_watches(&mut self) -> Option<(ConnId, WatchedKeys)> {
@@ -459,6 +476,8 @@ impl Clients {
         stats.blocked = self.sessions.iter().filter(|session| session.is_waiting()).count() as u64;
         stats.blocked_with_timeout = self.sessions.deadlines.len() as u64;
         stats.subscribers = self.sessions.iter().filter(|session| session.is_subscriber()).count() as u64;
+        stats.tracking_clients =
+            self.sessions.iter().filter(|session| session.tracking.is_some()).count() as u64;
         stats.client_bytes = self.sessions.iter().map(|session| session.memory() as u64).sum();
     }
 }

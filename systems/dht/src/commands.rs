@@ -42,4 +42,5 @@ pub(crate) mod stateless;
 mod streams;
 mod strings;
 pub(crate) mod table;
+pub(crate) mod tracking;
 mod transactions;

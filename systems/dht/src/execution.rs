@@ -26,6 +26,8 @@ mod scripts;
 mod snapshot;
 mod stops;
 mod survey;
+mod tracked_requests;
+mod tracking;
 pub(crate) mod transaction;
 
 use crate::cluster::Cluster;
@@ -62,6 +64,7 @@ use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
 use survey::Surveys;
+use tracked_requests::execute_tracked;
 use transaction::{Admission, Transaction};
 
 /// One core's data, and everything that executes commands on it.
@@ -110,6 +113,8 @@ pub(crate) struct Engine {
 impl Engine {
     pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
         let cluster = Cluster::new(config, shard);
+        let mut journal = Journal::new(config.durability);
+        journal.invalidations.cores = shard.cores;
         Self {
             shard,
             limits: config.limits,
@@ -118,7 +123,7 @@ impl Engine {
             store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
             lent_stats: StoreStats::default(),
             cluster,
-            journal: Journal::new(config.durability),
+            journal,
             now: WallTime::default(),
             locks: Locks::default(),
             pipelined_writes: PipelinedWrites::default(),
@@ -159,6 +164,7 @@ impl Engine {
 
     pub(crate) fn configure(&mut self, limits: &Limits, settings: &Settings, encoding: EncodingParameters) {
         self.settings = settings.clone();
+        self.journal.notifications = settings.keyspace_events;
         self.limits = *limits;
         self.encoding = encoding;
         self.stats.configure(limits);
@@ -282,7 +288,7 @@ impl Engine {
             Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Topic(change) => self.on_topic_change(from, change),
-            Shipment::Event(_) | Shipment::Export(..) | Shipment::Blocked(..) => {
+            Shipment::Event(_) | Shipment::Tracking(_) | Shipment::Export(..) | Shipment::Blocked(..) => {
                 unreachable!("the service receives these shipments")
             }
         }
@@ -320,6 +326,7 @@ impl Engine {
         stats.log_held = self.held.len() as u64;
         stats.topics = [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
             .map(|kind| self.journal.events.directory.topics(kind).len() as u64);
+        stats.tracking_prefixes = self.journal.invalidations.prefixes.len() as u64;
         stats.log_undone = self.recovered.undone;
         stats.is_log_refused = matches!(self.log_state, LogState::Refusing(_));
         self.snapshot.report(self.journal.changes, &mut stats);
@@ -344,5 +351,11 @@ fn call(
 ) -> Result {
     keyspace.database = request.database;
     keyspace.client = request.reply_to.conn.to_bits();
-    request.command.execute(&request.args(limits, first_key), keyspace, reply)
+    let args = request.args(limits, first_key);
+    if request.tracking.has_effect() {
+        return execute_tracked(request, keyspace, |keyspace| {
+            request.command.execute(&args, keyspace, reply)
+        });
+    }
+    request.command.execute(&args, keyspace, reply)
 }

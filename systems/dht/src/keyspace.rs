@@ -15,9 +15,11 @@ pub(crate) mod export;
 mod field_expiries;
 pub(crate) mod field_prefetch;
 pub(crate) mod hashes;
+pub(crate) mod invalidations;
 pub(crate) mod journal;
 pub(crate) mod lists;
 pub(crate) mod loan;
+mod notifications;
 pub(crate) mod programs;
 mod reclaim;
 pub(crate) mod scan;
@@ -28,10 +30,13 @@ pub(crate) mod sorted_sets;
 pub(crate) mod store;
 pub(crate) mod streams;
 mod strings;
+pub(crate) mod tracked_keys;
+mod tracking;
 mod undo;
 pub(crate) mod waiters;
 mod watches;
 
+use crate::config::keyspace_events::Class;
 use crate::values::ValueRef;
 use directory::TopicKind;
 use effect::Effect;
@@ -68,6 +73,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) scan_end: u16,
     /// Whether some slots belong to other nodes. This field is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
+    /// Whether the keys of other cores are copies, whose changes are discarded.
+    pub(crate) has_copies: bool,
 }
 
 /// A key with its location in the table. The key need not exist.
@@ -102,6 +109,7 @@ impl<'a> Keyspace<'a> {
             client: 0,
             scan_end: 0,
             has_other_nodes: false,
+            has_copies: false,
         }
     }
 
@@ -267,6 +275,7 @@ impl<'a> Keyspace<'a> {
         let store = &mut self.stores[usize::from(key.store)];
         let place = store.attach(key.database, key.location, key.name, entry);
         self.journal.record_value(&store.databases.table(key.database).entry_at(place, self.now));
+        self.notify(Class::NEW_KEY, "new", key);
     }
 
     /// Finds a key that has not expired. An expired key is removed, and the removal is logged.
@@ -296,7 +305,10 @@ impl<'a> Keyspace<'a> {
     #[cold]
     fn expire(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
         self.store(key).counters.expired += 1;
-        self.remove_at(key, place);
+        self.as_expiry(key, |keyspace| {
+            keyspace.remove_at(key, place);
+            keyspace.notify(Class::EXPIRED, "expired", key);
+        });
         None
     }
 
@@ -311,8 +323,8 @@ impl<'a> Keyspace<'a> {
         self.store(key).remove(key.database, key.name, place);
     }
 
-    /// Prepares a change of a key: saves the old value for a rollback and for snapshots, marks the key's watches and waiters, and logs the
-    /// effect. It must be called before the table changes.
+    /// Prepares a change of a key: saves the old value for a rollback and for snapshots, signals the change, and logs the effect.
+    /// It must be called before the table changes.
     #[inline]
     fn record(&mut self, key: Key<'_>, effect: &Effect<'_>) {
         match *effect {
@@ -321,10 +333,9 @@ impl<'a> Keyspace<'a> {
             }
             _ => self.save(key),
         }
-        let store = self.store(key);
+        let store = &mut self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
-        store.watches.touch(key.database, key.name);
-        store.waiters.signal(key.database, key.name);
+        store.signal_change(key.database, key.name, &mut self.journal.invalidations);
         self.journal.begin_key(key.database, key.location.slot(), key.name);
         self.journal.record(effect);
     }
@@ -332,7 +343,12 @@ impl<'a> Keyspace<'a> {
     #[inline]
     fn count_look_up(&mut self, key: Key<'_>, is_hit: bool) {
         let counters = &mut self.store(key).counters;
-        if is_hit { counters.hits += 1 } else { counters.misses += 1 }
+        if is_hit {
+            counters.hits += 1;
+        } else {
+            counters.misses += 1;
+            self.notify(Class::KEY_MISS, "keymiss", key)
+        }
     }
 
     #[inline]

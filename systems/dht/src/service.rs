@@ -6,6 +6,7 @@ mod deliveries;
 mod dispatch;
 mod exports;
 mod framed;
+mod invalidations;
 mod pause;
 mod pubsub;
 mod queries;
@@ -14,6 +15,7 @@ mod scripts;
 mod server_commands;
 mod shutdown;
 mod snapshots;
+mod tracking;
 mod transactions;
 pub(crate) mod with_settings;
 
@@ -31,6 +33,7 @@ use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
 use exports::Exports;
+use invalidations::InvalidationDelivery;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
     Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, ShardInfo, Slab, StorageEvent, Ticket,
@@ -58,6 +61,7 @@ pub struct Dht {
     nodes: NodeConnections,
     queries: Slab<PendingQuery>,
     scripts: ScriptBatch,
+    invalidations: InvalidationDelivery,
     snapshots: SnapshotRequests,
     exports: Exports,
     metrics_server: MetricsServer,
@@ -99,6 +103,7 @@ impl Service for Dht {
             nodes: NodeConnections::new(&config),
             queries: Slab::new(),
             scripts: ScriptBatch::default(),
+            invalidations: InvalidationDelivery::default(),
             snapshots: SnapshotRequests::default(),
             exports: Exports::default(),
             metrics_server: metrics_server::new(&config.host_names),
@@ -252,8 +257,11 @@ impl Service for Dht {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
+        self.engine.limit_tracked_keys();
+        self.end_abandoned_tracking();
         self.deliver_own_shipments(cx);
         self.end_abandoned_watches(cx);
+        self.push_postponed_invalidations(cx);
         self.remove_ended_waiters(cx);
         while let Some(store) = self.engine.store_mut()
             && let Some(copy) = self.clients.take_unused_copy()

@@ -85,7 +85,10 @@ impl Stats {
     }
 
     /// Returns these counters combined with the store's. The caller adds the counters of the other components.
-    pub(crate) fn report(&self, StoreStats { databases, bytes, counters }: StoreStats) -> CoreStats {
+    pub(crate) fn report(
+        &self,
+        StoreStats { databases, bytes, counters, tracking_keys, tracking_items }: StoreStats,
+    ) -> CoreStats {
         let before = &self.before_reset;
         CoreStats {
             nanos: self.times.nanos.clone(),
@@ -93,6 +96,8 @@ impl Stats {
             databases,
             bytes,
             bytes_peak: self.counters.bytes_peak.max(bytes),
+            tracking_keys,
+            tracking_items,
             hits: counters.hits - before.hits,
             misses: counters.misses - before.misses,
             expired: counters.expired - before.expired,

@@ -9,7 +9,9 @@ use crate::clients::client_info::ClientInfo;
 use crate::clients::forwarding::Forwarding;
 use crate::clients::pace::Pace;
 use crate::clients::subscribers::Subscriptions;
+use crate::clients::tracking::{Mode, Tracking};
 use crate::clients::waiting_replies::WaitingReplies;
+use crate::commands::request::RequestTracking;
 use crate::commands::row::Command;
 use crate::commands::server_command::{Acknowledgements, ClientFilter, ReplyMode, SyncOptions};
 use crate::config::Limits;
@@ -19,7 +21,7 @@ use crate::keyspace::directory::TopicKind;
 use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
-use machine::{ConnId, Context, Instant, ReplyQueue, Ticket};
+use machine::{ConnId, Context, CoreId, Instant, ReplyQueue, Ticket};
 use std::sync::Arc;
 use wire::resp::{self, Reader, Version};
 
@@ -67,6 +69,12 @@ pub(crate) struct Session {
     pub(super) wait: Option<Wait>,
     /// It is `None` unless the client has at least one subscription.
     pub(super) subscriptions: Option<Box<Subscriptions>>,
+    /// It is `None` unless CLIENT TRACKING is on.
+    pub(crate) tracking: Option<Box<Tracking>>,
+    /// CLIENT CACHING applies to the next command or transaction.
+    pub(crate) has_caching: bool,
+    /// Is derived from the two fields above by [`set_caching`](Self::set_caching).
+    pub(crate) request_tracking: RequestTracking,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) sync_options: SyncOptions,
     pub(crate) last_request_at: Instant,
@@ -91,6 +99,8 @@ pub(crate) struct Multi {
     pub(crate) deferred: Buffer,
     /// At least one queued command uses a key that this core does not own, or is not a plain command on keys.
     pub(crate) needs_transaction: bool,
+    /// A CLIENT command that may turn tracking on has been queued. It is executed after the reads, so all later reads are tracked.
+    pub(crate) tracks_all_reads: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
 }
@@ -169,6 +179,9 @@ impl Session {
             watched: WatchedKeys::new(),
             wait: None,
             subscriptions: None,
+            tracking: None,
+            has_caching: false,
+            request_tracking: RequestTracking::default(),
             reply_mode: ReplyMode::On,
             sync_options: SyncOptions::default(),
             last_request_at: info.connected_at,
@@ -202,7 +215,7 @@ impl Session {
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
         !self.must_authenticate
-            && (self.multi.is_none() & self.subscriptions.is_none())
+            && (self.multi.is_none() & self.subscriptions.is_none() & !self.has_caching)
             && self.reply_mode == ReplyMode::On
     }
 
@@ -216,7 +229,7 @@ impl Session {
     }
 
     /// Whether the client has subscribed to a channel or a pattern.
-    pub(super) fn is_subscriber(&self) -> bool {
+    pub(crate) fn is_subscriber(&self) -> bool {
         [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
             .iter()
             .any(|kind| self.subscription_count(*kind) > 0)
@@ -357,6 +370,22 @@ impl Session {
         !self.replies.is_idle()
     }
 
+    /// Begins or ends the effect of CLIENT CACHING. It must also be called after `tracking` has changed. `home` is this core.
+    pub(crate) fn set_caching(&mut self, home: CoreId, has_caching: bool) {
+        self.has_caching = has_caching;
+        self.request_tracking = self
+            .tracking
+            .as_ref()
+            .map(|tracking| tracking.for_requests(home, has_caching))
+            .unwrap_or_default();
+    }
+
+    /// Whether a reply may be on its way for which no place is reserved, so that a push could overtake it.
+    pub(crate) fn awaits_unreserved_reply(&self) -> bool {
+        self.deferred.is_some()
+            || self.wait.as_ref().is_some_and(|wait| wait.waiter.is_none() || wait.token.is_taken())
+    }
+
     /// Whether the client's command has blocked.
     pub(super) fn is_waiting(&self) -> bool {
         self.wait.as_ref().is_some_and(Wait::has_blocked)
@@ -435,9 +464,13 @@ impl Session {
             (self.is_subscriber(), 'P'),
             (self.multi.is_some(), 'x'),
             (self.is_waiting(), 'b'),
+            (self.tracking.is_some(), 't'),
+            (self.tracking.as_ref().is_some_and(|tracking| tracking.is_redirect_broken), 'R'),
+            (self.tracking.as_ref().is_some_and(|tracking| tracking.mode == Mode::Broadcast), 'B'),
         ];
         let flags: String = flags.iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
+        let redirect = Tracking::redirect_id(self.tracking.as_deref());
         let resp = match self.version() {
             Version::Two => 2,
             Version::Three => 3,
@@ -445,7 +478,7 @@ impl Session {
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} watch={} \
              qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} obl={} oll={} omem={} tot-mem={} events=r cmd={last} user={} \
-             redir=-1 resp={resp} lib-name={} lib-ver={} pipeline={} core={core}\n",
+             redir={redirect} resp={resp} lib-name={} lib-ver={} pipeline={} core={core}\n",
             info.id,
             info.address,
             info.listener.map_or_else(String::new, |at| at.to_string()),

@@ -2,6 +2,7 @@
 
 use crate::clients::session::{Awaited, Session};
 use crate::clients::subscribers::Subscribers;
+use crate::clients::tracking::Tracking;
 use crate::execution::transaction::WatchedKeys;
 use crate::keyspace::waiters::Waiter;
 use machine::{ConnId, Instant};
@@ -18,6 +19,8 @@ pub(super) struct Sessions {
     pub(super) subscribers: Subscribers,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
+    /// The tracking states of removed sessions, whose prefixes are still registered.
+    pub(super) abandoned_tracking: Vec<(ConnId, Box<Tracking>)>,
     /// The timeouts of blocked clients.
     pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
     /// The clients in WAITAOF, each with the batch that must become durable.
@@ -81,6 +84,7 @@ impl Sessions {
         if !session.watched.is_empty() {
             self.abandoned_watches.push((session.conn, session.watched));
         }
+        self.abandoned_tracking.extend(session.tracking.map(|tracking| (session.conn, tracking)));
         self.len -= 1;
     }
 

@@ -5,6 +5,7 @@ mod bitop;
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -43,6 +44,7 @@ fn setbit(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     let new = if bit { byte | mask } else { byte & !mask };
     if old != Some(new) {
         keyspace.patch_string(key, offset / 8, &[new]);
+        keyspace.notify(Class::STRING, "setbit", key);
     }
     reply.integer(byte & mask != 0);
     Ok(())

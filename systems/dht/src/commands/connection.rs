@@ -4,8 +4,9 @@ use crate::commands::args::Args;
 use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::server_command::{
-    ClientCommand, ClientFilter, Credentials, FixedReply, Hello, Query, ReplyMode, ServerCommand,
+    ClientCommand, ClientFilter, Credentials, Hello, Query, ReplyMode, ServerCommand,
 };
+use crate::commands::tracking::{self, TrackingCommand};
 use crate::config::auth::WORD_MAX;
 use crate::protocol::errors::{Error, Result, shown};
 use wire::resp::{Version, integer};
@@ -17,9 +18,10 @@ const HANDSHAKE: Flags = OPEN | FAST | NO_AUTH | ALLOW_BUSY;
 pub(super) const FAMILY: Family = Family { group: "connection", categories: &["connection"], commands: &[
     on_server("auth", -2, HANDSHAKE, auth, "Authenticates the connection."),
     container("client", "Inspects and configures connections."),
-    on_server("client|caching", 3, OPEN, caching, "Is refused, because keys are not tracked."),
+    on_server("client|caching", 3, OPEN, caching, "Selects whether the keys of the next command are tracked."),
     on_server("client|getname", 2, OPEN, |_| client_command(ClientCommand::GetName), "Returns the name of the connection."),
-    on_server("client|getredir", 2, OPEN, |_| Ok(ServerCommand::Fixed(FixedReply::Integer(-1))), "Returns -1, because keys are not tracked."),
+    on_server("client|getredir", 2, OPEN, |_| Ok(ServerCommand::Tracking(TrackingCommand::GetRedirect)),
+        "Returns the ID of the client that receives the invalidations."),
     on_server("client|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::CLIENT)), "Lists the subcommands."),
     on_server("client|id", 2, OPEN, |_| client_command(ClientCommand::Id), "Returns the id of the connection."),
     on_server("client|info", 2, OPEN, |_| client_command(ClientCommand::Info), "Describes the connection."),
@@ -32,8 +34,9 @@ pub(super) const FAMILY: Family = Family { group: "connection", categories: &["c
     on_server("client|reply", 3, OPEN, reply, "Turns replies off or on."),
     on_server("client|setinfo", 4, OPEN, set_info, "Sets the name or the version of the client's library."),
     on_server("client|setname", 3, OPEN, set_name, "Sets the name of the connection."),
-    on_server("client|tracking", -3, OPEN, tracking, "Accepts only OFF, because keys are not tracked."),
-    on_server("client|trackinginfo", 2, OPEN, |_| Ok(ServerCommand::TrackingInfo), "Reports that tracking is off."),
+    on_server("client|tracking", -3, OPEN, |args| tracking::parse(&args).map(ServerCommand::Tracking),
+        "Turns invalidations for client-side caching on or off."),
+    on_server("client|trackinginfo", 2, OPEN, |_| Ok(ServerCommand::Tracking(TrackingCommand::Info)), "Describes the tracking mode."),
     on_server("client|unblock", -3, ADMIN | OPEN, unblock, "Ends the blocking command of another client."),
     on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Query(Query::Pause(None))), "Ends the pause of writes."),
     on_server("echo", 2, LOADING | STALE | FAST, |args| Ok(ServerCommand::Echo(args.at(1))), "Returns its argument."),
@@ -205,19 +208,8 @@ fn pause(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Pause { timeout_ms: args.timeout_ms(1)?, is_all: !args.is(2, "WRITE") })
 }
 
-/// Parses CLIENT TRACKING. Only OFF is accepted, because this server does not notify clients when a key changes.
-fn tracking(args: Args<'_>) -> Result<ServerCommand<'_>> {
-    match () {
-        () if args.is(1, "OFF") => Ok(ServerCommand::Ok),
-        () if args.is(1, "ON") => Err("ERR keys are not tracked here".into()),
-        () => Err(Error::SYNTAX),
-    }
-}
-
-fn caching(_: Args<'_>) -> Result<ServerCommand<'_>> {
-    let text = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
-                enabled";
-    Err(text.into())
+fn caching(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    Ok(ServerCommand::Tracking(TrackingCommand::Caching(args.choice(1, &[("YES", true), ("NO", false)]))))
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`.

@@ -67,7 +67,7 @@ fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, u
     let is_allowed =
         entry.is_some_and(|entry| conditions.iter().all(|condition| condition.allows(entry.expiry, expiry)));
     if is_allowed {
-        keyspace.set_expiry(key, Some(expiry));
+        keyspace.change_expiry(key, Some(expiry));
     }
     reply.integer(is_allowed);
     Ok(())
@@ -88,7 +88,7 @@ fn persist(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     let key = args.key(1, keyspace);
     let has_expiry = keyspace.peek(key).is_some_and(|entry| entry.expiry.is_some());
     if has_expiry {
-        keyspace.set_expiry(key, None);
+        keyspace.change_expiry(key, None);
     }
     reply.integer(has_expiry);
     Ok(())

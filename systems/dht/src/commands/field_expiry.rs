@@ -73,6 +73,11 @@ fn expire_field(hash: &mut HashEditor<'_, '_>, name: &[u8], at_ms: u64, now: Wal
     CHANGED
 }
 
+/// The notification for fields that were given this expiry.
+fn expiry_event(at_ms: u64, now: WallTime) -> &'static str {
+    if at_ms <= now.millis() { "hdel" } else { "hexpire" }
+}
+
 /// Removes the expiry of a field. Returns the field's reply code.
 fn persist_field(hash: &mut HashEditor<'_, '_>, name: &[u8]) -> i64 {
     match hash.get(name).map(|field| field.expiry) {
@@ -102,6 +107,7 @@ fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, u
                 Some(_) => expire_field(hash, name, at_ms, now),
             });
         }
+        hash.notify(expiry_event(at_ms, now));
         Ok(())
     })?
 }
@@ -126,6 +132,7 @@ fn hpersist(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
         let names = field_names(args, 2, NOT_POSITIVE)?;
         reply.array(names.len());
         names.iter().for_each(|name| reply.integer(persist_field(hash, name)));
+        hash.notify("hpersist");
         Ok(())
     })?
 }
@@ -138,6 +145,7 @@ fn hgetdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
             write_element(hash.get(name).map(|field| field.value), reply);
             hash.remove(name);
         }
+        hash.notify("hdel");
         Ok(())
     })?
 }
@@ -215,6 +223,7 @@ fn hgetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
                 persist_field(hash, name);
             }
         }
+        hash.notify(options.expiry.map_or("hpersist", |at_ms| expiry_event(at_ms, now)));
         Ok(())
     })?
 }
@@ -238,6 +247,10 @@ fn hsetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
             } else {
                 hash.set(Field::new(name, value, expiry));
             }
+        }
+        hash.notify("hset");
+        if let Some(at_ms) = options.expiry {
+            hash.notify(expiry_event(at_ms, now));
         }
         true
     })?;

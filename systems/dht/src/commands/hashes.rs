@@ -143,25 +143,25 @@ fn hmset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
 fn set_fields(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> Result<usize> {
     let (pairs, []) = args.words[2..].as_chunks() else { return Err(args.wrong_arity()) };
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
-        pairs.iter().filter(|[name, value]| hash.set(Field::new(name, value, None))).count()
+        let count = pairs.iter().filter(|[name, value]| hash.set(Field::new(name, value, None))).count();
+        hash.notify("hset");
+        count
     })
 }
 
 fn hsetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let field = Field::new(args.at(2), args.at(3), None);
-    reply.integer(
-        keyspace
-            .edit_hash(args.key(1, keyspace), |hash| hash.get(field.name).is_none() && hash.set(field))?,
-    );
-    Ok(())
+    keyspace.edit_hash(args.key(1, keyspace), |hash| {
+        reply.integer(hash.get(field.name).is_none() && hash.set(field));
+        hash.notify("hset");
+    })
 }
 
 fn hdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    reply
-        .count(keyspace.edit_hash(args.key(1, keyspace), |hash| {
-            args.from(2).filter(|name| hash.remove(name)).count()
-        })?);
-    Ok(())
+    keyspace.edit_hash(args.key(1, keyspace), |hash| {
+        reply.count(args.from(2).filter(|name| hash.remove(name)).count());
+        hash.notify("hdel");
+    })
 }
 
 fn hincrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
@@ -175,6 +175,7 @@ fn hincrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         let sum = number.checked_add(by).ok_or(Error::OVERFLOW)?;
         let expiry = old.and_then(|old| old.expiry);
         hash.set(Field { name, value: Element::Integer(sum), expiry });
+        hash.notify("hincrby");
         reply.integer(sum);
         Ok(())
     })?
@@ -193,6 +194,7 @@ fn hincrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<
         let sum = number.plus(by).ok_or(Error::NOT_FINITE)?.text();
         let expiry = old.and_then(|old| old.expiry);
         hash.set(Field::new(name, sum.as_bytes(), expiry));
+        hash.notify("hincrbyfloat");
         reply.bulk(sum.as_bytes());
         Ok(())
     })?

@@ -2,6 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Result, shown};
 use crate::protocol::reply::Reply;
@@ -39,6 +40,9 @@ fn pfadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
             if has_changed && let Some((offset, bytes)) = dense.stale_patch() {
                 keyspace.patch_string(key, offset, &bytes);
             }
+            if has_changed {
+                keyspace.notify(Class::STRING, "pfadd", key);
+            }
             reply.integer(has_changed);
             return Ok(());
         };
@@ -53,6 +57,7 @@ fn pfadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     if has_changed {
         copy.mark_stale();
         keyspace.rewrite_string(key, copy.as_bytes());
+        keyspace.notify(Class::STRING, "pfadd", key);
     }
     reply.integer(has_changed);
     Ok(())
@@ -95,6 +100,7 @@ fn pfmerge(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     copy.raise_to(&union, keyspace.sparse_max())?;
     copy.mark_stale();
     keyspace.rewrite_string(key, copy.as_bytes());
+    keyspace.notify(Class::STRING, "pfadd", key);
     reply.ok();
     Ok(())
 }

@@ -5,6 +5,7 @@ use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::server_command::ServerCommand;
 use crate::config::DATABASES;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -58,7 +59,7 @@ fn count(
 }
 
 fn del(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    count(args, keyspace, reply, |keyspace, key| keyspace.remove(key))
+    count(args, keyspace, reply, |keyspace, key| keyspace.delete(key))
 }
 
 fn type_of(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
@@ -68,9 +69,23 @@ fn type_of(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
+const RENAME_EVENTS: [&str; 2] = ["rename_from", "rename_to"];
+const MOVE_EVENTS: [&str; 2] = ["move_from", "move_to"];
+
+/// Moves a value to a different key, and publishes an event for each of the two keys. Returns whether `from` existed.
+fn transfer(keyspace: &mut Keyspace<'_>, from: Key<'_>, to: Key<'_>, events: [&str; 2]) -> bool {
+    let existed = keyspace.rename(from, to);
+    if existed {
+        keyspace.notify(Class::GENERIC, events[0], from);
+        keyspace.notify(Class::GENERIC, events[1], to);
+    }
+    existed
+}
+
 fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let (from, to) = (args.key(1, keyspace), args.key(2, keyspace));
-    let exists = if from.is(to) { keyspace.exists(from) } else { keyspace.rename(from, to) };
+    let exists =
+        if from.is(to) { keyspace.exists(from) } else { transfer(keyspace, from, to, RENAME_EVENTS) };
     exists.then(|| reply.ok()).ok_or(Error::NO_SUCH_KEY)
 }
 
@@ -79,7 +94,7 @@ fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
     if !keyspace.exists(from) {
         return Err(Error::NO_SUCH_KEY);
     }
-    reply.integer(!keyspace.exists(to) && keyspace.rename(from, to));
+    reply.integer(!keyspace.exists(to) && transfer(keyspace, from, to, RENAME_EVENTS));
     Ok(())
 }
 
@@ -89,7 +104,7 @@ fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
     if from.is(to) {
         return Err(SAME_OBJECT);
     }
-    reply.integer(!keyspace.exists(to) && keyspace.rename(from, to));
+    reply.integer(!keyspace.exists(to) && transfer(keyspace, from, to, MOVE_EVENTS));
     Ok(())
 }
 
@@ -112,7 +127,11 @@ fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     if from.is(to) {
         return Err(SAME_OBJECT);
     }
-    reply.integer((replaces || !keyspace.exists(to)) && keyspace.copy(from, to));
+    let is_copied = (replaces || !keyspace.exists(to)) && keyspace.copy(from, to);
+    if is_copied {
+        keyspace.notify(Class::GENERIC, "copy_to", to);
+    }
+    reply.integer(is_copied);
     Ok(())
 }
 
@@ -127,6 +146,7 @@ fn flush(
         return Err(Error::SYNTAX);
     }
     databases.for_each(|database| keyspace.flush(database));
+    keyspace.invalidate_all();
     reply.ok();
     Ok(())
 }

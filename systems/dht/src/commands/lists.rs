@@ -5,6 +5,7 @@ use crate::commands::attempt::Attempt;
 use crate::commands::long_replies::continue_later;
 use crate::commands::pops::{self, MultiPop};
 use crate::commands::row::*;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
 use crate::keyspace::lists::ListEditor;
 use crate::keyspace::waiters::Condition;
@@ -50,6 +51,10 @@ fn end(args: &Args<'_>, index: usize) -> Result<End> {
     args.choice(index, ENDS).ok_or(Error::SYNTAX)
 }
 
+fn push_event(end: End) -> &'static str {
+    if end == Front { "lpush" } else { "rpush" }
+}
+
 /// Converts an index to a position from the front. A negative index counts from the back.
 fn position(index: i64, length: usize) -> Option<usize> {
     usize::try_from(if index < 0 { index + length as i64 } else { index }).ok()
@@ -86,6 +91,7 @@ fn push(
     keyspace.edit_list(args.key(1, keyspace), |list| {
         if creates || list.len() > 0 {
             args.from(2).for_each(|element| list.push(end, element));
+            list.notify(push_event(end));
         }
         reply.count(list.len());
     })
@@ -101,7 +107,7 @@ fn pop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, end:
     keyspace.edit_list(args.key(1, keyspace), |list| match count {
         None => {
             write_element(list.list().peek(end), reply);
-            list.trim(end, 1);
+            list.pop(end, 1);
         }
         Some(_) if list.len() == 0 => reply.resp().null_array(),
         Some(count) => pop_many(list, end, count, reply),
@@ -114,7 +120,7 @@ fn pop_many(list: &mut ListEditor<'_, '_>, end: End, count: usize, reply: &mut R
         .iter_at(end)
         .take(count)
         .for_each(|element| write_element(Some(element), reply));
-    list.trim(end, count);
+    list.pop(end, count);
 }
 
 /// `BLPOP key … timeout` and BRPOP.
@@ -132,7 +138,7 @@ fn blocking_pop(
     reply.bulk(key.name);
     keyspace.edit_list(key, |list| {
         write_element(list.list().peek(end), reply);
-        list.trim(end, 1);
+        list.pop(end, 1);
     })
 }
 
@@ -195,8 +201,11 @@ fn move_element(
         // Push before popping, for two reasons. The push fails if the destination has another type. Also, a list that is rotated must
         // never become empty, or it would lose its expiry.
         let destination = args.key(2, keyspace);
-        keyspace.edit_list(destination, |list| list.push(to, element))?;
-        keyspace.edit_list(source, |list| list.trim(from, 1))?;
+        keyspace.edit_list(destination, |list| {
+            list.push(to, element);
+            list.notify(push_event(to));
+        })?;
+        keyspace.edit_list(source, |list| list.pop(from, 1))?;
     }
     reply.optional(element.as_deref());
     Ok(())
@@ -231,12 +240,21 @@ fn lrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
 
 fn ltrim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let (first, last) = (args.integer(2)?, args.integer(3)?);
-    keyspace.edit_list(args.key(1, keyspace), |list| {
+    let key = args.key(1, keyspace);
+    let is_all_kept = keyspace.edit_list(key, |list| {
         let kept = range(first, last, list.len());
+        let is_all_kept = list.len() > 0 && kept.len() == list.len();
         list.trim(Back, list.len() - kept.end);
         list.trim(Front, kept.start);
-        reply.ok();
-    })
+        list.notify("ltrim");
+        is_all_kept
+    })?;
+    if is_all_kept {
+        // Redis publishes the event even if no element was removed.
+        keyspace.notify(Class::LIST, "ltrim", key);
+    }
+    reply.ok();
+    Ok(())
 }
 
 fn lset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
@@ -247,6 +265,7 @@ fn lset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
         if !position(args.integer(2)?, list.len()).is_some_and(|index| list.set(index, args.at(3))) {
             return Err("ERR index out of range".into());
         }
+        list.notify("lset");
         reply.ok();
         Ok(())
     })?
@@ -262,6 +281,7 @@ fn linsert(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
             None if list.len() > 0 => return reply.integer(-1),
             None => {}
         }
+        list.notify("linsert");
         reply.count(list.len());
     })
 }
@@ -270,8 +290,10 @@ fn lrem(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     let count = args.negatable_integer(2)?;
     let end = if count < 0 { Back } else { Front };
     let count_max = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-    keyspace
-        .edit_list(args.key(1, keyspace), |list| reply.count(list.remove_equal(end, count_max, args.at(3))))
+    keyspace.edit_list(args.key(1, keyspace), |list| {
+        reply.count(list.remove_equal(end, count_max, args.at(3)));
+        list.notify("lrem");
+    })
 }
 
 /// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`.

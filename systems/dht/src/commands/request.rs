@@ -27,9 +27,27 @@ pub(crate) struct Request<'r> {
     pub(crate) reply_to: ReplyTo,
     /// An earlier request of the same client had no reply yet when this one was read.
     pub(crate) is_pipelined: bool,
+    pub(crate) tracking: RequestTracking,
 }
 
-const HEADER: usize = 28;
+/// The effect of CLIENT TRACKING on a request. The default is no effect.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RequestTracking {
+    /// The number of the client's core.
+    pub(crate) home: u16,
+    pub(crate) tracks_reads: bool,
+    /// The client gets no invalidations for its own changes.
+    pub(crate) is_no_loop: bool,
+}
+
+impl RequestTracking {
+    #[inline]
+    pub(crate) fn has_effect(self) -> bool {
+        self.tracks_reads | self.is_no_loop
+    }
+}
+
+const HEADER: usize = 32;
 
 impl<'r> Request<'r> {
     #[inline]
@@ -52,7 +70,9 @@ impl<'r> Request<'r> {
         header[16..20].copy_from_slice(&(copied.len() as u32).to_le_bytes());
         header[20..22].copy_from_slice(&self.command.id.to_le_bytes());
         header[22..24].copy_from_slice(&self.slot.number().to_le_bytes());
-        header[24..].copy_from_slice(&[
+        header[28..30].copy_from_slice(&self.tracking.home.to_le_bytes());
+        header[30..].copy_from_slice(&[self.tracking.tracks_reads.into(), self.tracking.is_no_loop.into()]);
+        header[24..28].copy_from_slice(&[
             self.database,
             self.reply_to.format as u8,
             self.blob.is_some().into(),
@@ -102,8 +122,21 @@ impl<'r> Decoded<'r> {
         let command = &COMMANDS[usize::from(u16::from_le_bytes(field(header, 20)))];
         let slot = Slot::new(u16::from_le_bytes(field(header, 22)))?;
         let is_pipelined = header[27] != 0;
-        let without_words =
-            Request { command, words: &[], blob, database: header[24], slot, reply_to, is_pipelined };
+        let tracking = RequestTracking {
+            home: u16::from_le_bytes(field(header, 28)),
+            tracks_reads: header[30] != 0,
+            is_no_loop: header[31] != 0,
+        };
+        let without_words = Request {
+            command,
+            words: &[],
+            blob,
+            database: header[24],
+            slot,
+            reply_to,
+            is_pipelined,
+            tracking,
+        };
         Some(Self { without_words, words: first..words.len() })
     }
 

@@ -2,6 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::{Keyspace, expiry_at};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -73,7 +74,12 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         Ok(value) if value.longest() > args.limits.value_max => return Err(Error::VALUE_TOO_LONG),
         Ok(value) => value,
     };
-    store(keyspace, key, &value, expiry);
+    if expiry.is_some_and(|expiry| expiry <= keyspace.now) {
+        keyspace.delete(key);
+    } else {
+        store(keyspace, key, &value, expiry);
+        keyspace.notify(Class::GENERIC, "restore", key);
+    }
     keyspace.set_usage(key, options.idle_seconds, options.frequency);
     reply.ok();
     Ok(())

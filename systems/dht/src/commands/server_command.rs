@@ -1,6 +1,7 @@
 //! The parsed form of commands about the connection or the server.
 
 use crate::commands::args::Args;
+use crate::commands::tracking::TrackingCommand;
 use crate::config::parameters::ConfigChange;
 use crate::keyspace::directory::TopicKind;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -24,7 +25,7 @@ pub(crate) enum ServerCommand<'r> {
     Reset,
     Client(ClientCommand<'r>),
     SetReplyMode(ReplyMode),
-    TrackingInfo,
+    Tracking(TrackingCommand),
     WhoAmI,
     Multi,
     Exec,

@@ -5,6 +5,7 @@ use crate::commands::long_replies::continue_later;
 use crate::commands::random_elements::{Population, Selection};
 use crate::commands::row::*;
 use crate::commands::scan::{ScanOptions, parse_cursor};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::sets::Sets;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::continuation::STEP_BYTES;
@@ -28,10 +29,10 @@ pub(super) const FAMILY: Family = Family { group: "set", categories: &["set"], c
     on_keys("sadd", -3, WRITE | DENYOOM | FAST | ON_FIELD, INSERTS, sadd, "Adds members to a set."),
     on_keys("scard", 2, READONLY | FAST, INSPECTS, scard, "Returns the number of members."),
     on_keys("sdiff", -2, READONLY, READS_ALL, |a, k, r| combine(a, k, r, difference), "Returns the members that only the first set has."),
-    on_keys("sdiffstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, difference), "Stores the difference of sets."),
+    on_keys("sdiffstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, difference, "sdiffstore"), "Stores the difference of sets."),
     on_keys("sinter", -2, READONLY, READS_ALL, sinter, "Returns the members that all sets have."),
     on_keys("sintercard", -3, READONLY, COUNTS_ALL, sintercard, "Returns the number of members that all sets have."),
-    on_keys("sinterstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, intersection), "Stores the intersection of sets."),
+    on_keys("sinterstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, intersection, "sinterstore"), "Stores the intersection of sets."),
     on_keys("sismember", 3, READONLY | FAST | ON_FIELD, INSPECTS, sismember, "Returns whether a set has a member."),
     on_keys("smembers", 2, READONLY, READS, smembers, "Returns all members of a set."),
     on_keys("smismember", -3, READONLY | FAST | ON_FIELD, READS, smismember, "Returns whether a set has each of several members."),
@@ -41,7 +42,7 @@ pub(super) const FAMILY: Family = Family { group: "set", categories: &["set"], c
     on_keys("srem", -3, WRITE | FAST | ON_FIELD, DELETES, srem, "Removes members from a set."),
     on_keys("sscan", -3, READONLY, READS, sscan, "Iterates over the members of a set."),
     on_keys("sunion", -2, READONLY, READS_ALL, |a, k, r| combine(a, k, r, union), "Returns the members that any of the sets has."),
-    on_keys("sunionstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, union), "Stores the union of sets."),
+    on_keys("sunionstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, union, "sunionstore"), "Stores the union of sets."),
 ]};
 
 /// Computes a set from several sets and a hash seed.
@@ -59,14 +60,18 @@ fn write_set(set: SetRef<'_>, reply: &mut Reply<'_>) {
 
 fn sadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let key = args.key(1, keyspace);
-    reply.count(keyspace.edit_set(key, |set| args.from(2).filter(|member| set.insert(member)).count())?);
-    Ok(())
+    keyspace.edit_set(key, |set| {
+        reply.count(args.from(2).filter(|member| set.insert(member)).count());
+        set.notify("sadd");
+    })
 }
 
 fn srem(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let key = args.key(1, keyspace);
-    reply.count(keyspace.edit_set(key, |set| args.from(2).filter(|member| set.remove(member)).count())?);
-    Ok(())
+    keyspace.edit_set(key, |set| {
+        reply.count(args.from(2).filter(|member| set.remove(member)).count());
+        set.notify("srem");
+    })
 }
 
 fn scard(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
@@ -123,8 +128,14 @@ fn smove(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
         keyspace.set_for_update(to)?;
     }
     if is_member && !from.is(to) {
-        keyspace.edit_set(from, |set| set.remove(member))?;
-        keyspace.edit_set(to, |set| set.insert(member))?;
+        keyspace.edit_set(from, |set| {
+            set.remove(member);
+            set.notify("srem");
+        })?;
+        keyspace.edit_set(to, |set| {
+            set.insert(member);
+            set.notify("sadd");
+        })?;
     }
     reply.integer(is_member);
     Ok(())
@@ -139,7 +150,7 @@ fn spop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
             let count = args.count(2, 0, "ERR value is out of range, must be positive")?;
             if count >= keyspace.set_for_update(key)?.len() {
                 write_stored_set(key, keyspace, reply, Keyspace::set_for_update)?;
-                keyspace.remove(key);
+                keyspace.remove_emptied(key, Class::SET, "spop");
                 return Ok(());
             }
             reply.resp().set(count);
@@ -157,6 +168,7 @@ fn spop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
             set.remove(&popped);
             reply.bulk(&popped);
         }
+        set.notify("spop");
     })
 }
 
@@ -240,11 +252,13 @@ fn store(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
     operation: Operation,
+    event: &str,
 ) -> Result {
     let seed = keyspace.set_seed();
     let result = operation(&mut operands(args, 2..args.len(), keyspace)?, seed);
     reply.count(result.as_ref().len());
-    keyspace.store_set(args.key(1, keyspace), result)
+    let key = args.key(1, keyspace);
+    keyspace.overwrite(key, Class::SET, event, |keyspace| keyspace.store_set(key, result))
 }
 
 fn sinter(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

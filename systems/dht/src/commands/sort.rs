@@ -8,6 +8,7 @@ mod options;
 use crate::commands::args::Args;
 use crate::commands::row::*;
 use crate::commands::score::parse_score;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -110,9 +111,11 @@ fn sort(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, may
         values.push_limited(look_up(pattern, element, &mut name, keyspace).unwrap_or_default())?;
     }
     let destination = args.key(destination, keyspace);
-    keyspace.remove(destination);
     reply.count(values.len());
-    keyspace.edit_list(destination, |list| values.iter().for_each(|value| list.push(End::Back, value)))
+    keyspace.overwrite(destination, Class::LIST, "sortstore", |keyspace| {
+        keyspace.remove(destination);
+        keyspace.edit_list(destination, |list| values.iter().for_each(|value| list.push(End::Back, value)))
+    })
 }
 
 /// Copies all elements. If they are not to be sorted, it copies only those of the result, in their final order.

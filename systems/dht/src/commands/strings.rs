@@ -3,7 +3,8 @@
 use crate::commands::args::{Args, MILLIS, SECONDS, TimeUnit};
 use crate::commands::row::*;
 use crate::commands::set_options::{self, COMPARISONS, Condition, SetOptions, Syntax};
-use crate::keyspace::{Keyspace, expiry_at};
+use crate::config::keyspace_events::Class;
+use crate::keyspace::{Key, Keyspace, expiry_at};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::ValueRef;
@@ -51,9 +52,19 @@ fn set(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> R
     if args.len() > 3 {
         return set_with_options(args, keyspace, reply);
     }
-    keyspace.set_string(args.key(1, keyspace), args.value(2), Expiry::Never);
+    store(keyspace, args.key(1, keyspace), args.value(2), Expiry::Never);
     reply.ok();
     Ok(())
+}
+
+/// Stores a string as SET does, and publishes the notifications of that command.
+#[inline(always)]
+fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, value: Value<'_>, expiry: Expiry) {
+    keyspace.set_string(key, value, expiry);
+    keyspace.notify(Class::STRING, "set", key);
+    if matches!(expiry, Expiry::At(_)) {
+        keyspace.notify(Class::GENERIC, "expire", key);
+    }
 }
 
 fn set_with_options(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
@@ -73,7 +84,7 @@ fn set_with_options(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
         },
     };
     if is_allowed {
-        keyspace.set_string(key, args.value(2), expiry);
+        store(keyspace, key, args.value(2), expiry);
     }
     match (options.returns_old, is_allowed) {
         (true, _) => {}
@@ -90,20 +101,20 @@ fn set_expiring(
     unit: TimeUnit,
 ) -> Result {
     let expiry = expiry_at(args.positive_time_ms(2, unit, keyspace.now_ms())?);
-    keyspace.set_string(args.key(1, keyspace), args.value(3), Expiry::At(expiry));
+    store(keyspace, args.key(1, keyspace), args.value(3), Expiry::At(expiry));
     reply.ok();
     Ok(())
 }
 
 fn getset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     get(args, keyspace, reply)?;
-    keyspace.set_string(args.key(1, keyspace), args.value(2), Expiry::Never);
+    store(keyspace, args.key(1, keyspace), args.value(2), Expiry::Never);
     Ok(())
 }
 
 fn getdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     get(args, keyspace, reply)?;
-    keyspace.remove(args.key(1, keyspace));
+    keyspace.delete(args.key(1, keyspace));
     Ok(())
 }
 
@@ -114,8 +125,8 @@ fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     // As in Redis, a wrong time is an error only if the key exists.
     let Some(old_expiry) = keyspace.peek(key).map(|entry| entry.expiry) else { return Ok(()) };
     match options.expiry(args, keyspace.now_ms())? {
-        Some(Expiry::At(expiry)) => keyspace.set_expiry(key, Some(expiry)),
-        Some(Expiry::Never) if old_expiry.is_some() => keyspace.set_expiry(key, None),
+        Some(Expiry::At(expiry)) => keyspace.change_expiry(key, Some(expiry)),
+        Some(Expiry::Never) if old_expiry.is_some() => keyspace.change_expiry(key, None),
         Some(Expiry::Never | Expiry::Keep) | None => {}
     }
     Ok(())
@@ -137,13 +148,13 @@ fn delex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
         },
         _ => return Err(args.wrong_arity()),
     };
-    reply.integer(is_allowed && keyspace.remove(key));
+    reply.integer(is_allowed && keyspace.delete(key));
     Ok(())
 }
 
 fn delifeq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let key = args.key(1, keyspace);
-    reply.integer(keyspace.string_for_update(key)? == Some(args.at(2)) && keyspace.remove(key));
+    reply.integer(keyspace.string_for_update(key)? == Some(args.at(2)) && keyspace.delete(key));
     Ok(())
 }
 
@@ -212,7 +223,7 @@ fn set_pairs(
     if is_allowed {
         pairs
             .step_by(2)
-            .for_each(|index| keyspace.set_string(args.key(index, keyspace), args.value(index + 1), expiry));
+            .for_each(|index| store(keyspace, args.key(index, keyspace), args.value(index + 1), expiry));
     }
     Ok(is_allowed)
 }
@@ -247,6 +258,7 @@ fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         Some(offset) => keyspace.patch_string(key, offset, args.at(2)),
         None => keyspace.set_string(key, args.value(2), Expiry::Never),
     }
+    keyspace.notify(Class::STRING, "append", key);
     reply.count(length);
     Ok(())
 }
@@ -261,6 +273,7 @@ fn setrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
             return Err(Error::VALUE_TOO_LONG);
         }
         keyspace.patch_string(key, offset, args.at(3));
+        keyspace.notify(Class::STRING, "setrange", key);
         length = length.max(end);
     }
     reply.count(length);
@@ -277,6 +290,7 @@ fn increment(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>
         keyspace.string_for_update(key)?.map_or(Some(0), wire::resp::integer).ok_or(Error::NOT_AN_INTEGER)?;
     let sum = old.checked_add(by).ok_or(Error::OVERFLOW)?;
     keyspace.set_string(key, Value::Bytes(itoa::Buffer::new().format(sum).as_bytes()), Expiry::Keep);
+    keyspace.notify(Class::STRING, "incrby", key);
     reply.integer(sum);
     Ok(())
 }
@@ -287,6 +301,7 @@ fn incrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'
     let (old, by) = old.zip(LongDouble::parse(args.at(2))).ok_or(Error::NOT_A_FLOAT)?;
     let sum = old.plus(by).ok_or(Error::NOT_FINITE)?.text();
     keyspace.set_string(key, Value::Bytes(sum.as_bytes()), Expiry::Keep);
+    keyspace.notify(Class::STRING, "incrbyfloat", key);
     reply.bulk(sum.as_bytes());
     Ok(())
 }

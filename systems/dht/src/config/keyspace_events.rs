@@ -9,6 +9,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceEvents(u16);
 
+/// One class of notifications.
+pub(crate) type Class = KeyspaceEvents;
+
 impl KeyspaceEvents {
     pub(crate) const GENERIC: Self = Self(1 << 0);
     pub(crate) const STRING: Self = Self(1 << 1);

@@ -31,6 +31,7 @@ pub enum ConfigChange {
     ScriptTimeMaxMs(u64),
     ScriptMemoryMax(u64),
     KeyspaceEvents(KeyspaceEvents),
+    TrackedKeysMax(u64),
     Encoding { index: u8, value: i64 },
 }
 
@@ -55,6 +56,7 @@ impl ConfigChange {
             Self::ScriptTimeMaxMs(value) => settings.script_time_max = Duration::from_millis(value),
             Self::ScriptMemoryMax(value) => settings.script_memory_max = value as usize,
             Self::KeyspaceEvents(value) => settings.keyspace_events = value,
+            Self::TrackedKeysMax(value) => settings.tracked_keys_max = value as usize,
             Self::Encoding { index, value } => encoding.set(index, value),
         }
     }
@@ -108,6 +110,7 @@ pub(crate) fn all(
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
         ("slowlog-max-len", limits.slow_max.to_string()),
         ("timeout", limits.idle_max_s.to_string()),
+        ("tracking-table-max-keys", settings.tracked_keys_max.to_string()),
         ("unixsocket", unix_socket.to_owned()),
     ];
     all.extend(encoding.all());
@@ -181,6 +184,7 @@ fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result
             }
             ConfigChange::ScriptMemoryMax(bytes)
         }
+        "tracking-table-max-keys" => ConfigChange::TrackedKeysMax(number(name, value, 0, i64::MAX as u64)?),
         "notify-keyspace-events" => {
             ConfigChange::KeyspaceEvents(text.parse().map_err(|why| failed(name, why))?)
         }

@@ -37,6 +37,9 @@ pub struct Settings {
     pub script_memory_max: usize,
     /// The events that are published as keyspace notifications (`notify-keyspace-events`). The default is none.
     pub keyspace_events: KeyspaceEvents,
+    /// The number of keys that the node tracks for client-side caches (`tracking-table-max-keys`). Each core has an equal share, and
+    /// invalidates the keys beyond it. Zero means no limit. The default is 1,000,000.
+    pub tracked_keys_max: usize,
 }
 
 impl Settings {
@@ -53,6 +56,7 @@ impl Default for Settings {
             script_time_max: Duration::from_secs(300),
             script_memory_max: 1 << 30,
             keyspace_events: KeyspaceEvents::default(),
+            tracked_keys_max: 1_000_000,
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::commands::row::{DENYOOM, Handler, WRITE};
 use crate::config::Limits;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
+use crate::execution::tracked_requests::execute_tracked;
 use crate::execution::transaction::Transaction;
 use crate::keyspace::Keyspace;
 use crate::keyspace::store::Store;
@@ -224,5 +225,8 @@ fn attempt(
     };
     keyspace.database = request.database;
     keyspace.client = request.reply_to.conn.to_bits();
-    execute(&request.args(limits, None), keyspace, reply, &mut attempt)
+    // A woken XREAD may also track keys of other cores here. Their owners have tracked them since the first attempt, so that is harmless.
+    execute_tracked(request, keyspace, |keyspace| {
+        execute(&request.args(limits, None), keyspace, reply, &mut attempt)
+    })
 }

@@ -115,6 +115,7 @@ impl Engine {
                 call_reply: &mut self.scripts.call_reply,
             },
         };
+        executor.keyspace.has_copies = transaction.access == Access::Shared;
         executor.keyspace.has_other_nodes = self.cluster.has_other_nodes();
         let result = executor.execute_next(transaction, into);
         *budget = executor.environment.budget;

@@ -1,14 +1,17 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
+use crate::commands::tracking::TrackingOptions;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Release, Transaction};
 use crate::keyspace::directory::TopicChange;
 use crate::keyspace::events::Event;
 use crate::keyspace::export::{Chunk, ExportId};
+use crate::keyspace::invalidations::Invalidation;
 use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
+use crate::protocol::reply::ReplyTo;
 use machine::{ConnId, CoreId, Parcel, ShardInfo};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,10 +37,48 @@ pub(crate) enum Shipment {
     Event(Arc<Event>),
     /// The number of the sender's subscribers to a topic has changed.
     Topic(TopicChange),
+    Tracking(Box<TrackingMessage>),
     Log(LogInput),
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
 }
+
+/// A message between cores about CLIENT TRACKING.
+#[derive(Debug)]
+pub(crate) enum TrackingMessage {
+    /// Invalidations for the tracking clients of the receiver.
+    Invalidate(Vec<Invalidation>),
+    /// A broadcast prefix has gained its first client on the sender, or lost its last one.
+    Prefix {
+        prefix: Box<[u8]>,
+        is_registered: bool,
+    },
+    /// A CLIENT TRACKING with REDIRECT needs the connection of the receiver's client `id`.
+    FindClient {
+        id: u64,
+        reply_to: ReplyTo,
+        options: Box<TrackingOptions>,
+    },
+    ClientFound {
+        target: Option<ConnId>,
+        reply_to: ReplyTo,
+        options: Box<TrackingOptions>,
+    },
+    /// An invalidation for the sender's client `source`, which redirects to the receiver's client `target`.
+    Redirected {
+        source: ConnId,
+        target: ConnId,
+        keys: InvalidKeys,
+    },
+    /// The target of a `Redirected` has disconnected.
+    RedirectFailed {
+        source: ConnId,
+        target: ConnId,
+    },
+}
+
+/// The keys of an invalidation message. `None` stands for all keys.
+pub(crate) type InvalidKeys = Option<Vec<Box<[u8]>>>;
 
 /// A change in the state of a [script on a pool thread](super::long_script), which its core sends to all others.
 #[derive(Clone, Debug)]
@@ -96,6 +137,7 @@ impl Shipment {
                 Self::Topic(change) => change.name.len(),
                 Self::Release(_)
                 | Self::EndStrictOrder
+                | Self::Tracking(_)
                 | Self::Blocked(..)
                 | Self::LongScript(_)
                 | Self::Export(..)

@@ -195,8 +195,9 @@ impl Transaction {
         if needs_stores {
             self.access = Access::Store;
         } else {
-            self.access =
-                self.access.max(if command.may_change_keys() { Access::Exclusive } else { Access::Shared });
+            // A tracked read changes the table of tracked keys, which a copy does not include.
+            let is_exclusive = command.may_change_keys() || request.tracking.tracks_reads;
+            self.access = self.access.max(if is_exclusive { Access::Exclusive } else { Access::Shared });
             loans.extend(command.keys_of(request.words).map(|key| Loan::new(Slot::of(key), key)));
         }
     }

@@ -1,6 +1,7 @@
 //! The code for changing a collection that all collection types share.
 
 use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::journal::Journal;
 use crate::protocol::errors::{Error, Result};
@@ -20,9 +21,18 @@ pub(super) struct KeyJournal<'a> {
     has_changed: bool,
     /// Whether the change aborts the transactions that watch the key.
     is_watched: bool,
+    is_new: bool,
 }
 
 impl KeyJournal<'_> {
+    /// Publishes a keyspace notification if the collection has changed.
+    #[inline]
+    pub(super) fn notify(&mut self, class: Class, event: &str) {
+        if self.has_changed {
+            self.journal.notify(class, event, self.key.database, self.key.name);
+        }
+    }
+
     #[inline(always)]
     pub(super) fn record(&mut self, effect: &Effect<'_>) {
         self.is_watched = true;
@@ -34,6 +44,9 @@ impl KeyJournal<'_> {
     pub(super) fn record_unwatched(&mut self, effect: &Effect<'_>) {
         if !core::mem::replace(&mut self.has_changed, true) {
             self.journal.begin_key(self.key.database, self.key.location.slot(), self.key.name);
+            if self.is_new {
+                self.journal.notify(Class::NEW_KEY, "new", self.key.database, self.key.name);
+            }
         }
         self.journal.record(effect);
     }
@@ -59,8 +72,13 @@ impl Keyspace<'_> {
         if entry.is_some_and(|entry| Type::of(&entry) != C::TYPE) {
             return Err(Error::WRONG_TYPE);
         }
-        let mut journal =
-            KeyJournal { journal: self.journal, key, has_changed: false, is_watched: place.is_none() };
+        let mut journal = KeyJournal {
+            journal: self.journal,
+            key,
+            has_changed: false,
+            is_watched: place.is_none(),
+            is_new: place.is_none(),
+        };
         let edit = |collection: &mut C, journal: &mut KeyJournal<'_>| {
             (edit(collection, journal), collection.is_empty(), collection.next_expiry())
         };
@@ -98,13 +116,15 @@ impl Keyspace<'_> {
             }
         };
         if journal.has_changed && journal.is_watched {
-            store.watches.touch(key.database, key.name);
-            store.waiters.signal(key.database, key.name);
+            store.signal_change(key.database, key.name, &mut self.journal.invalidations);
         }
         match place {
             // The removal is not logged. When recovery applies the logged effects, the collection becomes empty and is removed in the same
             // way.
-            Some(place) if is_empty => store.remove(key.database, key.name, place),
+            Some(place) if is_empty => {
+                store.remove(key.database, key.name, place);
+                self.notify(Class::GENERIC, "del", key);
+            }
             _ if C::TYPE == Type::Hash => {
                 store.field_expiries[usize::from(key.database)].set(key.name, next_expiry)
             }

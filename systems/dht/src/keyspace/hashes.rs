@@ -1,6 +1,7 @@
 //! Reading and changing hashes. Expired fields are removed first, so commands never see them.
 
 use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::protocol::errors::{Error, Result};
@@ -16,6 +17,12 @@ pub(crate) struct HashEditor<'a, 'j> {
 }
 
 impl HashEditor<'_, '_> {
+    /// Publishes a keyspace notification if this editor has changed anything.
+    #[inline]
+    pub(crate) fn notify(&mut self, event: &str) {
+        self.journal.notify(Class::HASH, event);
+    }
+
     #[inline]
     pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
         self.hash.as_ref().get(name)
@@ -86,11 +93,14 @@ impl Keyspace<'_> {
     pub(super) fn remove_expired_fields(&mut self, key: Key<'_>, segments_max: usize) -> Result {
         let now_ms = self.now.millis();
         let mut expired = 0;
-        self.edit(key, |hash: &mut Hash, journal| {
-            hash.remove_expired(now_ms, segments_max, |name| {
-                journal.record(&Effect::RemoveField(name));
-                expired += 1;
-            });
+        self.as_expiry(key, |keyspace| {
+            keyspace.edit(key, |hash: &mut Hash, journal| {
+                hash.remove_expired(now_ms, segments_max, |name| {
+                    journal.record(&Effect::RemoveField(name));
+                    expired += 1;
+                });
+                journal.notify(Class::HASH, "hexpired");
+            })
         })?;
         self.store(key).counters.expired_fields += expired;
         Ok(())

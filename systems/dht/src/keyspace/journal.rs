@@ -5,8 +5,11 @@
 //! yet.
 
 use crate::config::Durability;
+use crate::config::keyspace_events::{Class, KeyspaceEvents};
+use crate::keyspace::directory::TopicKind;
 use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::events::Events;
+use crate::keyspace::invalidations::Invalidations;
 use crate::keyspace::watches::KeyWatch;
 use smallvec::SmallVec;
 use state::table::Detached;
@@ -36,6 +39,9 @@ pub(crate) struct Journal {
     /// Present while changes may still be [rolled back](super::undo).
     pub(super) undo: Option<Undo>,
     pub(crate) events: Events,
+    /// The value of `notify-keyspace-events`.
+    pub(crate) notifications: KeyspaceEvents,
+    pub(crate) invalidations: Invalidations,
 }
 
 #[derive(Debug)]
@@ -150,6 +156,27 @@ impl Journal {
         self.observe_all();
     }
 
+    /// Publishes an event if `notify-keyspace-events` selects its class.
+    #[inline]
+    pub(super) fn notify(&mut self, class: Class, event: &str, database: u8, key: &[u8]) {
+        if self.notifications.contains(class) {
+            self.publish_notification(event.as_bytes(), database, key);
+        }
+    }
+
+    #[inline(never)]
+    fn publish_notification(&mut self, event: &[u8], database: u8, key: &[u8]) {
+        let kinds =
+            [(Class::KEYSPACE, b"__keyspace@", key, event), (Class::KEYEVENT, b"__keyevent@", event, key)];
+        for (kind, prefix, suffix, message) in kinds {
+            if self.notifications.contains(kind) && !self.events.is_full() {
+                let channel =
+                    [prefix, itoa::Buffer::new().format(database).as_bytes(), b"__:", suffix].concat();
+                self.events.publish(TopicKind::Channel, &channel, message);
+            }
+        }
+    }
+
     pub(super) fn begin_undo(&mut self) {
         let start =
             Position { bytes: self.effects.len(), changes: self.changes, events: self.events.count() };
@@ -167,7 +194,13 @@ impl Journal {
 
     /// Returns an empty journal for commands that another thread executes while it holds all stores.
     pub(crate) fn fork(&self) -> Self {
-        Self { is_enabled: self.is_enabled, events: self.events.fork(), ..Self::default() }
+        Self {
+            is_enabled: self.is_enabled,
+            events: self.events.fork(),
+            notifications: self.notifications,
+            invalidations: self.invalidations.fork(),
+            ..Self::default()
+        }
     }
 
     /// Adds the effects of a [forked](Self::fork) journal to the current batch.
@@ -175,6 +208,7 @@ impl Journal {
         self.effects.append(&mut fork.effects);
         self.changes += fork.changes;
         self.events.merge(fork.events);
+        self.invalidations.merge(fork.invalidations);
         self.add_barrier(None);
     }
 

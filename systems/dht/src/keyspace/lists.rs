@@ -1,6 +1,7 @@
 //! Reading and changing lists.
 
 use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::protocol::errors::{Error, Result};
@@ -15,6 +16,12 @@ pub(crate) struct ListEditor<'a, 'j> {
 }
 
 impl ListEditor<'_, '_> {
+    /// Publishes a keyspace notification if this editor has changed anything.
+    #[inline]
+    pub(crate) fn notify(&mut self, event: &str) {
+        self.journal.notify(Class::LIST, event);
+    }
+
     #[inline]
     pub(crate) fn list(&self) -> &List {
         self.list
@@ -39,6 +46,13 @@ impl ListEditor<'_, '_> {
             self.journal.record(&Effect::Trim(end, count as u64));
             self.list.trim(end, count);
         }
+    }
+
+    /// Like [`trim`](Self::trim), and publishes the notification of LPOP or RPOP.
+    #[inline]
+    pub(crate) fn pop(&mut self, end: End, count: usize) {
+        self.trim(end, count);
+        self.notify(if end == End::Front { "lpop" } else { "rpop" });
     }
 
     /// Replaces an element. Returns false if the index is out of range.

@@ -4,6 +4,7 @@
 //! stores the entries temporarily in its own tables, where they are called guests, so a command function cannot tell them from local keys.
 
 use crate::keyspace::store::Store;
+use crate::keyspace::tracked_keys::Trackers;
 use crate::keyspace::waiters::Queue;
 use crate::keyspace::watches::KeyWatch;
 use machine::WallTime;
@@ -19,6 +20,7 @@ pub(crate) struct Loan {
     entries: SmallVec<[(u8, Detached); 1]>,
     watches: Vec<KeyWatch>,
     waiters: Option<Queue>,
+    trackers: Trackers,
 }
 
 impl Loan {
@@ -30,12 +32,13 @@ impl Loan {
             entries: SmallVec::new(),
             watches: Vec::new(),
             waiters: None,
+            trackers: Trackers::new(),
         }
     }
 }
 
 impl Store {
-    /// Moves a key's entries, watches and waiters into its loan. This is not a change of the data, so nothing is logged.
+    /// Moves a key's entries, watches, waiters and trackers into its loan. This is not a change of the data, so nothing is logged.
     pub(crate) fn lend(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for database in self.databases.numbers() {
@@ -46,6 +49,7 @@ impl Store {
         }
         loan.watches = self.watches.take(&loan.key);
         loan.waiters = self.waiters.take(&loan.key);
+        loan.trackers = self.tracked.take(&loan.key);
     }
 
     /// Copies a key's entries into its loan, for a command that only reads.
@@ -71,5 +75,6 @@ impl Store {
         }
         self.watches.restore(&loan.key, core::mem::take(&mut loan.watches));
         self.waiters.restore(&loan.key, loan.waiters.take());
+        self.tracked.restore(&loan.key, loan.trackers.drain(..));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Keyspace;
 use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::store::Store;
 use machine::WallTime;
@@ -65,13 +66,16 @@ impl Keyspace<'_> {
             // These removals could not be rolled back.
             return;
         }
-        let Store { databases, field_expiries, watches, waiters, counters, garbage, .. } =
+        let Store { databases, field_expiries, watches, waiters, tracked, counters, garbage, .. } =
             &mut *self.stores[store];
         databases.table_mut(database).take_expired(self.now, EXPIRY_ENTRIES, |slot, key, object| {
             self.journal.begin_key(database, slot, key);
             self.journal.record(&Effect::Delete);
             watches.touch(database, key);
             waiters.signal(database, key);
+            tracked.invalidate(key, None, &mut self.journal.invalidations);
+            self.journal.invalidations.broadcast(key, None);
+            self.journal.notify(Class::EXPIRED, "expired", database, key);
             field_expiries[usize::from(database)].set(key, None);
             garbage.add(object);
             counters.expired += 1;
@@ -109,8 +113,11 @@ impl Keyspace<'_> {
             let victim = table.evict_candidate(policy.of_table(), &mut store.random, self.now, SAMPLES);
             if let Some((slot, name)) = victim.filter(|(slot, _)| !is_locked(*slot)) {
                 // A victim that had already expired is counted as expired, not as evicted.
-                let existed = self.remove(self.key_in_slot(&name, slot).in_database(database));
-                self.stores[0].counters.evicted += u64::from(existed);
+                let key = self.key_in_slot(&name, slot).in_database(database);
+                if self.remove(key) {
+                    self.stores[0].counters.evicted += 1;
+                    self.notify(Class::EVICTED, "evicted", key);
+                }
                 return true;
             }
         }

@@ -1,6 +1,7 @@
 //! Reading and changing sets.
 
 use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sets::{SetEffect, recreate};
@@ -22,6 +23,12 @@ pub(crate) struct SetEditor<'a, 'j> {
 }
 
 impl SetEditor<'_, '_> {
+    /// Publishes a keyspace notification if this editor has changed anything.
+    #[inline]
+    pub(crate) fn notify(&mut self, event: &str) {
+        self.journal.notify(Class::SET, event);
+    }
+
     #[inline]
     pub(crate) fn set(&self) -> SetRef<'_> {
         self.set.as_ref()

@@ -1,6 +1,7 @@
 //! Reading and changing sorted sets.
 
 use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
@@ -19,6 +20,12 @@ pub(crate) struct SortedSetEditor<'a, 'j> {
 }
 
 impl SortedSetEditor<'_, '_> {
+    /// Publishes a keyspace notification if this editor has changed anything.
+    #[inline]
+    pub(crate) fn notify(&mut self, event: &str) {
+        self.journal.notify(Class::SORTED_SET, event);
+    }
+
     #[inline]
     pub(crate) fn as_ref(&self) -> SortedSetRef<'_> {
         self.set.as_ref()
@@ -125,8 +132,12 @@ impl Keyspace<'_> {
     }
 
     /// Stores a sorted set under a key, and discards the key's previous value and expiry. An empty set removes the key. Returns the number
-    /// of elements.
-    pub(crate) fn store_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder) -> usize {
+    /// of elements. `event` is the name of the keyspace notification.
+    pub(crate) fn store_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder, event: &str) -> usize {
+        self.overwrite(key, Class::SORTED_SET, event, |keyspace| keyspace.replace_sorted_set(key, new))
+    }
+
+    fn replace_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder) -> usize {
         self.remove(key);
         self.edit(key, |set: &mut SortedSet, journal| {
             *set = new.set;

@@ -7,6 +7,7 @@ use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
+use crate::keyspace::tracked_keys::TrackedKeys;
 use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
 use crate::values::{self, ValueRef};
@@ -42,6 +43,7 @@ pub(crate) struct Store {
     pub(super) field_expiries: [FieldExpiries; DATABASES as usize],
     pub(super) watches: Watches,
     pub(crate) waiters: Waiters,
+    pub(crate) tracked: TrackedKeys,
     pub(crate) programs: Programs,
     /// The snapshot that is being copied, if there is one.
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
@@ -102,6 +104,7 @@ impl Store {
             field_expiries: Default::default(),
             watches: Watches::default(),
             waiters: Waiters::default(),
+            tracked: TrackedKeys::default(),
             programs: Programs::default(),
             snapshot: None,
             exports: Vec::new(),

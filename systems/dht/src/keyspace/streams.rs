@@ -1,6 +1,7 @@
 //! Reading and changing streams.
 
 use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::streams::{List, StreamEffect};
@@ -20,6 +21,12 @@ pub(crate) struct StreamEditor<'a, 'j> {
 }
 
 impl StreamEditor<'_, '_> {
+    /// Publishes a keyspace notification if this editor has changed anything.
+    #[inline]
+    pub(crate) fn notify(&mut self, event: &str) {
+        self.journal.notify(Class::STREAM, event);
+    }
+
     #[inline]
     pub(crate) fn stream(&self) -> &Stream {
         self.stream

@@ -77,6 +77,7 @@ impl Keyspace<'_> {
             Expiry::At(_) => return place.map_or((), |place| self.remove_at(key, place)),
         };
         self.record(key, &Effect::Set { value: value.as_bytes(), expiry });
+        self.notify_if_new(key, place);
         if let Some(place) = place.take_if(|_| is_collection) {
             self.store(key).remove(key.database, key.name, place);
         }
@@ -87,6 +88,7 @@ impl Keyspace<'_> {
     pub(crate) fn patch_string(&mut self, key: Key<'_>, offset: usize, bytes: &[u8]) {
         let place = self.find_and_touch(key);
         self.record(key, &Effect::Patch { offset: offset as u64, bytes });
+        self.notify_if_new(key, place);
         let range = offset..offset + bytes.len();
         let in_place = place.and_then(|place| self.table_mut(key).bytes_mut(place));
         if let Some(part) = in_place.and_then(|value| value.get_mut(range.clone())) {

@@ -14,6 +14,12 @@ pub(super) struct KeyWatch {
 pub(super) struct Watches(BTreeMap<Box<[u8]>, Vec<KeyWatch>>);
 
 impl Watches {
+    /// The number of watched keys.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// The client must not be watching this key already.
     pub(super) fn add(&mut self, client: u64, database: u8, key: &[u8]) {
         self.0.entry(key.into()).or_default().push(KeyWatch { client, database, has_changed: false });

@@ -18,6 +18,7 @@ impl Dht {
                 self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;
                 return;
             }
+            Shipment::Tracking(message) => return self.on_tracking_message(from, *message, cx),
             other => other,
         };
         if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
@@ -31,10 +32,11 @@ impl Dht {
     #[inline]
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
         loop {
+            self.engine.send_invalidations();
             while let Some(shipment) = self.engine.outbox.take_own() {
                 self.on_shipment(self.shard.core, shipment, cx);
             }
-            if !self.engine.send_events() {
+            if !(self.engine.send_invalidations() | self.engine.send_events()) {
                 return;
             }
         }
@@ -53,6 +55,7 @@ impl Dht {
             while let Some(entry) = entries.next_if(|entry| entry.header.to.conn == conn) {
                 self.deliver_entry(&mut session, replies, entry, cx);
             }
+            self.write_postponed_invalidations(&mut session);
             self.clients.release(session, cx);
         }
     }

@@ -40,6 +40,7 @@ impl<'r> Parsed<'r> {
             slot,
             reply_to: session.reply_to(),
             is_pipelined: session.is_pipelining(),
+            tracking: session.request_tracking,
         }
     }
 }
@@ -86,6 +87,12 @@ impl Dht {
                     self.refuse_unqueued(session, error);
                 }
                 session.end_request();
+                if session.has_caching
+                    && session.multi.is_none()
+                    && parsed.command.is_none_or(|command| command.name != "client")
+                {
+                    session.set_caching(self.shard.core, false);
+                }
             }
         }
     }

@@ -100,6 +100,7 @@ impl Dht {
             ServerCommand::Reset => {
                 self.end_multi(session);
                 self.clients.end_subscriptions(session);
+                self.end_tracking(session);
                 session.reset(!self.config.users.is_open());
                 return self.reply_resp(session, |writer| writer.simple("RESET"));
             }
@@ -126,7 +127,7 @@ impl Dht {
                 return Ok(());
             }
             ServerCommand::KillScript { is_function } => self.engine.kill_script(is_function)?,
-            ServerCommand::TrackingInfo => return self.reply_resp(session, write_tracking_info),
+            ServerCommand::Tracking(command) => return self.execute_tracking_command(session, command),
             ServerCommand::Role => return self.reply_resp(session, write_role),
             ServerCommand::LastSave => {
                 let second = self.snapshots.info.last_second as i64;
@@ -155,7 +156,11 @@ impl Dht {
     }
 
     /// Writes a RESP reply. Always returns `Ok`, so that a command can return the result directly.
-    fn reply_resp(&mut self, session: &mut Session, write: impl FnOnce(&mut Writer<'_>)) -> Result {
+    pub(super) fn reply_resp(
+        &mut self,
+        session: &mut Session,
+        write: impl FnOnce(&mut Writer<'_>),
+    ) -> Result {
         self.clients.reply(session, |reply| write(&mut reply.resp()));
         Ok(())
     }
@@ -247,18 +252,6 @@ impl Dht {
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same \
     time";
-
-/// Writes the reply to CLIENT TRACKINGINFO, which always reports that tracking is off.
-fn write_tracking_info(writer: &mut Writer<'_>) {
-    writer.map(3);
-    writer.bulk(b"flags");
-    writer.set(1);
-    writer.bulk(b"off");
-    writer.bulk(b"redirect");
-    writer.integer(-1);
-    writer.bulk(b"prefixes");
-    writer.array(0);
-}
 
 /// Writes the reply to ROLE, which always describes a master without replicas.
 fn write_role(writer: &mut Writer<'_>) {

@@ -5,7 +5,7 @@
 
 use super::Dht;
 use crate::clients::session::{Deferred, Multi, Session};
-use crate::commands::request::{Decoded, Request};
+use crate::commands::request::{Decoded, Request, RequestTracking};
 use crate::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
 use crate::commands::server_command::ServerCommand;
 use crate::commands::table::{COMMANDS, id_of};
@@ -20,6 +20,7 @@ const EXEC: usize = id_of("exec");
 const SELECT: usize = id_of("select");
 const WATCH_KEY: usize = id_of("watch-key");
 const UNWATCH_KEY: usize = id_of("unwatch-key");
+const TRACKING_COMMANDS: [usize; 2] = [id_of("client|caching"), id_of("client|tracking")];
 /// These commands are executed immediately instead of being queued, even between MULTI and EXEC.
 const NEVER_QUEUED: [usize; 6] =
     [EXEC, id_of("discard"), id_of("multi"), id_of("watch"), id_of("quit"), id_of("reset")];
@@ -54,7 +55,10 @@ impl Dht {
             self.engine.check_memory(request.bytes() as u64)?;
         }
         if !multi.has_failed {
-            let request = Request { database: multi.database, ..*request };
+            multi.tracks_all_reads |= TRACKING_COMMANDS.contains(&command.id.into());
+            let tracks_reads = request.tracking.tracks_reads || multi.tracks_all_reads;
+            let tracking = RequestTracking { home: self.shard.core.0, tracks_reads, ..request.tracking };
+            let request = Request { database: multi.database, tracking, ..*request };
             request.encode(&mut multi.queued.requests);
             if matches!(command.handler, Handler::Server(_)) {
                 request.encode(&mut multi.deferred);
@@ -199,6 +203,7 @@ impl Dht {
             slot: Slot::of(key),
             reply_to,
             is_pipelined: false,
+            tracking: RequestTracking::default(),
         });
     }
 }

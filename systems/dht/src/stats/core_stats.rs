@@ -33,6 +33,11 @@ pub struct CoreStats {
     pub subscribers: u64,
     /// The channels, patterns and shard channels that have subscribers on any core.
     pub topics: [u64; 3],
+    /// Clients with CLIENT TRACKING, the tracked keys, the pairs of such a key and a client, and the broadcast prefixes of the node.
+    pub tracking_clients: u64,
+    pub tracking_keys: u64,
+    pub tracking_items: u64,
+    pub tracking_prefixes: u64,
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,
@@ -100,13 +105,21 @@ pub(crate) struct StoreStats {
     pub(super) databases: Vec<(u64, u64)>,
     pub(crate) bytes: u64,
     pub(super) counters: Counters,
+    pub(super) tracking_keys: u64,
+    pub(super) tracking_items: u64,
 }
 
 impl StoreStats {
     pub(crate) fn of(store: &Store) -> Self {
         let databases =
             store.databases.iter().map(|(_, table)| (table.len() as u64, table.expiring() as u64)).collect();
-        Self { databases, bytes: store.bytes() as u64, counters: store.counters }
+        Self {
+            databases,
+            bytes: store.bytes() as u64,
+            counters: store.counters,
+            tracking_keys: store.tracked.len() as u64,
+            tracking_items: store.tracked.items() as u64,
+        }
     }
 }
 

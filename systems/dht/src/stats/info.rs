@@ -111,7 +111,7 @@ fn clients(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "cluster_connections", 0);
     line(text, "maxclients", info.limits.clients_max);
     line(text, "blocked_clients", sum(cores, |stats| stats.blocked));
-    line(text, "tracking_clients", 0);
+    line(text, "tracking_clients", sum(cores, |stats| stats.tracking_clients));
     line(text, "pubsub_clients", sum(cores, |stats| stats.subscribers));
     line(text, "clients_in_timeout_table", sum(cores, |stats| stats.blocked_with_timeout));
     line(text, "total_blocking_keys", sum(cores, |stats| stats.blocking_keys));
@@ -210,6 +210,9 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     {
         line(text, name, count);
     }
+    line(text, "tracking_total_keys", sum(cores, |stats| stats.tracking_keys));
+    line(text, "tracking_total_items", sum(cores, |stats| stats.tracking_items));
+    line(text, "tracking_total_prefixes", cores.first().map_or(0, |stats| stats.tracking_prefixes));
     line(text, "total_error_replies", sum(cores, |stats| stats.errors.iter().map(|(_, count)| count).sum()));
     line(text, "forwarded_to_core", sum(cores, |stats| stats.forwarded_to_core));
     line(text, "core_hops", sum(cores, |stats| stats.forwarded_to_core));

@@ -48,6 +48,9 @@ pub(super) struct RedisOptions {
     /// Keyspace notifications to publish, as the letters of Redis, such as KEA [default: none]
     #[arg(long, env = "RINGWISE_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS")]
     notify_keyspace_events: Option<KeyspaceEvents>,
+    /// Keys to track for client-side caches; further keys are invalidated. 0 for no limit
+    #[arg(long, env = "RINGWISE_TRACKING_TABLE_MAX_KEYS", default_value_t = 1_000_000, value_name = "KEYS")]
+    tracking_table_max_keys: usize,
     /// The users of a redis.conf: lines of `NAME >PASSWORD`, `NAME #SHA256` or `default nopass`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) acl_users: Option<String>,
@@ -75,6 +78,7 @@ impl RedisOptions {
         settings.script_time_max = Duration::from_millis(self.script_time_limit);
         settings.script_memory_max = self.script_memory_limit;
         settings.keyspace_events = self.notify_keyspace_events.unwrap_or_default();
+        settings.tracked_keys_max = self.tracking_table_max_keys;
         settings
     }
 

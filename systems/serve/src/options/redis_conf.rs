@@ -62,7 +62,7 @@ const WITHOUT_OPTION: &str = "
     tcp-backlog tls-auth-clients tls-ca-cert-dir tls-ca-cert-file tls-cert-file tls-ciphers tls-ciphersuites
     tls-client-cert-file tls-client-key-file tls-client-key-file-pass tls-cluster tls-dh-params-file tls-key-file
     tls-key-file-pass tls-port tls-prefer-server-ciphers tls-protocols tls-replication tls-session-cache-size
-    tls-session-cache-timeout tls-session-caching tracking-table-max-keys
+    tls-session-cache-timeout tls-session-caching
     zset-max-listpack-entries zset-max-listpack-value";
 
 /// A misspelling of these settings is an error, because ignoring it would leave the server unprotected or lose data.

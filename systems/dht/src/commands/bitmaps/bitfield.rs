@@ -2,6 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::config::Limits;
+use crate::config::keyspace_events::Class;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -59,6 +60,7 @@ pub(super) fn bitfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     let Some(length) = writes.map(|(field, _)| field.bytes().end).max() else {
         return read_all(&operations, key, keyspace, reply);
     };
+    let mut has_changed = false;
     reply.array(operations.len());
     for (field, action) in operations {
         let window = field.window(keyspace.string_for_update(key)?.unwrap_or_default());
@@ -74,6 +76,7 @@ pub(super) fn bitfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
             continue;
         };
         if new != old {
+            has_changed = true;
             let bytes = field.bytes();
             keyspace.patch_string(key, bytes.start, &field.insert(window, new).to_be_bytes()[..bytes.len()]);
         }
@@ -81,7 +84,11 @@ pub(super) fn bitfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     }
     // As in Redis, the string grows even for a write that fails or stores zeros.
     if keyspace.touch_string(key)?.unwrap_or_default().len() < length {
+        has_changed = true;
         keyspace.patch_string(key, length - 1, &[0]);
+    }
+    if has_changed {
+        keyspace.notify(Class::STRING, "setbit", key);
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::commands::row::{Find, KeySpec, key};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
@@ -80,9 +81,10 @@ pub(super) fn bitop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     reply.count(result.len());
     let destination = args.key(2, keyspace);
     if result.is_empty() {
-        keyspace.remove(destination);
+        keyspace.delete(destination);
     } else {
         keyspace.set_owned_string(destination, result);
+        keyspace.notify(Class::STRING, "set", destination);
     }
     Ok(())
 }

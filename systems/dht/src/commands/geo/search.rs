@@ -35,7 +35,8 @@ pub(super) fn search(
         let score = if options.stores_distance { distance_m / area.unit_m } else { element.score };
         result.insert(Element { score, ..element });
     }
-    reply.count(keyspace.store_sorted_set(args.key(destination, keyspace), result));
+    let event = if args.is(0, "GEOSEARCHSTORE") { "geosearchstore" } else { "georadiusstore" };
+    reply.count(keyspace.store_sorted_set(args.key(destination, keyspace), result, event));
     Ok(())
 }
 

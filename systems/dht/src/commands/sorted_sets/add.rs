@@ -56,6 +56,7 @@ pub(crate) fn add_elements(
                 count += usize::from(old.is_none_or(|old| options.counts_changed && old != element.score));
             }
         }
+        set.notify("zadd");
         count
     })
 }
@@ -123,6 +124,7 @@ fn increment(
             return Err("ERR resulting score is not a number (NaN)".into());
         }
         set.insert(Element { score, ..by });
+        set.notify("zincr");
         Ok(Some(score))
     })?
 }

@@ -249,7 +249,12 @@ pub(super) fn store(
     for scored in Job::parse(args, keyspace, operation, Output::Store)?.run(operation) {
         result.insert(as_element(&scored));
     }
-    reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result));
+    let event = match operation {
+        Operation::Union => "zunionstore",
+        Operation::Intersection => "zinterstore",
+        Operation::Difference => "zdiffstore",
+    };
+    reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result, event));
     Ok(())
 }
 

@@ -66,10 +66,10 @@ pub(super) fn zrank(
 
 pub(super) fn zrem(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let key = args.key(1, keyspace);
-    reply.count(
-        keyspace.edit_sorted_set(key, |set| args.from(2).filter(|member| set.remove(member)).count())?,
-    );
-    Ok(())
+    keyspace.edit_sorted_set(key, |set| {
+        reply.count(args.from(2).filter(|member| set.remove(member)).count());
+        set.notify("zrem");
+    })
 }
 
 pub(super) fn zscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

@@ -6,6 +6,7 @@ use crate::commands::args::Args;
 use crate::commands::attempt::Attempt;
 use crate::commands::long_replies::continue_later;
 use crate::commands::pops::{self, MultiPop};
+use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
 use crate::keyspace::sorted_sets::SortedSetEditor;
 use crate::protocol::continuation::Output;
@@ -117,7 +118,7 @@ pub(super) fn zrangestore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &
     for element in set.range(query.order.mirror(query.positions(set), set.len())) {
         result.insert(element);
     }
-    reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result));
+    reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result, "zrangestore"));
     Ok(())
 }
 
@@ -133,20 +134,33 @@ pub(super) fn count(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
 pub(super) fn remove(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, by: By) -> Result {
     let interval = Interval::parse(args, 2, by, Order::Ascending)?;
     let key = args.key(1, keyspace);
+    let event = match by {
+        By::Rank => "zremrangebyrank",
+        By::Score => "zremrangebyscore",
+        By::Member => "zremrangebylex",
+    };
     let is_whole = keyspace.edit_sorted_set(key, |set| {
         let ranks = interval.positions(set.as_ref(), Order::Ascending, 0);
         reply.count(ranks.len());
         let is_whole = ranks.len() == set.as_ref().len();
         if !is_whole {
             set.remove_range(ranks);
+            set.notify(event);
         }
         is_whole
     })?;
     if is_whole {
         // Remove the whole key instead of its elements, so that its memory is freed in steps.
-        keyspace.remove(key);
+        keyspace.remove_emptied(key, Class::SORTED_SET, event);
     }
     Ok(())
+}
+
+fn pop_event(order: Order) -> &'static str {
+    match order {
+        Order::Ascending => "zpopmin",
+        Order::Descending => "zpopmax",
+    }
 }
 
 /// Removes the first `count_max` elements in `order`, and writes them as an array.
@@ -165,6 +179,7 @@ fn pop(
         Order::Descending => layout.write_all(elements.rev(), reply),
     }
     set.remove_range(ranks);
+    set.notify(pop_event(order));
 }
 
 /// `ZPOPMIN key [count]` and ZPOPMAX.
@@ -199,6 +214,7 @@ pub(super) fn bzpop(
         let rank = order.mirror(0..1, set.as_ref().len());
         set.as_ref().range(rank.clone()).for_each(|element| Layout::Flat.write(element, &mut reply.resp()));
         set.remove_range(rank);
+        set.notify(pop_event(order));
     })
 }
 

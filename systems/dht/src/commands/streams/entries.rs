@@ -79,6 +79,9 @@ impl Trimming {
             false => entries.excess(threshold),
         };
         editor.trim(count);
+        if count > 0 {
+            editor.notify("xtrim");
+        }
         count
     }
 }
@@ -121,6 +124,7 @@ pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
             return Err("ERR Elements are too large to be stored".into());
         }
         editor.add(id, words).ok_or(ID_TOO_SMALL)?;
+        editor.notify("xadd");
         trimming.apply(editor);
         write_id(id, &mut reply.resp());
         Ok(())
@@ -161,6 +165,7 @@ pub(super) fn xdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     keyspace.edit_stream(key, |editor| {
         let ids: Vec<Id> = args.from(2).map(parse::id).collect::<Result<_>>()?;
         reply.count(ids.into_iter().filter_map(|id| editor.delete(id)).count());
+        editor.notify("xdel");
         Ok(())
     })?
 }
@@ -206,6 +211,7 @@ pub(super) fn xsetid(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
             max_deleted_id: if max_deleted_id == Id::MIN { old.max_deleted_id } else { max_deleted_id },
             entries_added: entries_added.map_or(old.entries_added, |added| added as u64),
         });
+        editor.notify("xsetid");
         reply.ok();
         Ok(())
     })?

@@ -85,6 +85,7 @@ pub(super) fn create(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
             return Err("BUSYGROUP Consumer Group name already exists".into());
         }
         editor.set_group(args.at(2), Position { last_id, entries_read });
+        editor.notify("xgroup-create");
         reply.ok();
         Ok(())
     })
@@ -99,6 +100,7 @@ pub(super) fn set_id(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         let last_id =
             if args.is(3, "$") { editor.stream().counters().last_id } else { parse::bound(args.at(3), 0)? };
         editor.set_group(args.at(2), Position { last_id, entries_read });
+        editor.notify("xgroup-setid");
         reply.ok();
         Ok(())
     })
@@ -108,6 +110,7 @@ pub(super) fn destroy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut 
     keyspace.signal_waiters(args.key(1, keyspace));
     edit(args, keyspace, false, |editor| {
         reply.integer(editor.remove_group(args.at(2)).is_some());
+        editor.notify("xgroup-destroy");
         Ok(())
     })
 }
@@ -118,6 +121,7 @@ pub(super) fn create_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, repl
         let is_new = existing_group(args, editor)?.consumer(args.at(3)).is_none();
         if is_new {
             editor.set_consumer(args.at(2), args.at(3), activity);
+            editor.notify("xgroup-createconsumer");
         }
         reply.integer(is_new);
         Ok(())
@@ -130,6 +134,7 @@ pub(super) fn delete_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, repl
             existing_group(args, editor)?.consumer(args.at(3)).map_or(0, |consumer| consumer.pending_count()),
         );
         editor.remove_consumer(args.at(2), args.at(3));
+        editor.notify("xgroup-delconsumer");
         Ok(())
     })
 }
@@ -162,5 +167,8 @@ pub(super) fn note_attempt(
     let new = Activity { seen_ms: now_ms, active_ms };
     if old != Some(new) {
         editor.set_consumer(group, consumer, new);
+    }
+    if old.is_none() {
+        editor.notify("xgroup-createconsumer");
     }
 }

@@ -1,0 +1,26 @@
+//! Executes the data commands of clients that have turned CLIENT TRACKING on.
+
+use crate::commands::request::Request;
+use crate::commands::row::{PUBSUB, READONLY};
+use crate::keyspace::Keyspace;
+use crate::keyspace::invalidations::Tracker;
+use crate::protocol::errors::Result;
+use machine::CoreId;
+
+/// Calls `execute` for the request of a tracking client. If the command only reads, its keys are then tracked.
+#[inline(never)]
+pub(super) fn execute_tracked(
+    request: &Request<'_>,
+    keyspace: &mut Keyspace<'_>,
+    execute: impl FnOnce(&mut Keyspace<'_>) -> Result,
+) -> Result {
+    let Request { command, tracking, .. } = *request;
+    let tracker = Tracker { home: CoreId(tracking.home), conn: request.reply_to.conn };
+    keyspace.set_writer(tracking.is_no_loop.then_some(tracker));
+    let result = execute(keyspace);
+    keyspace.set_writer(None);
+    if tracking.tracks_reads && command.has(READONLY) && !command.has(PUBSUB) {
+        command.keys_of(request.words).for_each(|key| keyspace.track(key, tracker));
+    }
+    result
+}

@@ -1,0 +1,88 @@
+//! Keyspace notifications, which are messages on the channels `__keyspace@<database>__:<key>` and `__keyevent@<database>__:<event>`.
+//!
+//! A command names its own event. The keyspace adds the events that do not depend on the command: `new`, `keymiss`, `expired`, `hexpired`,
+//! `evicted`, and `del` for a collection that has become empty.
+
+use super::{Key, Keyspace};
+use crate::config::keyspace_events::Class;
+use machine::WallTime;
+use state::table::Place;
+
+impl Keyspace<'_> {
+    /// Publishes an event about a key if `notify-keyspace-events` selects its class.
+    #[inline]
+    pub(crate) fn notify(&mut self, class: Class, event: &str, key: Key<'_>) {
+        self.journal.notify(class, event, key.database, key.name);
+    }
+
+    /// Publishes `new` if a key that is being written had no place in its table.
+    #[inline]
+    pub(super) fn notify_if_new(&mut self, key: Key<'_>, place: Option<Place>) {
+        if self.journal.notifications.contains(Class::NEW_KEY) & place.is_none() {
+            self.notify(Class::NEW_KEY, "new", key);
+        }
+    }
+
+    /// Like [`remove`](Self::remove), and publishes `del`.
+    pub(crate) fn delete(&mut self, key: Key<'_>) -> bool {
+        let existed = self.remove(key);
+        if existed {
+            self.notify(Class::GENERIC, "del", key);
+        }
+        existed
+    }
+
+    /// Removes a collection from which a command has taken all elements, and publishes `event` and `del`. A missing key is ignored.
+    pub(crate) fn remove_emptied(&mut self, key: Key<'_>, class: Class, event: &str) {
+        if self.remove(key) {
+            self.notify(class, event, key);
+            self.notify(Class::GENERIC, "del", key);
+        }
+    }
+
+    /// Like [`set_expiry`](Self::set_expiry) for a key that exists, and publishes `expire`, `persist` or `del`.
+    pub(crate) fn change_expiry(&mut self, key: Key<'_>, expiry: Option<WallTime>) {
+        self.set_expiry(key, expiry);
+        let event = expiry.map_or("persist", |expiry| if expiry <= self.now { "del" } else { "expire" });
+        self.notify(Class::GENERIC, event, key);
+    }
+
+    /// Lets `store` replace the value of a key with a command's result, and publishes `event`. An empty result is published as `del`.
+    pub(crate) fn overwrite<R>(
+        &mut self,
+        key: Key<'_>,
+        class: Class,
+        event: &str,
+        store: impl FnOnce(&mut Self) -> R,
+    ) -> R {
+        let place = self.find(key);
+        let result = self.without_notifications(store);
+        if self.exists(key) {
+            self.notify_if_new(key, place);
+            self.notify(class, event, key);
+        } else if place.is_some() {
+            self.notify(Class::GENERIC, "del", key);
+        }
+        result
+    }
+
+    /// Lets `remove` delete a key or fields that have expired. This is not a change by the current client, so NOLOOP does not hide it. The
+    /// expiry of a copy is not published, because the key's owner will publish it.
+    pub(super) fn as_expiry<R>(&mut self, key: Key<'_>, remove: impl FnOnce(&mut Self) -> R) -> R {
+        let writer = self.journal.invalidations.writer.take();
+        let result = if self.has_copies && !self.owns(key.name) {
+            self.without_notifications(remove)
+        } else {
+            remove(self)
+        };
+        self.journal.invalidations.writer = writer;
+        result
+    }
+
+    fn without_notifications<R>(&mut self, change: impl FnOnce(&mut Self) -> R) -> R {
+        let notifications = core::mem::take(&mut self.journal.notifications);
+        let result = change(self);
+        self.journal.notifications = notifications;
+        result
+    }
+}

@@ -1,0 +1,85 @@
+//! The keys that clients with CLIENT TRACKING have read. The next change of such a key invalidates it and ends its tracking.
+//!
+//! As in Redis, the table ignores databases, and a client that has disconnected stays in it until the key is invalidated.
+
+use crate::keyspace::invalidations::{Invalidation, Invalidations, Tracker};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
+/// A key is invalidated when it has this many clients. Otherwise a key that never changes would collect disconnected clients forever.
+const TRACKERS_MAX: usize = 1 << 16;
+
+/// The clients that track one key, in ascending order.
+pub(super) type Trackers = SmallVec<[Tracker; 1]>;
+
+#[derive(Debug, Default)]
+pub(crate) struct TrackedKeys {
+    keys: BTreeMap<Box<[u8]>, Trackers>,
+    /// The total number of trackers of all keys.
+    items: usize,
+    /// The last key that was evicted. Eviction rotates through the table, so that it does not always hit the same keys.
+    evicted: Box<[u8]>,
+}
+
+impl TrackedKeys {
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(crate) fn items(&self) -> usize {
+        self.items
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], tracker: Tracker, invalidations: &mut Invalidations) {
+        if self.keys.get(key).is_some_and(|trackers| trackers.len() >= TRACKERS_MAX) {
+            self.invalidate(key, None, invalidations);
+        }
+        self.restore(key, [tracker]);
+    }
+
+    /// Ends the tracking of a key, and invalidates it for all its clients except `writer`.
+    pub(super) fn invalidate(
+        &mut self,
+        key: &[u8],
+        writer: Option<Tracker>,
+        invalidations: &mut Invalidations,
+    ) {
+        for tracker in self.take(key).into_iter().filter(|tracker| Some(*tracker) != writer) {
+            invalidations.add(tracker.home, Invalidation::Read { conn: tracker.conn, key: key.into() });
+        }
+    }
+
+    /// Invalidates keys until at most `count_max` are left.
+    pub(crate) fn shrink_to(&mut self, count_max: usize, invalidations: &mut Invalidations) {
+        while self.len() > count_max {
+            let mut rotated =
+                self.keys.range::<[u8], _>((Included(&*self.evicted), Unbounded)).chain(&self.keys);
+            let key = rotated.next().expect("the table is not empty").0.clone();
+            self.invalidate(&key, None, invalidations);
+            self.evicted = key;
+        }
+    }
+
+    /// Removes the trackers of a key, so that they can travel with its value.
+    pub(super) fn take(&mut self, key: &[u8]) -> Trackers {
+        let trackers = self.keys.remove(key).unwrap_or_default();
+        self.items -= trackers.len();
+        trackers
+    }
+
+    pub(super) fn restore(&mut self, key: &[u8], added: impl IntoIterator<Item = Tracker>) {
+        let mut added = added.into_iter().peekable();
+        if added.peek().is_none() {
+            return;
+        }
+        let trackers = self.keys.entry(key.into()).or_default();
+        for tracker in added {
+            if let Err(index) = trackers.binary_search(&tracker) {
+                trackers.insert(index, tracker);
+                self.items += 1;
+            }
+        }
+    }
+}

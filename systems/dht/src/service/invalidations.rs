@@ -1,0 +1,203 @@
+//! Delivers invalidations to the tracking clients of this core, or to the clients to which they are redirected.
+//!
+//! An invalidation must not overtake the reply to the read that it invalidates, so it is written after all outstanding replies. The reply
+//! to a blocking command, or to an EXEC with server commands, has no reserved place. Invalidations are postponed while one is on its way.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::clients::tracking::{Mode, Tracking};
+use crate::execution::outbox::{InvalidKeys, TrackingMessage};
+use crate::keyspace::invalidations::{Invalidation, Prefixes, Tracker};
+use crate::message::DhtContext;
+use machine::{ConnId, CoreId, Piece};
+use std::collections::BTreeMap;
+use wire::resp::{Version, Writer};
+
+#[derive(Debug, Default)]
+pub(super) struct InvalidationDelivery {
+    /// The clients of this core that have registered each broadcast prefix.
+    pub(super) prefixes: Prefixes<ConnId>,
+    postponed: BTreeMap<ConnId, Vec<Push>>,
+}
+
+#[derive(Debug)]
+enum Push {
+    Own(InvalidKeys),
+    /// An invalidation for another client, which redirects to this one.
+    Redirected(InvalidKeys),
+    /// The client with this ID, to which this one redirects, is gone.
+    BrokenRedirect(u64),
+}
+
+impl Dht {
+    pub(super) fn on_tracking_message(
+        &mut self,
+        from: CoreId,
+        message: TrackingMessage,
+        cx: &mut impl DhtContext,
+    ) {
+        match message {
+            TrackingMessage::Invalidate(invalidations) => self.on_invalidations(invalidations, cx),
+            TrackingMessage::Prefix { prefix, is_registered } => {
+                self.engine.set_broadcast_prefix(&prefix, from, is_registered)
+            }
+            TrackingMessage::FindClient { id, reply_to, options } => {
+                let target = self.clients.find(|session| session.info.id == id).pop();
+                self.engine.send_tracking(from, TrackingMessage::ClientFound { target, reply_to, options });
+            }
+            TrackingMessage::ClientFound { target, reply_to, options } => {
+                self.on_client_found(reply_to, *options, from, target, cx)
+            }
+            TrackingMessage::Redirected { source, target, keys } => match self.clients.get(target) {
+                Some(_) => self.push_tracking(target, Push::Redirected(keys), cx),
+                None => self.engine.send_tracking(from, TrackingMessage::RedirectFailed { source, target }),
+            },
+            TrackingMessage::RedirectFailed { source, target } => {
+                let Some(mut session) = self.clients.take(source) else { return };
+                let broken = session.tracking.as_mut().and_then(|tracking| {
+                    let redirect = tracking
+                        .redirect
+                        .filter(|redirect| redirect.core == from && redirect.conn == target)?;
+                    tracking.is_redirect_broken = true;
+                    Some(Push::BrokenRedirect(redirect.id))
+                });
+                self.clients.release(session, cx);
+                broken.into_iter().for_each(|push| self.push_tracking(source, push, cx));
+            }
+        }
+    }
+
+    fn on_invalidations(&mut self, invalidations: Vec<Invalidation>, cx: &mut impl DhtContext) {
+        // A key that several clients have changed has no single writer, so NOLOOP does not hide it.
+        let mut changed: BTreeMap<Box<[u8]>, Option<Tracker>> = BTreeMap::new();
+        for invalidation in invalidations {
+            match invalidation {
+                Invalidation::Read { conn, key } => {
+                    if self.tracking_of(conn).is_some_and(|tracking| tracking.mode != Mode::Broadcast) {
+                        self.invalidate(conn, Some([key].into()), cx);
+                    }
+                }
+                Invalidation::Broadcast { key, writer } => {
+                    changed.entry(key).or_insert(writer).take_if(|first| Some(*first) != writer);
+                }
+                Invalidation::All => {
+                    for conn in self.clients.find(|session| session.tracking.is_some()) {
+                        self.invalidate(conn, None, cx);
+                    }
+                }
+            }
+        }
+        self.broadcast_invalidations(&changed, cx);
+    }
+
+    /// Sends each client one message for each of its prefixes that has changed keys.
+    fn broadcast_invalidations(
+        &mut self,
+        changed: &BTreeMap<Box<[u8]>, Option<Tracker>>,
+        cx: &mut impl DhtContext,
+    ) {
+        let mut groups: BTreeMap<(&[u8], ConnId), Vec<&[u8]>> = BTreeMap::new();
+        for (key, writer) in changed {
+            for (prefix, conns) in self.invalidations.prefixes.matching(key) {
+                for &conn in conns
+                    .iter()
+                    .filter(|conn| *writer != Some(Tracker { home: self.shard.core, conn: **conn }))
+                {
+                    groups.entry((&key[..prefix.len()], conn)).or_default().push(key);
+                }
+            }
+        }
+        for ((_, conn), keys) in groups {
+            self.invalidate(conn, Some(keys.into_iter().map(Box::from).collect()), cx);
+        }
+    }
+
+    fn tracking_of(&self, conn: ConnId) -> Option<&Tracking> {
+        self.clients.get(conn)?.tracking.as_deref()
+    }
+
+    fn invalidate(&mut self, conn: ConnId, keys: InvalidKeys, cx: &mut impl DhtContext) {
+        match self.tracking_of(conn).map(|tracking| tracking.redirect) {
+            Some(Some(to)) => self
+                .engine
+                .send_tracking(to.core, TrackingMessage::Redirected { source: conn, target: to.conn, keys }),
+            Some(None) => self.push_tracking(conn, Push::Own(keys), cx),
+            None => {}
+        }
+    }
+
+    fn push_tracking(&mut self, conn: ConnId, push: Push, cx: &mut impl DhtContext) {
+        let Some(session) = self.clients.get(conn).filter(|session| !session.is_closing) else { return };
+        if session.awaits_unreserved_reply() {
+            return self.invalidations.postponed.entry(conn).or_default().push(push);
+        }
+        let message = push.encode(session);
+        if !message.is_empty() && !self.clients.push_to(conn, Piece::Bytes(&message), cx) {
+            self.engine.stats.counters.overfull_closed += 1;
+        }
+    }
+
+    /// Writes the postponed invalidations of a client directly after the reply for which they have waited.
+    #[inline]
+    pub(super) fn write_postponed_invalidations(&mut self, session: &mut Session) {
+        if !self.invalidations.postponed.is_empty() && !session.awaits_unreserved_reply() {
+            for push in self.invalidations.postponed.remove(&session.reply_to().conn).unwrap_or_default() {
+                let message = push.encode(session);
+                self.clients.reply_raw(session, Piece::Bytes(&message));
+            }
+        }
+    }
+
+    /// Writes the postponed invalidations of the clients whose waits have ended in another way than by a reply from the engine.
+    #[inline]
+    pub(super) fn push_postponed_invalidations(&mut self, cx: &mut impl DhtContext) {
+        if self.invalidations.postponed.is_empty() {
+            return;
+        }
+        let is_due = |conn: &ConnId, _: &mut _| {
+            self.clients.get(*conn).is_none_or(|session| !session.awaits_unreserved_reply())
+        };
+        let due: Vec<_> = self.invalidations.postponed.extract_if(.., is_due).collect();
+        for (conn, pushes) in due {
+            pushes.into_iter().for_each(|push| self.push_tracking(conn, push, cx));
+        }
+    }
+}
+
+impl Push {
+    fn encode(&self, session: &Session) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write(
+            session.version(),
+            session.is_subscriber(),
+            &mut Writer::new(&mut bytes, session.version()),
+        );
+        bytes
+    }
+
+    /// Writes the message. RESP2 has no pushes, so there only a subscriber receives a message, and only for a redirection.
+    fn write(&self, version: Version, is_subscriber: bool, writer: &mut Writer<'_>) {
+        let keys = match (self, version) {
+            (Self::BrokenRedirect(id), Version::Three) => {
+                writer.push(2);
+                writer.bulk(b"tracking-redir-broken");
+                return writer.integer(*id as i64);
+            }
+            (Self::Own(keys) | Self::Redirected(keys), Version::Three) => {
+                writer.push(2);
+                writer.bulk(b"invalidate");
+                keys
+            }
+            (Self::Redirected(keys), Version::Two) if is_subscriber => {
+                writer.array(3);
+                writer.bulk(b"message");
+                writer.bulk(b"__redis__:invalidate");
+                keys
+            }
+            (_, Version::Two) => return,
+        };
+        let Some(keys) = keys else { return writer.null() };
+        writer.array(keys.len());
+        keys.iter().for_each(|key| writer.bulk(key));
+    }
+}

@@ -1,0 +1,133 @@
+//! CLIENT TRACKING and its related commands, on the client's core.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::clients::tracking::{Mode, Redirect, Tracking};
+use crate::commands::tracking::{NO_SUCH_CLIENT, TrackingCommand, TrackingOptions};
+use crate::execution::outbox::TrackingMessage;
+use crate::message::DhtContext;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::{Reply, ReplyTo};
+use machine::{ConnId, CoreId};
+use std::collections::BTreeSet;
+
+impl Dht {
+    pub(super) fn execute_tracking_command(
+        &mut self,
+        session: &mut Session,
+        command: TrackingCommand,
+    ) -> Result {
+        match command {
+            TrackingCommand::Configure(options) => match options.redirect {
+                None => self.configure_tracking(session, *options, None)?,
+                Some(id) => {
+                    // The ID determines the core, but only that core knows whether the client exists.
+                    let core = CoreId(((id - 1) % u64::from(self.shard.cores)) as u16);
+                    session.is_at_barrier = true;
+                    self.engine.send_tracking(
+                        core,
+                        TrackingMessage::FindClient { id, reply_to: session.reserve_reply(), options },
+                    );
+                    return Ok(());
+                }
+            },
+            TrackingCommand::Caching(answer) => {
+                check_caching(session.tracking.as_ref().map(|tracking| tracking.mode), answer)?;
+                // Inside EXEC, the commands to which CLIENT CACHING applies have been executed already.
+                session.set_caching(self.shard.core, !session.is_in_transaction);
+            }
+            TrackingCommand::GetRedirect => {
+                let id = Tracking::redirect_id(session.tracking.as_deref());
+                return self.reply_resp(session, |writer| writer.integer(id));
+            }
+            TrackingCommand::Info => {
+                let (tracking, has_caching) = (session.tracking.take(), session.has_caching);
+                self.clients.reply(session, |reply| {
+                    Tracking::write_info(tracking.as_deref(), has_caching, &mut reply.resp())
+                });
+                session.tracking = tracking;
+                return Ok(());
+            }
+        }
+        self.reply_resp(session, |writer| writer.ok())
+    }
+
+    /// Completes a CLIENT TRACKING with REDIRECT. `target` is the connection of the named client on `core`, if that client exists.
+    pub(super) fn on_client_found(
+        &mut self,
+        reply_to: ReplyTo,
+        options: TrackingOptions,
+        core: CoreId,
+        target: Option<ConnId>,
+        cx: &mut impl DhtContext,
+    ) {
+        let Some(mut session) = self.clients.take(reply_to.conn) else { return };
+        let redirect = options.redirect.zip(target).map(|(id, conn)| Redirect { id, core, conn });
+        let result = if redirect.is_some() {
+            self.configure_tracking(&mut session, options, redirect)
+        } else {
+            Err(NO_SUCH_CLIENT)
+        };
+        self.clients.release(session, cx);
+        result.as_ref().err().inspect(|error| self.engine.stats.error(error));
+        self.clients.reply_late(reply_to, |reply: &mut Reply<'_>| result.map(|()| reply.ok()), cx);
+    }
+
+    fn configure_tracking(
+        &mut self,
+        session: &mut Session,
+        options: TrackingOptions,
+        redirect: Option<Redirect>,
+    ) -> Result {
+        if !options.is_on.ok_or(Error::SYNTAX)? {
+            self.end_tracking(session);
+            return Ok(());
+        }
+        let tracking = Tracking::enable(session.tracking.as_deref(), options, redirect)?;
+        self.register_prefixes(session.reply_to().conn, &tracking.prefixes, true);
+        session.tracking = Some(Box::new(tracking));
+        session.set_caching(self.shard.core, session.has_caching);
+        Ok(())
+    }
+
+    pub(super) fn end_tracking(&mut self, session: &mut Session) {
+        if let Some(tracking) = session.tracking.take() {
+            self.register_prefixes(session.reply_to().conn, &tracking.prefixes, false);
+        }
+        session.set_caching(self.shard.core, false);
+    }
+
+    /// Removes the broadcast prefixes of clients that have disconnected.
+    #[inline]
+    pub(super) fn end_abandoned_tracking(&mut self) {
+        while let Some((conn, tracking)) = self.clients.take_abandoned_tracking() {
+            self.register_prefixes(conn, &tracking.prefixes, false);
+        }
+    }
+
+    /// Adds or removes the prefixes of a client. Delivery between cores is causal, so all cores know a prefix before any write that follows
+    /// the client's reply.
+    fn register_prefixes(&mut self, conn: ConnId, prefixes: &BTreeSet<Box<[u8]>>, is_registered: bool) {
+        for prefix in prefixes {
+            if self.invalidations.prefixes.set(prefix, conn, is_registered) {
+                self.engine.set_broadcast_prefix(prefix, self.shard.core, is_registered);
+                for core in self.shard.other_cores() {
+                    self.engine.send_tracking(
+                        core,
+                        TrackingMessage::Prefix { prefix: prefix.clone(), is_registered },
+                    );
+                }
+            }
+        }
+    }
+}
+
+fn check_caching(mode: Option<Mode>, answer: Option<bool>) -> Result {
+    Err(match (mode, answer) {
+        (Some(Mode::OptIn), Some(true)) | (Some(Mode::OptOut), Some(false)) => return Ok(()),
+        (None, _) => "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled".into(),
+        (_, Some(true)) => "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.".into(),
+        (_, Some(false)) => "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.".into(),
+        (_, None) => Error::SYNTAX,
+    })
+}
