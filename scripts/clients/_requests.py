@@ -10,6 +10,7 @@ import _blocking_requests
 import _dump_requests
 import _geo_requests
 import _hyperloglog_requests
+import _pubsub_requests
 import _restore_requests
 import _script_requests
 import _set_requests
@@ -32,6 +33,7 @@ MORE_FAMILIES = {
     "blocking_sorted_set": _blocking_requests.SORTED_SET_FAMILY,
     "script": _script_requests.FAMILY,
     "sort": _sort_requests.FAMILY,
+    "pubsub": _pubsub_requests.FAMILY,
     "dump": _dump_requests.FAMILY,
     "restore": _restore_requests.FAMILY,
 }

@@ -28,6 +28,7 @@ fn matches_every_transcript() {
         ("cluster.txt", include_str!("../../dht/transcripts/cluster.txt")),
         ("server.txt", include_str!("../../dht/transcripts/server.txt")),
         ("transactions.txt", include_str!("../../dht/transcripts/transactions.txt")),
+        ("pubsub.txt", include_str!("../../dht/transcripts/pubsub.txt")),
         ("frames.txt", include_str!("../../dht/transcripts/frames.txt")),
         ("watch.txt", include_str!("../../dht/transcripts/watch.txt")),
     ] {

@@ -102,7 +102,7 @@ impl<'r> Args<'r> {
     }
 
     /// Parses the number of a database.
-    pub(super) fn database(&self, index: usize) -> Result<u8> {
+    pub(crate) fn database(&self, index: usize) -> Result<u8> {
         match self.integer(index)? {
             number if (0..i64::from(self.limits.databases)).contains(&number) => Ok(number as u8),
             number if i32::try_from(number).is_ok() => Err("ERR DB index is out of range".into()),

@@ -17,8 +17,8 @@ use wire::resp::Writer;
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.
-const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream admin fast slow blocking \
-    dangerous connection transaction scripting";
+const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast slow \
+    blocking dangerous connection transaction scripting";
 
 /// Writes the reply to COMMAND or to one of its subcommands.
 pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {

@@ -59,12 +59,20 @@ impl Dht {
     #[cold]
     pub(super) fn show_to_monitors(&mut self, session: &Session, request: &Request<'_>) {
         let source = session.info.address.to_string();
-        if let Some(multi) =
-            session.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed)
-        {
-            request::for_each(&multi.queued.requests, |queued| self.engine.monitor(queued, &source));
+        let exec = session.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed);
+        if let Some(multi) = exec {
+            request::for_each(&multi.queued.requests, |queued| self.show_request(queued, &source));
         }
-        self.engine.monitor(request, &source);
+        let database = exec.map_or(request.database, |multi| multi.database);
+        self.show_request(&Request { database, ..*request }, &source);
+    }
+
+    /// As in Redis, the line of a SELECT shows the new database.
+    fn show_request(&mut self, request: &Request<'_>, source: &str) {
+        let selected = (request.command.name == "select")
+            .then(|| request.args(&self.config.limits, None).database(1).ok());
+        let database = selected.flatten().unwrap_or(request.database);
+        self.engine.monitor(&Request { database, ..*request }, source);
     }
 }
 

@@ -16,6 +16,7 @@ mod model;
 mod multi_core;
 mod nodes;
 mod pipelines;
+mod pubsub;
 mod rdb_files;
 mod replay;
 mod resp;
