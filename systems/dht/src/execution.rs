@@ -327,6 +327,7 @@ impl Engine {
         stats.topics = [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
             .map(|kind| self.journal.events.directory.topics(kind).len() as u64);
         stats.tracking_prefixes = self.journal.invalidations.prefixes.len() as u64;
+        stats.waiter_queues = self.store().map_or(0, |store| store.waiters.queue_count());
         stats.log_undone = self.recovered.undone;
         stats.is_log_refused = matches!(self.log_state, LogState::Refusing(_));
         self.snapshot.report(self.journal.changes, &mut stats);

@@ -159,7 +159,7 @@ impl Engine {
         lock.into_iter().for_each(|lock| self.locks.release(lock));
         if let Some((retry, script)) = retry {
             transaction.escalate(retry, script, self.shard);
-            self.send_on(transaction);
+            self.retry_after_events(transaction);
         } else if transaction.order == Order::Strict {
             self.shard.all_cores().for_each(|core| self.outbox.ship(core, Shipment::EndStrictOrder));
         }

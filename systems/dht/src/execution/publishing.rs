@@ -6,6 +6,7 @@
 use super::Engine;
 use crate::commands::request::Request;
 use crate::execution::outbox::Shipment;
+use crate::execution::transaction::Transaction;
 use crate::keyspace::directory::TopicChange;
 use crate::keyspace::events::Addressed;
 use machine::CoreId;
@@ -13,7 +14,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The events of finished commands, each with the batch of the log that must be durable before the event is sent.
-pub(super) type OutgoingEvents = VecDeque<(u64, Addressed)>;
+pub(super) type OutgoingEvents = VecDeque<(u64, Outgoing)>;
+
+#[derive(Debug)]
+pub(super) enum Outgoing {
+    Event(Addressed),
+    /// The remaining scripts of a transaction. They run on another core, where their events could overtake those of the earlier scripts.
+    Retry(Box<Transaction>),
+}
 
 impl Engine {
     /// Takes the events of an execution from the journal. `must_wait` is whether its reply waits for the log.
@@ -23,8 +31,16 @@ impl Engine {
     pub(super) fn collect_events(&mut self, must_wait: bool) -> bool {
         let must_wait = must_wait || self.holds_events();
         let batch = if must_wait { self.journal.last_batch() } else { 0 };
-        self.outgoing_events.extend(self.journal.events.drain().map(|event| (batch, event)));
+        self.outgoing_events.extend(self.journal.events.drain().map(|event| (batch, Outgoing::Event(event))));
         must_wait
+    }
+
+    /// Sends a transaction to its next attempt once the events that wait on this core have left.
+    pub(super) fn retry_after_events(&mut self, transaction: Box<Transaction>) {
+        match self.outgoing_events.back() {
+            Some(&(batch, _)) => self.outgoing_events.push_back((batch, Outgoing::Retry(transaction))),
+            None => self.send_on(transaction),
+        }
     }
 
     /// Whether events are waiting for the log.
@@ -55,12 +71,17 @@ impl Engine {
 
     #[inline(never)]
     fn ship_ready_events(&mut self) {
-        while let Some((_, Addressed { event, cores })) =
+        while let Some((_, outgoing)) =
             self.outgoing_events.pop_front_if(|(batch, _)| self.journal.is_durable(*batch))
         {
-            cores
-                .into_iter()
-                .for_each(|core| self.outbox.ship_after_replies(core, Shipment::Event(event.clone())));
+            match outgoing {
+                Outgoing::Event(Addressed { event, cores }) => {
+                    for core in cores {
+                        self.outbox.ship_after_replies(core, Shipment::Event(event.clone()));
+                    }
+                }
+                Outgoing::Retry(transaction) => self.send_on(transaction),
+            }
         }
     }
 

@@ -103,6 +103,11 @@ impl Waiters {
         self.queues.values().map(count_databases).sum()
     }
 
+    /// The number of queues, including those whose waits have all ended.
+    pub(crate) fn queue_count(&self) -> u64 {
+        self.queues.len() as u64
+    }
+
     /// Marks a key as ready if it has waiters.
     #[inline]
     pub(super) fn signal(&mut self, database: u8, key: &[u8]) {

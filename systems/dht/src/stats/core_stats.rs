@@ -38,6 +38,8 @@ pub struct CoreStats {
     pub tracking_keys: u64,
     pub tracking_items: u64,
     pub tracking_prefixes: u64,
+    /// The queues of blocked commands that are kept in memory.
+    pub waiter_queues: u64,
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,

@@ -116,6 +116,7 @@ fn clients(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "clients_in_timeout_table", sum(cores, |stats| stats.blocked_with_timeout));
     line(text, "total_blocking_keys", sum(cores, |stats| stats.blocking_keys));
     line(text, "total_blocking_keys_on_nokey", sum(cores, |stats| stats.blocking_keys_on_deletion));
+    line(text, "waiter_queues", sum(cores, |stats| stats.waiter_queues));
     line(text, "idle_clients_closed", sum(cores, |stats| stats.idle_closed));
     line(text, "overfull_clients_closed", sum(cores, |stats| stats.overfull_closed));
 }

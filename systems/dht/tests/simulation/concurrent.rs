@@ -95,9 +95,19 @@ impl Run {
         }
     }
 
+    /// Adds scripts and blocking commands to the workload.
+    pub(crate) fn with_scripts(mut self) -> Self {
+        self.workload.has_scripts = true;
+        self.simulation.set_work_duration(Duration::from_micros(10)..=Duration::from_millis(2));
+        self
+    }
+
     /// Sends requests until the history has about `count` operations. The last ones are still unanswered afterwards.
     pub(crate) fn send_requests(&mut self, count: usize) {
         self.clients = (0..CLIENTS).map(|number| self.connect(number)).collect();
+        if self.workload.has_scripts {
+            self.clients[0].connection.ask(&mut self.simulation, &self.workload.script_loads());
+        }
         while self.history.len() < count.min(OPERATIONS_MAX - PIPELINE_MAX - 1) {
             match self.clients.iter().position(|client| client.pending.is_empty()) {
                 Some(idle) => {
@@ -274,6 +284,11 @@ impl Run {
                     } else {
                         Ending::Refused
                     }
+                } else if reply == Reply::Nil
+                    && matches!(request, Request::Command(command) if command.0[0].starts_with(b"BL"))
+                {
+                    // A timeout must have no effect. The tests in `waiters` check that no element was available.
+                    Ending::Refused
                 } else {
                     Ending::Replied(reply)
                 };

@@ -36,7 +36,10 @@ fn run(seed: u64, setup: Setup<Config>, promise: Promise) -> Run {
 }
 
 fn run_with(seed: u64, setup: Setup<Config>, promise: Promise, disturbances: Disturbances) -> Run {
-    let mut run = Run::new(seed, setup, disturbances);
+    crash_repeatedly(Run::new(seed, setup, disturbances), promise)
+}
+
+fn crash_repeatedly(mut run: Run, promise: Promise) -> Run {
     for _ in 0..ROUNDS {
         let count = run.simulation.workload().between(10, OPERATIONS_MAX as u64);
         run.send_requests(count as usize);
@@ -72,6 +75,18 @@ fn batch_keeps_a_prefix() {
         counts.add(run(seed, setup(seed, Durability::Batch), Promise::Nothing).simulation.counts())
     });
     counts.assert_all(&["power cut", "kill", "log lost its tail", "on_stored logged", "on_stored saved"]);
+}
+
+#[test]
+fn a_crash_keeps_whole_scripts_and_no_attempt_that_was_rolled_back() {
+    for_seeds(16, |seed| {
+        let (durability, promise) = if seed % 3 == 0 {
+            (Durability::Batch, Promise::Nothing)
+        } else {
+            (Durability::Sync, Promise::Everything)
+        };
+        crash_repeatedly(Run::new(seed, setup(seed, durability), disturbances(seed)).with_scripts(), promise);
+    });
 }
 
 #[test]

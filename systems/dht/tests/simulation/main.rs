@@ -20,11 +20,14 @@ mod pubsub;
 mod rdb_files;
 mod replay;
 mod resp;
+mod scripts;
 mod serializability;
 mod slow_readers;
 mod slowlog;
+mod subscribers;
 mod transcripts;
 mod waitaof;
+mod waiters;
 mod workload;
 
 use dht::{Config, Dht, Durability, Limits};

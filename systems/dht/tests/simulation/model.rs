@@ -7,6 +7,7 @@ mod database;
 mod hashes;
 mod keys;
 mod lists;
+pub(crate) mod scripts;
 mod sets;
 mod sorted_sets;
 mod streams;
@@ -102,6 +103,13 @@ impl Model {
     }
 
     fn execute_command(&mut self, client: usize, command: &Command) -> Reply {
+        if *command.0[0] == *b"EVAL" {
+            let selected = self.sessions.entry(client).or_default().database;
+            let reply = scripts::run(command, |call| self.execute_command(client, call));
+            // A SELECT in a script does not affect its client.
+            self.sessions.entry(client).or_default().database = selected;
+            return reply;
+        }
         let before = self.data.clone();
         let reply = self.dispatch(client, &command.words()).unwrap_or_else(|text| Reply::Error(text.into()));
         if !is_read_only(command) {
@@ -148,7 +156,7 @@ impl Model {
             [b"DBSIZE"] => return Ok(count(database.len(), self.has_expired)),
             [b"HLEN", key] => return Ok(count(database.hash(key)?.len(), self.has_expired)),
             [[b'H', ..], ..] => return hashes::execute(database, words, self.now_ms),
-            [[b'L', ..] | [b'R', b'P', ..], ..] => return lists::execute(database, words),
+            [[b'L', ..] | [b'R', b'P', ..] | [b'B', b'L', ..], ..] => return lists::execute(database, words),
             [[b'Z', ..], ..] => return sorted_sets::execute(database, words),
             [[b'X', ..], ..] => return streams::execute(database, words),
             [name, ..] if is_among(name, sets::COMMANDS) => return sets::execute(database, words),

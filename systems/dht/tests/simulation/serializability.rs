@@ -9,7 +9,10 @@ use sim::{BrokenGuarantees, Counts, Setup, for_seeds};
 const ROUNDS: usize = 2;
 
 fn run(seed: u64, setup: Setup<Config>, disturbances: Disturbances) -> Run {
-    let mut run = Run::new(seed, setup, disturbances);
+    check_rounds(Run::new(seed, setup, disturbances))
+}
+
+fn check_rounds(mut run: Run) -> Run {
     for _ in 0..ROUNDS {
         run.send_requests(OPERATIONS_MAX);
         run.wait_for_replies();
@@ -35,6 +38,14 @@ fn concurrent_requests_are_strictly_serializable() {
         if seed % 15 == 0 {
             assert_eq!(trace(), hash, "the same seed gave another run");
         }
+    });
+}
+
+#[test]
+fn scripts_and_blocking_commands_are_strictly_serializable() {
+    let disturbances = Disturbances { clock_jump: 10, disconnect: 5, ..Disturbances::default() };
+    for_seeds(16, |seed| {
+        check_rounds(Run::new(seed, setup(seed), disturbances).with_scripts()).simulation.shut_down()
     });
 }
 

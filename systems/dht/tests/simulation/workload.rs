@@ -2,6 +2,7 @@
 //!
 //! A command is drawn from a table of templates. Each `$name` in a template is replaced with a random argument.
 
+use crate::model::scripts::{self, EXCEED_BUDGET};
 use crate::model::{DATABASES, HOUR_MS};
 use crate::resp::{Command, Request};
 use machine::Rng;
@@ -185,6 +186,18 @@ const SHARED: &[&str] = &[
     "FLUSHALL ASYNC",
 ];
 
+/// Commands that are frequent in a workload with scripts. A rollback treats long strings specially, and waiters need pushes.
+const BESIDE_SCRIPTS: &[&str] = &[
+    "SET $string $blob",
+    "SETRANGE $string $count $value",
+    "APPEND $string $value",
+    "BLPOP $list 0.005",
+    "BLMOVE $list $list $end $end 0.005",
+    "BLMOVE $list $list $end $end 0.005",
+    "RPUSH $list $value",
+    "DEL $list",
+];
+
 pub(crate) struct Workload {
     rng: Rng,
     /// The keys that usually hold strings, and then those of each type in [`COLLECTIONS`].
@@ -193,6 +206,10 @@ pub(crate) struct Workload {
     main_tables: [&'static [&'static str]; 3],
     last_id: u64,
     is_shared: bool,
+    /// Whether the workload includes scripts and blocking commands.
+    pub(crate) has_scripts: bool,
+    /// The variant of the next script that may use undeclared keys. Variant 0 never does.
+    variant: u64,
     /// The wall-clock time from which deadlines are drawn.
     pub(crate) now_ms: i64,
 }
@@ -213,7 +230,7 @@ impl Workload {
         });
         let first = rng.below(5) as usize;
         let main_tables = [0, 1, 3].map(|offset| COLLECTIONS[(first + offset) % 5]);
-        Self { rng, keys, main_tables, last_id: 0, is_shared: false, now_ms }
+        Self { rng, keys, main_tables, last_id: 0, is_shared: false, has_scripts: false, variant: 1, now_ms }
     }
 
     /// A command or a transaction.
@@ -232,6 +249,47 @@ impl Workload {
 
     /// A command that names all keys that it uses, and leaves the session as it is.
     pub(crate) fn keyed_command(&mut self) -> Command {
+        if self.has_scripts && self.rng.below(3) == 0 {
+            self.script(Self::keyed_call)
+        } else {
+            self.keyed_call()
+        }
+    }
+
+    /// Requests that load the next variants of the script. An unknown script gets all stores at once, so it is never rolled back.
+    pub(crate) fn script_loads(&self) -> Vec<Request> {
+        let variants = [0].into_iter().chain(self.variant..self.variant + 12).filter(|_| self.has_scripts);
+        variants.map(|variant| Request::Command(scripts::load(variant))).collect()
+    }
+
+    /// A script that declares all its keys, or only those of its first calls.
+    fn script(&mut self, draw_call: fn(&mut Self) -> Command) -> Command {
+        let mut calls: Vec<_> = (0..self.rng.between(1, 4)).map(|_| self.keyed_call()).collect();
+        let (declared, mut variant) = (calls.len(), 0);
+        if self.rng.below(2) == 0 {
+            calls.extend([draw_call(self), draw_call(self)]);
+            variant = self.variant;
+            self.variant += self.rng.below(4).min(1);
+        }
+        if self.rng.below(25) == 0 {
+            calls.push(Command::new(EXCEED_BUDGET));
+        }
+        let is_declared =
+            |key: &&String| calls[..declared].iter().any(|call| call.words().contains(&key.as_bytes()));
+        scripts::eval(variant, &self.keys.iter().flatten().filter(is_declared).collect::<Vec<_>>(), &calls)
+    }
+
+    fn any_call(&mut self) -> Command {
+        match self.rng.below(4) {
+            0 => self.draw_from(&[SHARED, SHARED, &["SELECT $database"]]),
+            _ => self.keyed_call(),
+        }
+    }
+
+    fn keyed_call(&mut self) -> Command {
+        if self.has_scripts && self.rng.below(4) == 0 {
+            return self.draw_from(&[BESIDE_SCRIPTS]);
+        }
         let any = self.pick(&COLLECTIONS);
         let [first, second, third] = self.main_tables;
         self.draw_from(&[
@@ -265,6 +323,7 @@ impl Workload {
         match self.rng.below(40) {
             0 => self.draw_from(&[&["SELECT 0", "SELECT $database"]]),
             1..=4 if self.is_shared => self.draw_from(&[SHARED]),
+            5..=9 if self.has_scripts => self.script(Self::any_call),
             _ => self.keyed_command(),
         }
     }

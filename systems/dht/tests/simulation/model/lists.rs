@@ -5,6 +5,14 @@ use crate::resp::{Bytes, Reply};
 
 pub(super) fn execute(database: &mut Database, words: &[&[u8]]) -> Outcome {
     match *words {
+        // A blocking command takes effect at one moment of its wait, as if it had been sent then.
+        [b"BLMOVE", source, destination, from, to, _] => {
+            execute(database, &[b"LMOVE", source, destination, from, to])
+        }
+        [b"BLPOP", key, _] => Ok(match execute(database, &[b"LPOP", key])? {
+            Reply::Nil => Reply::NilArray,
+            element => Reply::Array(vec![Reply::Bulk(Bytes::new(key)), element]),
+        }),
         [b"LMOVE", source, destination, from, to] => {
             let mut list = database.list(source)?;
             let Some(element) = pop(&mut list, from, 1).pop() else { return Ok(Reply::Nil) };

@@ -1,0 +1,63 @@
+//! The script that the workload sends, and its meaning.
+//!
+//! Its arguments are a list of commands, each preceded by the number of its words. It calls them in order and returns their replies. So the
+//! model needs no Lua interpreter, and every command of the workload can also be called by a script.
+
+use super::integer;
+use crate::resp::{Bytes, Command, Reply};
+
+/// Not a command of the server: it makes the script exceed its budget, so that it is rolled back and moved to a pool thread.
+pub(crate) const EXCEED_BUDGET: &str = "EXCEED-BUDGET";
+
+const BODY: &str = "
+    local replies, at = {}, 1
+    while ARGV[at] do
+        local last = at + ARGV[at]
+        if ARGV[at + 1] == 'EXCEED-BUDGET' then
+            local text = 'x'
+            for _ = 1, 17 do text = text .. text end
+            for _ = 1, 64 do redis.call('ECHO', text) end
+            replies[#replies + 1] = 0
+        else
+            replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, last))
+        end
+        at = last + 1
+    end
+    return replies";
+
+/// All variants have the same meaning, but the server learns about each separately whether it uses undeclared keys.
+fn body(variant: u64) -> Bytes {
+    Bytes::new(format!("{BODY} -- {variant}"))
+}
+
+pub(crate) fn load(variant: u64) -> Command {
+    Command(vec![Bytes::new("SCRIPT"), Bytes::new("LOAD"), body(variant)])
+}
+
+/// Returns the `EVAL` that declares `keys` and executes `calls`.
+pub(crate) fn eval(variant: u64, keys: &[&String], calls: &[Command]) -> Command {
+    let mut words = vec![Bytes::new("EVAL"), body(variant), Bytes::new(keys.len().to_string())];
+    words.extend(keys.iter().map(Bytes::new));
+    for call in calls {
+        words.push(Bytes::new(call.0.len().to_string()));
+        words.extend_from_slice(&call.0);
+    }
+    Command(words)
+}
+
+/// Returns the reply to an [`eval`], whose calls are passed to `execute`.
+pub(super) fn run(eval: &Command, mut execute: impl FnMut(&Command) -> Reply) -> Reply {
+    let mut rest = &eval.0[3 + integer(&eval.0[2]) as usize..];
+    let mut replies = Vec::new();
+    while let [length, tail @ ..] = rest {
+        let call;
+        (call, rest) = tail.split_at(integer(length) as usize);
+        let is_command = *call[0] != *EXCEED_BUDGET.as_bytes();
+        replies.push(match if is_command { execute(&Command(call.to_vec())) } else { Reply::Integer(0) } {
+            // Lua has only floating-point numbers.
+            Reply::Integer(number) => Reply::Integer(number as f64 as i64),
+            other => other,
+        });
+    }
+    Reply::Array(replies)
+}
