@@ -311,7 +311,7 @@ TABLE = [
     ),
     Allowed(["client|kill"], both_errors, "of several faults another one is told"),
     Allowed(
-        ["expire", "pexpire", "expireat", "pexpireat", "hgetex", "hsetex", "function|list"],
+        ["expire", "pexpire", "expireat", "pexpireat", "hgetex", "hsetex", "function|list", "function|load"],
         cut_short,
         "a word that an error shows is cut at 128 bytes",
     ),

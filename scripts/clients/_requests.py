@@ -8,6 +8,7 @@ equal, and whatever depends on the server alone is asked for in a way that the t
 import _bitmap_requests
 import _blocking_requests
 import _dump_requests
+import _function_requests
 import _geo_requests
 import _hyperloglog_requests
 import _pubsub_requests
@@ -34,6 +35,7 @@ MORE_FAMILIES = {
     "script": _script_requests.FAMILY,
     "sort": _sort_requests.FAMILY,
     "pubsub": _pubsub_requests.FAMILY,
+    "function": _function_requests.FAMILY,
     "dump": _dump_requests.FAMILY,
     "restore": _restore_requests.FAMILY,
 }

@@ -198,6 +198,7 @@ class Episode:
         """As new. The answers are not compared: the same commands are, among the others."""
         for words in (
             ["FLUSHALL"],
+            ["FUNCTION", "FLUSH"],
             ["CONFIG", "SET", "maxmemory", "0"],
             ["CONFIG", "SET", "maxmemory-policy", "noeviction"],
             ["HELLO", self.protocol],

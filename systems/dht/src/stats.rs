@@ -69,6 +69,7 @@ impl Stats {
         stats.expired += before.expired;
         stats.expired_fields += before.expired_fields;
         stats.evicted += before.evicted;
+        stats.evicted_scripts += before.evicted_scripts;
         stats.idle_closed += before.idle_closed;
         stats.overfull_closed += before.overfull_closed;
         stats.forwarded_to_core += before.forwarded_to_core;
@@ -87,7 +88,7 @@ impl Stats {
     /// Returns these counters combined with the store's. The caller adds the counters of the other components.
     pub(crate) fn report(
         &self,
-        StoreStats { databases, bytes, counters, tracking_keys, tracking_items }: StoreStats,
+        StoreStats { databases, bytes, counters, programs, tracking_keys, tracking_items }: StoreStats,
     ) -> CoreStats {
         let before = &self.before_reset;
         CoreStats {
@@ -103,6 +104,8 @@ impl Stats {
             expired: counters.expired - before.expired,
             expired_fields: counters.expired_fields - before.expired_fields,
             evicted: counters.evicted - before.evicted,
+            evicted_scripts: counters.evicted_scripts - before.evicted_scripts,
+            programs,
             ..self.counters.clone()
         }
     }

@@ -111,8 +111,7 @@ fn check_replay(server: &Program, commands: &str, summary: &str, keys: &[&str]) 
 fn snapshot_import_loads_every_type_and_reports_what_is_left_out() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    let expected = "imported 14 keys, and left out 1 function libraries, 2 keys of database 20 (ERR DB index is \
-                    out of range)";
+    let expected = "imported 14 keys, and left out 2 keys of database 20 (ERR DB index is out of range)";
     check_contains(&import(SNAPSHOT, &server, 5), expected);
     let mut connection = Connection::to(&server);
     assert_eq!(connection.ask("DBSIZE"), ":13");
@@ -127,21 +126,48 @@ fn snapshot_import_loads_every_type_and_reports_what_is_left_out() {
 fn directories_of_redis_8_and_valkey_9_import_as_those_servers_load_them() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    let of_redis = "2 arrays, 1 function libraries, 1 values of the module type vectorset";
-    for (name, left_out) in [("redis-8", of_redis), ("valkey-9", "1 function libraries")] {
+    let of_redis = ", and left out 2 arrays, 1 values of the module type vectorset";
+    for (name, left_out, status) in [("redis-8", of_redis, 5), ("valkey-9", "", 0)] {
         let directory = Path::new(FIXTURES).join(name);
         let expected = keys_of(&fs::read(directory.with_extension("resp")).expect("the fixture is readable"));
         assert!(expected.contains(&"0 renamed renewed PXAT 33333333333333".to_owned()));
         assert!(expected.contains(&"0 copied-hash a=1@33333333333333 b=2 c=3".to_owned()));
         for part in ["", "appendonly.aof.manifest", "appendonly.aof.2.incr.aof"] {
             assert_eq!(Connection::to(&server).ask("FLUSHALL"), "+OK");
-            let messages = import_path(&directory.join(part), &[], &server, 5);
-            check_contains(
-                &messages,
-                &format!("imported {} keys, and left out {left_out}\n", expected.len()),
-            );
+            let messages = import_path(&directory.join(part), &[], &server, status);
+            check_contains(&messages, &format!("imported {} keys{left_out}\n", expected.len()));
             assert_eq!(keys_of(&export(&server)), expected, "{name}/{part}");
         }
+    }
+}
+
+#[test]
+fn function_libraries_survive_every_kind_of_export_and_another_number_of_cores() {
+    let (scratch, other) = (scratch(), scratch());
+    let server = start(scratch.path(), &[]);
+    check_contains(
+        &import(
+            &fs::read(format!("{FIXTURES}/valkey-9/appendonly.aof.2.base.rdb"))
+                .expect("the fixture is readable"),
+            &server,
+            0,
+        ),
+        "loaded 1 function libraries",
+    );
+    let mut exports = vec![export(&server), run(PROGRAM, &["export", "--rdb", server.value("resp")]).stdout];
+    assert_eq!(Connection::to(&server).ask("SAVE"), "+OK");
+    drop(server);
+    let directory = scratch.path().to_str().expect("the path is UTF-8");
+    exports.extend([
+        run(PROGRAM, &["export", directory]).stdout,
+        run(PROGRAM, &["export", "--rdb", directory]).stdout,
+    ]);
+    assert_eq!(Connection::to(&start(scratch.path(), &["--cores", "0"])).ask("FCALL one 0"), ":1");
+    let target = start(other.path(), &[]);
+    for export in exports {
+        assert_eq!(Connection::to(&target).ask("FUNCTION FLUSH"), "+OK");
+        import(&export, &target, 0);
+        assert_eq!(Connection::to(&target).ask("FCALL one 0"), ":1");
     }
 }
 

@@ -109,10 +109,12 @@ impl Interpreter {
         if let Some(libraries) = &mut *self.libraries {
             libraries.compiled.remove(name);
             libraries.state.release_dropped();
-            if libraries.compiled.is_empty() {
-                *self.libraries = None;
-            }
         }
+    }
+
+    /// Closes the state of functions.
+    pub fn forget_libraries(&mut self) {
+        *self.libraries = None;
     }
 
     /// Runs a program, and appends its reply in RESP of `version`. A program that another interpreter has loaded is compiled first.

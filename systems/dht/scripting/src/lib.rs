@@ -30,4 +30,4 @@ mod tests;
 pub use host::{Host, Interrupt, TICK_INSTRUCTIONS};
 pub use interpreter::Interpreter;
 pub use program::{Failure, Flags, Function, Library, Program, Script, Sha, sha};
-pub use shebang::script_flags;
+pub use shebang::{library_name, script_flags};

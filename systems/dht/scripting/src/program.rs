@@ -22,7 +22,7 @@ pub struct Flags {
 
 impl Flags {
     /// Sets the flag called `name`. Returns `None` if there is no such flag.
-    pub(crate) fn set(&mut self, name: &[u8]) -> Option<()> {
+    pub fn set(&mut self, name: &[u8]) -> Option<()> {
         match name {
             b"no-writes" => self.no_writes = true,
             b"allow-oom" => self.allow_oom = true,
@@ -32,6 +32,18 @@ impl Flags {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Returns the names of the flags that are set, in the order of `FUNCTION LIST`.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        let all = [
+            (self.no_writes, "no-writes"),
+            (self.allow_oom, "allow-oom"),
+            (self.allow_stale, "allow-stale"),
+            (self.no_cluster, "no-cluster"),
+            (self.allow_cross_slot_keys, "allow-cross-slot-keys"),
+        ];
+        all.into_iter().filter_map(|(is_set, name)| is_set.then_some(name))
     }
 }
 

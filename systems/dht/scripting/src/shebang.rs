@@ -34,7 +34,7 @@ pub fn script_flags(body: &[u8]) -> Result<Flags, String> {
 }
 
 /// Returns the name of a library.
-pub(crate) fn library_name(code: &[u8]) -> Result<Box<str>, String> {
+pub fn library_name(code: &[u8]) -> Result<Box<str>, String> {
     if !code.starts_with(b"#!") {
         return Err("ERR Missing library metadata".into());
     }

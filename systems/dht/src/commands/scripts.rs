@@ -15,6 +15,7 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
     running("evalsha", MAY_REPLICATE, ProgramName::Sha, "Runs a cached Lua script."),
     running("evalsha_ro", READONLY, ProgramName::Sha, "Runs a cached Lua script that only reads."),
     container("script", "Manages Lua scripts."),
+    on_server("script|debug", 3, NOSCRIPT, debug, "Accepts only NO, because there is no debugger."),
     on_keys("script|exists", -3, NOSCRIPT, &[], exists, "Returns whether scripts are cached."),
     on_stores("script|flush", -2, NOSCRIPT | IRREVERSIBLE, Reach::Node, flush, "Removes all cached scripts."),
     on_server("script|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
@@ -25,6 +26,8 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
 
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "DEBUG NO",
+    "    Has no effect, because there is no debugger.",
     "EXISTS <sha1> [<sha1> ...]",
     "    Returns 1 for each script that is cached, and 0 for any other.",
     "FLUSH [ASYNC|SYNC]",
@@ -40,6 +43,14 @@ const HELP: &[&str] = &[
 /// Converts a digest that a client has sent, in either case.
 pub(crate) fn parse_sha(word: &[u8]) -> Option<Sha> {
     Sha::try_from(word).ok().map(|sha| sha.map(|digit| digit.to_ascii_lowercase()))
+}
+
+fn debug(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    match args.choice(1, &[("NO", false), ("YES", true), ("SYNC", true)]) {
+        Some(false) => Ok(ServerCommand::Ok),
+        Some(true) => Err("ERR the Lua debugger is not supported".into()),
+        None => Err("ERR Use SCRIPT DEBUG YES/SYNC/NO".into()),
+    }
 }
 
 fn exists(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

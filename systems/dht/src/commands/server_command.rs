@@ -26,6 +26,7 @@ pub(crate) enum ServerCommand<'r> {
     Client(ClientCommand<'r>),
     SetReplyMode(ReplyMode),
     Tracking(TrackingCommand),
+    FunctionStats,
     WhoAmI,
     Multi,
     Exec,

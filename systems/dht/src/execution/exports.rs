@@ -10,7 +10,7 @@ use crate::keyspace::export::{Backlog, Chunk, ExportId};
 use crate::keyspace::snapshot::{Output as _, Snapshot};
 use crate::keyspace::store::Store;
 use crate::message::{DhtContext, ExportRequest};
-use crate::rdb::write::{LargeKeyWriter, write_entry};
+use crate::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::{CoreId, Instant};
@@ -55,7 +55,8 @@ impl Engine {
             store.exports.push(Snapshot::new(Backlog::new(id, write_entry, backlog_max)));
         }
         let has_field_expiries = stores.iter().any(|store| store.has_field_expiries());
-        self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Began { has_field_expiries }));
+        let libraries = encode_libraries(&stores[0].programs.libraries);
+        self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Began { has_field_expiries, libraries }));
     }
 
     /// Queues a request for the next turn, so that clients are served between two steps.

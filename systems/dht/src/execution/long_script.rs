@@ -20,10 +20,11 @@ use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::stats::Stats;
-use crate::stats::core_stats::StoreStats;
+use crate::stats::core_stats::{ProgramStats, StoreStats};
 use crate::timer::Timer;
-use machine::{Instant, Parcel, Ticket, Work};
+use machine::{Instant, Parcel, Ticket, WallTime, Work};
 use std::sync::Arc;
+use wire::resp::Writer;
 
 #[derive(Debug, Default)]
 pub(super) struct LongScript {
@@ -33,6 +34,8 @@ pub(super) struct LongScript {
     began_at: Instant,
     /// Every core has this while a long script is running.
     control: Option<Arc<ScriptControl>>,
+    /// The time at which this core learned of the script.
+    announced_at: WallTime,
     is_busy: bool,
     is_shutting_down: bool,
 }
@@ -143,6 +146,7 @@ impl Engine {
                     control.end_at_shutdown();
                 }
                 script.control = Some(control);
+                script.announced_at = self.now;
             }
             LongScriptEvent::Busy => {
                 script.is_busy = true;
@@ -191,6 +195,38 @@ impl Engine {
             .as_ref()
             .ok_or("NOTBUSY No scripts in execution right now.")?
             .kill(is_function)
+    }
+
+    /// Executes FUNCTION STATS. It needs no lock, so that it also works while a function holds all stores.
+    pub(crate) fn write_function_stats(&self, writer: &mut Writer<'_>) -> Result {
+        let call = self.long_script.control.as_ref().and_then(|control| control.function_call().clone());
+        if call.is_none() {
+            self.check_busy()?;
+        }
+        writer.map(2);
+        writer.bulk(b"running_script");
+        if let Some(words) = call {
+            writer.map(3);
+            writer.bulk(b"name");
+            writer.bulk(&words[1]);
+            writer.bulk(b"command");
+            writer.array(words.len());
+            words.iter().for_each(|word| writer.bulk(word));
+            writer.bulk(b"duration_ms");
+            writer.integer((self.now.millis() - self.long_script.announced_at.millis()) as i64);
+        } else {
+            writer.null();
+        }
+        let programs = self.store().map_or(self.lent_stats.programs, ProgramStats::of);
+        writer.bulk(b"engines");
+        writer.map(1);
+        writer.bulk(b"LUA");
+        writer.map(2);
+        writer.bulk(b"libraries_count");
+        writer.integer(programs.libraries as i64);
+        writer.bulk(b"functions_count");
+        writer.integer(programs.functions as i64);
+        Ok(())
     }
 
     /// Ends and rolls back the running long script and all later ones, so that they do not delay the shutdown.

@@ -95,6 +95,8 @@ pub(crate) enum ExportPart {
     /// All cores have begun their copies.
     Began {
         has_field_expiries: bool,
+        /// The function libraries, in the RDB format.
+        libraries: Vec<u8>,
     },
     /// Too many exports are running.
     Refused,

@@ -1,8 +1,9 @@
 //! The state that a script on a pool thread shares with the cores, so that they can end it.
 
 use crate::protocol::errors::{Error, Result};
+use core::sync::atomic::AtomicU8;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Release};
-use core::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::{Mutex, MutexGuard};
 
 const READING: u8 = 0;
 const WRITING: u8 = 1;
@@ -10,17 +11,24 @@ const KILLED: u8 = 2;
 const OUT_OF_TIME: u8 = 3;
 const SHUTTING_DOWN: u8 = 4;
 
+type Words = Vec<Box<[u8]>>;
+
 #[derive(Debug, Default)]
 pub(crate) struct ScriptControl {
     state: AtomicU8,
-    is_function: AtomicBool,
+    function_call: Mutex<Option<Words>>,
 }
 
 impl ScriptControl {
-    /// Is called before each script, because one EXEC may contain several.
-    pub(super) fn begin(&self, is_function: bool) {
-        self.is_function.store(is_function, Release);
+    /// Is called before each script, because one EXEC may contain several. `function_call` has the words of an FCALL.
+    pub(super) fn begin(&self, function_call: Option<&[&[u8]]>) {
+        *self.function_call() = function_call.map(|words| words.iter().map(|word| (*word).into()).collect());
         let _ = self.state.fetch_update(AcqRel, Acquire, |state| (state == WRITING).then_some(READING));
+    }
+
+    /// The request that is running, if it calls a function.
+    pub(super) fn function_call(&self) -> MutexGuard<'_, Option<Words>> {
+        self.function_call.lock().expect("nothing panics under the lock")
     }
 
     /// Is called after a script has been ended. A kill applies to one script only.
@@ -49,7 +57,7 @@ impl ScriptControl {
     pub(super) fn kill(&self, is_function: bool) -> Result {
         const UNKILLABLE: &str = "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait \
             the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.";
-        if is_function != self.is_function.load(Acquire) && self.state.load(Acquire) != WRITING {
+        if is_function != self.function_call().is_some() && self.state.load(Acquire) != WRITING {
             return Err(self.busy());
         }
         match self.state.compare_exchange(READING, KILLED, AcqRel, Acquire) {
@@ -68,7 +76,7 @@ impl ScriptControl {
 
     /// The error that other clients get.
     pub(super) fn busy(&self) -> Error {
-        Error::new(if self.is_function.load(Acquire) {
+        Error::new(if self.function_call().is_some() {
             "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
         } else {
             "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."

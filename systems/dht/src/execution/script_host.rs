@@ -8,7 +8,7 @@ use crate::commands::args::Args;
 use crate::commands::request::Request;
 use crate::commands::row::*;
 use crate::commands::scripts::parse_sha;
-use crate::commands::server_command::ServerCommand;
+use crate::commands::server_command::{Query, ServerCommand};
 use crate::commands::stateless::{NOT_FROM_SCRIPT, write_stateless};
 use crate::commands::table;
 use crate::config::Limits;
@@ -18,7 +18,7 @@ use crate::keyspace::Keyspace;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyFormat};
-use crate::stats::Stats;
+use crate::stats::{Stats, info};
 use scripting::{Failure, Host, Interrupt, Library, Program, Script, TICK_INSTRUCTIONS};
 use std::sync::Arc;
 use wire::resp::Version;
@@ -114,7 +114,7 @@ impl Environment<'_> {
             self.admission.check(!flags.allow_oom)?;
         }
         if let Some(control) = self.control {
-            control.begin(name == ProgramName::Function);
+            control.begin((name == ProgramName::Function).then_some(request.words));
             keyspace.begin_undo();
         }
         let (keys, arguments) = args.words[3..].split_at(key_count);
@@ -286,6 +286,10 @@ impl ScriptHost<'_, '_, '_> {
                 ServerCommand::Select(database) => {
                     self.database = database;
                     reply.ok();
+                    Ok(())
+                }
+                ServerCommand::Query(Query::Info(sections)) => {
+                    reply.resp().verbatim(*b"txt", info::for_script(&sections)?.as_bytes());
                     Ok(())
                 }
                 other => write_stateless(&other, self.keyspace.now, reply),

@@ -4,6 +4,7 @@
 use super::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
+use crate::keyspace::effect::write_library;
 use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
@@ -65,9 +66,12 @@ impl Engine {
 
     /// Begins the copy in the stores of all cores, and marks this moment in the log.
     pub(super) fn begin_snapshot_on(&mut self, stores: &mut [Box<Store>], start: SnapshotStart) {
+        // All stores have the same libraries, so only the first one copies them.
+        let mut output = Effects::default();
+        stores[0].programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
         for store in stores {
             store.end_snapshot();
-            store.snapshot = Some(Box::new(Snapshot::new(Effects::default())));
+            store.snapshot = Some(Box::new(Snapshot::new(core::mem::take(&mut output))));
         }
         self.send_effects();
         self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::SnapshotPoint(start.number)));

@@ -29,6 +29,9 @@ pub(crate) fn apply(mut effects: &[u8], store: &mut Box<Store>) -> Option<()> {
                 table.free_some(usize::MAX);
             }
             Effect::Swap(one, other) => keyspace.swap(one, other),
+            Effect::AddLibrary(encoded) => keyspace.add_library(&effect::libraries::decode(encoded)?.into()),
+            Effect::RemoveLibrary(name) => _ = keyspace.remove_library(name),
+            Effect::FlushLibraries => keyspace.flush_libraries(),
             effect => key.map_or(Some(()), |key| apply_to_key(effect, key, &mut keyspace))?,
         }
     }
@@ -67,6 +70,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::OnSortedSet(effect) => keyspace.apply_to_sorted_set(key, effect)?,
         Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,
         Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
+        Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
     }
     Some(())
 }

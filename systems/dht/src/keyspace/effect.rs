@@ -4,6 +4,7 @@
 //! one byte for its kind, followed by its fields.
 
 mod encoding;
+pub(crate) mod libraries;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod streams;
@@ -13,6 +14,7 @@ use crate::values::hash::Field;
 use crate::values::list::End;
 use encoding::{Reader, write};
 use machine::WallTime;
+use scripting::Library;
 use sets::SetEffect;
 use sorted_sets::SortedSetEffect;
 use state::{Entry, Slot, SlotSet};
@@ -63,6 +65,11 @@ pub(crate) enum Effect<'a> {
         slots: &'a [u8; BITMAP_BYTES],
     },
     Swap(u8, u8),
+    /// Adds an [encoded](libraries::encode) function library, whose name is not in use.
+    AddLibrary(&'a [u8]),
+    /// Removes the function library of this name.
+    RemoveLibrary(&'a [u8]),
+    FlushLibraries,
 }
 
 // These numbers are stored on disk, so they never change.
@@ -81,6 +88,9 @@ const TRIM: u8 = 12;
 const SET_ELEMENT: u8 = 13;
 const INSERT_ELEMENT: u8 = 14;
 const REMOVE_EQUAL: u8 = 15;
+const ADD_LIBRARY: u8 = 64;
+const REMOVE_LIBRARY: u8 = 65;
+const FLUSH_LIBRARIES: u8 = 66;
 
 impl<'a> Effect<'a> {
     /// Always inlined, because most callers know the variant.
@@ -117,6 +127,9 @@ impl<'a> Effect<'a> {
             Self::OnStream(effect) => effect.write(into),
             Self::Flush { database, slots } => write(&[FLUSH, database], &[], &[slots], into),
             Self::Swap(one, other) => into.extend_from_slice(&[SWAP, one, other]),
+            Self::AddLibrary(encoded) => write(&[ADD_LIBRARY], &[], &[encoded], into),
+            Self::RemoveLibrary(name) => write(&[REMOVE_LIBRARY], &[], &[name], into),
+            Self::FlushLibraries => into.push(FLUSH_LIBRARIES),
         }
     }
 
@@ -149,6 +162,9 @@ impl<'a> Effect<'a> {
             REMOVE_EQUAL => Self::RemoveEqual(reader.end()?, reader.number()?, reader.bytes()?),
             FLUSH => Self::Flush { database: reader.database()?, slots: reader.bytes()?.try_into().ok()? },
             SWAP => Self::Swap(reader.database()?, reader.database()?),
+            ADD_LIBRARY => Self::AddLibrary(reader.bytes()?),
+            REMOVE_LIBRARY => Self::RemoveLibrary(reader.bytes()?),
+            FLUSH_LIBRARIES => Self::FlushLibraries,
             kind @ 16..=19 => Self::OnSet(SetEffect::read(kind, &mut reader)?),
             kind @ 20..=31 => Self::OnSortedSet(SortedSetEffect::read(kind, &mut reader)?),
             kind @ 32..=63 => Self::OnStream(StreamEffect::read(kind, &mut reader)?),
@@ -174,6 +190,11 @@ pub(crate) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
     if entry.expiry.is_some() {
         Effect::Expiry(entry.expiry).write(into);
     }
+}
+
+/// Writes the effect that adds a function library.
+pub(crate) fn write_library(library: &Library, into: &mut Vec<u8>) {
+    Effect::AddLibrary(&libraries::encode(library)).write(into);
 }
 
 pub(crate) fn bitmap(slots: &SlotSet) -> [u8; BITMAP_BYTES] {
@@ -214,6 +235,9 @@ mod tests {
             Effect::RemoveEqual(End::Back, 3, b"element"),
             Effect::Flush { database: 3, slots: &slots },
             Effect::Swap(1, 2),
+            Effect::AddLibrary(b"encoded"),
+            Effect::RemoveLibrary(b"name"),
+            Effect::FlushLibraries,
         ];
         for effect in effects {
             let mut bytes = Vec::new();

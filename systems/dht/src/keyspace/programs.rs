@@ -3,6 +3,7 @@
 //! Every store has the same programs, because a command that changes them borrows all stores. Each interpreter compiles a program when it
 //! first runs it.
 
+use crate::keyspace::libraries::Libraries;
 use scripting::{Flags, Interpreter, Library, Script, Sha};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +15,7 @@ pub(crate) struct Programs {
     pub(super) loaded: BTreeMap<Sha, Arc<Script>>,
     /// The scripts of EVAL, each with the time of its last use on this store, in microseconds.
     pub(super) evictable: BTreeMap<Sha, (Arc<Script>, u64)>,
-    /// The library and the index of each function, by the function's name in lower case.
-    pub(super) functions: BTreeMap<Box<[u8]>, (Arc<Library>, usize)>,
+    pub(crate) libraries: Libraries,
 }
 
 impl Programs {
@@ -39,7 +39,17 @@ impl Programs {
         self.loaded.contains_key(sha) || self.evictable.contains_key(sha)
     }
 
+    /// Returns the library of a function, and the function's index in it.
     pub(crate) fn function(&self, name: &[u8]) -> Option<(Arc<Library>, usize)> {
-        self.functions.get(&name.to_ascii_lowercase()[..]).cloned()
+        self.libraries.function(name).cloned()
+    }
+
+    pub(crate) fn script_count(&self) -> usize {
+        self.loaded.len() + self.evictable.len()
+    }
+
+    pub(crate) fn clear_libraries(&mut self) {
+        self.libraries = Libraries::default();
+        self.interpreter.forget_libraries();
     }
 }

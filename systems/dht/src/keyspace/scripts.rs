@@ -25,6 +25,7 @@ impl Keyspace<'_> {
     /// Adds a new script that may be evicted later. The keyspace must have the stores of all cores.
     pub(crate) fn cache_script(&mut self, script: &Arc<Script>) {
         let victim = (self.programs().evictable.len() >= EVICTABLE_MAX).then(|| self.least_recent_script());
+        self.stores[0].counters.evicted_scripts += u64::from(victim.is_some());
         for store in self.stores.iter_mut() {
             if let Some(sha) = &victim {
                 store.programs.evictable.remove(sha);

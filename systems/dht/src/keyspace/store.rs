@@ -32,6 +32,7 @@ pub(crate) struct Counters {
     pub(crate) expired: u64,
     pub(crate) expired_fields: u64,
     pub(crate) evicted: u64,
+    pub(crate) evicted_scripts: u64,
 }
 
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use crate::keyspace::databases::visit_slot;
 use crate::keyspace::store::Store;
 use crate::log::recovery::Recovery;
 use crate::rdb::write::file::FileWriter;
-use crate::rdb::write::write_entry;
+use crate::rdb::write::{encode_libraries, write_entry};
 use crate::values::ValueRef;
 use machine::{CoreId, Recovered, Seed, WallTime};
 pub(super) use rebuild::rebuild;
@@ -108,6 +108,11 @@ impl Restored {
         });
     }
 
+    /// Returns the code of each function library.
+    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
+        self.store.programs.libraries.iter().map(|library| &*library.code)
+    }
+
     /// Passes the bytes of an RDB file to `write`, with the keys that have not expired at `now`. Returns the number of keys.
     ///
     /// # Errors
@@ -118,7 +123,8 @@ impl Restored {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<u64, E> {
         let mut file = FileWriter::default();
-        write(&file.begin(self.store.has_field_expiries(), now))?;
+        let libraries = encode_libraries(&self.store.programs.libraries);
+        write(&file.begin(self.store.has_field_expiries(), &libraries, now))?;
         let mut keys = Ok(0);
         let mut bytes = Vec::new();
         self.each_entry(|database, entry| {

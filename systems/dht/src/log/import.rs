@@ -12,7 +12,7 @@ mod stream_deletion;
 
 pub use crate::rdb::read::file::{RdbKey, RdbReader, RdbRecord};
 pub use crate::rdb::read::input::ReadError;
-pub use loaded::{Loaded, LoadedKey, SnapshotWriter};
+pub use loaded::{Loaded, LoadedKey, LoadedLibrary, SnapshotWriter};
 pub use logged_commands::Failure;
 
 use crate::commands::args::Args;
@@ -107,6 +107,12 @@ impl Loader {
         store(&mut keyspace, located, &key.value, expiry);
     }
 
+    /// Returns the function libraries that the commands have loaded.
+    #[must_use]
+    pub fn libraries(&self) -> Vec<LoadedLibrary> {
+        self.stores[&0].programs.libraries.iter().cloned().map(LoadedLibrary).collect()
+    }
+
     /// Whether the selected database has a key.
     pub fn contains(&mut self, name: &[u8]) -> bool {
         let mut keyspace = self.keyspace();
@@ -154,6 +160,13 @@ impl Loader {
                 Some(index) => self.with_other_database(command, words, index + 1, false)?,
                 None => self.call(command, words)?,
             },
+            _ if command.name.starts_with("function|") => {
+                // The libraries are kept in the store of database 0.
+                let selected = core::mem::take(&mut self.selected);
+                let result = self.call(command, words);
+                self.selected = selected;
+                result?;
+            }
             "restore" => {
                 self.call(command, words).or_else(|failure| self.restore_unsupported(words).ok_or(failure))?
             }

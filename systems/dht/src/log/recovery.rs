@@ -53,6 +53,7 @@ impl Recovery {
                 self.summary =
                     Summary { last_snapshot: number, snapshot_bytes: 0, log_bytes: 0, ..self.summary };
                 store.databases.numbers().for_each(|database| store.flush(database));
+                store.programs.clear_libraries();
             }
             None => self.summary.unreadable += 1,
         }

@@ -48,6 +48,8 @@ pub(crate) mod opcode {
     pub(crate) const KEY_METADATA_OR_SLOT_IMPORT: u8 = 0xf3;
     pub(crate) const SLOT_INFO: u8 = 0xf4;
     pub(crate) const FUNCTION: u8 = 0xf5;
+    /// Only the release candidates of Redis 7.0 wrote this.
+    pub(crate) const FUNCTION_RC: u8 = 0xf6;
     pub(crate) const MODULE_AUX: u8 = 0xf7;
     pub(crate) const IDLE_TIME: u8 = 0xf8;
     pub(crate) const FREQUENCY: u8 = 0xf9;

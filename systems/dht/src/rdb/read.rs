@@ -17,6 +17,7 @@ pub(crate) mod value;
 
 use crate::rdb::format::{crc64, opcode};
 use input::{Dialect, Input, ReadError, invalid};
+use std::borrow::Cow;
 use value::Decoded;
 
 /// A DUMP payload whose version and checksum have been verified.
@@ -48,5 +49,21 @@ impl<'a> Payload<'a> {
             return invalid("the payload is not exactly one value");
         }
         Ok(value)
+    }
+
+    /// Decodes a payload of FUNCTION DUMP into the code of its libraries. The error is the text of the reply.
+    pub(crate) fn decode_libraries(self, expansion_max: usize) -> Result<Vec<Cow<'a, [u8]>>, &'static str> {
+        let mut input = Input { bytes: self.body, expansion_max };
+        let mut libraries = Vec::new();
+        while let Ok(kind) = input.byte() {
+            match kind {
+                opcode::FUNCTION => {
+                    libraries.push(input.string().map_err(|_| "ERR Failed loading library payload")?)
+                }
+                opcode::FUNCTION_RC => return Err("ERR Pre-GA function format not supported"),
+                _ => return Err("ERR given type is not a function"),
+            }
+        }
+        Ok(libraries)
     }
 }

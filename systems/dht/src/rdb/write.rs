@@ -9,6 +9,7 @@ mod listpack;
 mod stream;
 
 use crate::keyspace::export::LargeKey;
+use crate::keyspace::libraries::Libraries;
 use crate::rdb::format::{crc64, opcode, value_type};
 use crate::values::ValueRef;
 use crate::values::element::Element;
@@ -31,6 +32,27 @@ pub(crate) fn dump(value: ValueRef<'_>) -> Vec<u8> {
     let (kind, version) = encoding_of(value);
     let mut payload = vec![kind];
     write_at_once(&mut payload, async |encoder| write_value(value, encoder).await);
+    with_footer(payload, version)
+}
+
+/// Returns the payload of FUNCTION DUMP. The version that added the counters of streams also added functions.
+pub(crate) fn dump_libraries(libraries: &Libraries) -> Vec<u8> {
+    with_footer(encode_libraries(libraries), STREAM_VERSION)
+}
+
+/// Returns the records of function libraries, which are the same in a payload and in a file.
+pub(crate) fn encode_libraries(libraries: &Libraries) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write_at_once(&mut bytes, async |encoder| {
+        for library in libraries.iter() {
+            encoder.raw(&[opcode::FUNCTION]);
+            encoder.string(&library.code).await;
+        }
+    });
+    bytes
+}
+
+fn with_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     payload.extend(version.to_le_bytes());
     payload.extend(crc64(0, &payload).to_le_bytes());
     payload

@@ -101,9 +101,13 @@ impl Dht {
                 return self.clients.reply_late(reply_to, |_| Err(TOO_MANY), cx);
             }
             ExportPart::Overflowed => return self.abort_export(index, Some(OVERFLOWED), cx),
-            ExportPart::Began { has_field_expiries } => {
+            ExportPart::Began { has_field_expiries, libraries } => {
                 parts.push(format!("$EOF:{}\r\n", export.end_mark).into_bytes());
-                parts.push(export.file.begin(has_field_expiries && !export.cores.is_empty(), cx.wall_time()));
+                parts.push(export.file.begin(
+                    has_field_expiries && !export.cores.is_empty(),
+                    &libraries,
+                    cx.wall_time(),
+                ));
             }
             ExportPart::Keys { chunks, remaining } => {
                 for Chunk { database, bytes } in chunks {

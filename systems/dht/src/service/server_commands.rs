@@ -128,6 +128,12 @@ impl Dht {
             }
             ServerCommand::KillScript { is_function } => self.engine.kill_script(is_function)?,
             ServerCommand::Tracking(command) => return self.execute_tracking_command(session, command),
+            ServerCommand::FunctionStats => {
+                let _ = self
+                    .clients
+                    .try_reply(session, |reply| self.engine.write_function_stats(&mut reply.resp()));
+                return Ok(());
+            }
             ServerCommand::Role => return self.reply_resp(session, write_role),
             ServerCommand::LastSave => {
                 let second = self.snapshots.info.last_second as i64;

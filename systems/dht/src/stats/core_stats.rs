@@ -59,6 +59,8 @@ pub struct CoreStats {
     /// The memory used by connections and their waiting replies, in bytes.
     pub client_bytes: u64,
     pub evicted: u64,
+    pub evicted_scripts: u64,
+    pub programs: ProgramStats,
     /// Clients closed because they were idle.
     pub idle_closed: u64,
     /// Clients closed because they did not read their replies.
@@ -101,6 +103,30 @@ pub struct CoreStats {
     pub errors: Vec<(String, u64)>,
 }
 
+/// The scripts and functions of a core. The three counts are the same on all cores.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProgramStats {
+    pub scripts: u64,
+    pub libraries: u64,
+    pub functions: u64,
+    /// The memory of the two Lua states, in bytes.
+    pub script_vm_bytes: u64,
+    pub function_vm_bytes: u64,
+}
+
+impl ProgramStats {
+    pub(crate) fn of(Store { programs, .. }: &Store) -> Self {
+        let (script_vm_bytes, function_vm_bytes) = programs.interpreter.memory();
+        Self {
+            scripts: programs.script_count() as u64,
+            libraries: programs.libraries.iter().len() as u64,
+            functions: programs.libraries.function_count() as u64,
+            script_vm_bytes: script_vm_bytes as u64,
+            function_vm_bytes: function_vm_bytes as u64,
+        }
+    }
+}
+
 /// The part of the statistics that a store keeps. Its counters are never reset.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreStats {
@@ -109,6 +135,7 @@ pub(crate) struct StoreStats {
     pub(super) counters: Counters,
     pub(super) tracking_keys: u64,
     pub(super) tracking_items: u64,
+    pub(crate) programs: ProgramStats,
 }
 
 impl StoreStats {
@@ -121,6 +148,7 @@ impl StoreStats {
             counters: store.counters,
             tracking_keys: store.tracked.len() as u64,
             tracking_items: store.tracked.items() as u64,
+            programs: ProgramStats::of(store),
         }
     }
 }

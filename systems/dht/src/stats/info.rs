@@ -91,13 +91,36 @@ pub(crate) fn text(sections: &InfoSections, info: &ServerInfo, mut cores: Vec<Co
     text
 }
 
+/// Returns the text of INFO in a script. A script cannot wait for the other cores, so it gets only the fields that never change.
+pub(crate) fn for_script(sections: &InfoSections) -> Result<String, &'static str> {
+    if let InfoSections::Named(names) = sections
+        && !names.iter().all(|name| matches!(name.as_str(), "server" | "replication" | "default"))
+    {
+        return Err("ERR a script can read only the sections server and replication of INFO");
+    }
+    let mut text = String::new();
+    if sections.has("server", true) {
+        text.push_str("# Server\r\n");
+        versions(&mut text);
+    }
+    if sections.has("replication", true) {
+        text.push_str(if text.is_empty() { "# Replication\r\n" } else { "\r\n# Replication\r\n" });
+        replication(&mut text, &ServerInfo::default(), &[]);
+    }
+    Ok(text)
+}
+
 fn sum(cores: &[CoreStats], of: fn(&CoreStats) -> u64) -> u64 {
     cores.iter().map(of).sum()
 }
 
-fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
+fn versions(text: &mut String) {
     line(text, "redis_version", REDIS_VERSION);
     line(text, "ringwise_version", env!("CARGO_PKG_VERSION"));
+}
+
+fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
+    versions(text);
     line(text, "redis_mode", if info.is_cluster { "cluster" } else { "standalone" });
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", info.pid);
@@ -136,12 +159,28 @@ fn memory_lines(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "used_memory_peak_human", human(peak));
     line(text, "used_memory_dataset", dataset);
     line(text, "mem_clients_normal", held);
+    program_lines(text, cores);
     let memory_max = info.limits.memory_max;
     line(text, "maxmemory", memory_max);
     line(text, "maxmemory_human", human(memory_max));
     line(text, "maxmemory_per_core", memory_max / u64::from(info.cores.max(1)));
     line(text, "maxmemory_policy", info.limits.policy.name());
     line(text, "mem_allocator", "mimalloc");
+}
+
+fn program_lines(text: &mut String, cores: &[CoreStats]) {
+    let scripts = sum(cores, |stats| stats.programs.script_vm_bytes);
+    let functions = sum(cores, |stats| stats.programs.function_vm_bytes);
+    let counts = cores.first().map(|stats| stats.programs).unwrap_or_default();
+    line(text, "used_memory_lua", scripts);
+    line(text, "used_memory_vm_eval", scripts);
+    line(text, "used_memory_lua_human", human(scripts));
+    line(text, "number_of_cached_scripts", counts.scripts);
+    line(text, "number_of_functions", counts.functions);
+    line(text, "number_of_libraries", counts.libraries);
+    line(text, "used_memory_vm_functions", functions);
+    line(text, "used_memory_vm_total", scripts + functions);
+    line(text, "used_memory_vm_total_human", human(scripts + functions));
 }
 
 fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
@@ -201,6 +240,7 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "expired_subkeys", sum(cores, |stats| stats.expired_fields));
     line(text, "evicted_keys", sum(cores, |stats| stats.evicted));
     line(text, "evicted_clients", 0);
+    line(text, "evicted_scripts", sum(cores, |stats| stats.evicted_scripts));
     line(text, "client_query_buffer_limit_disconnections", 0);
     line(text, "client_output_buffer_limit_disconnections", sum(cores, |stats| stats.overfull_closed));
     line(text, "keyspace_hits", sum(cores, |stats| stats.hits));

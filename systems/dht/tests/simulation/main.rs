@@ -8,6 +8,7 @@ mod crashes;
 mod dump;
 mod durability;
 mod eviction;
+mod functions;
 mod history;
 mod limits;
 mod long_replies;

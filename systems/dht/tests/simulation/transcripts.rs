@@ -27,7 +27,7 @@ macro_rules! transcripts {
         }
     )*};
 }
-transcripts!(blocking scripts pause);
+transcripts!(blocking scripts functions pause);
 transcripts!(sets sorted_sets streams bitmaps hyperloglog geo sort pubsub);
 transcripts!(strings hashes field_expiry lists keys parts expiry connection cluster server databases transactions frames watch);
 transcripts!(notifications tracking);

@@ -6,7 +6,9 @@ use crate::log::record::{self, RecordWriter};
 use crate::rdb::write::dump;
 use crate::values::ValueRef;
 use machine::WallTime;
+use scripting::Library;
 use state::{Entry, Slot};
+use std::sync::Arc;
 
 /// Once a part of a snapshot has this many bytes, it ends after the current key.
 const PART_BYTES: usize = 1024 * 1024;
@@ -97,6 +99,24 @@ impl LoadedKey<'_> {
     }
 }
 
+/// A library of functions.
+#[derive(Clone, Debug)]
+pub struct LoadedLibrary(pub(super) Arc<Library>);
+
+impl LoadedLibrary {
+    /// The name of the library.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        self.0.name.as_bytes()
+    }
+
+    /// The argument for FUNCTION LOAD.
+    #[must_use]
+    pub fn code(&self) -> &[u8] {
+        &self.0.code
+    }
+}
+
 /// Encodes keys as the parts of a snapshot of dht.
 #[derive(Debug, Default)]
 pub struct SnapshotWriter {
@@ -115,6 +135,11 @@ impl SnapshotWriter {
         if self.effects.len() >= PART_BYTES {
             self.flush(write);
         }
+    }
+
+    /// Adds a library to the current part.
+    pub fn add_library(&mut self, library: &LoadedLibrary) {
+        effect::write_library(&library.0, &mut self.effects);
     }
 
     /// Passes the remaining parts to `write`.

@@ -18,8 +18,8 @@ pub(crate) struct FileWriter {
 }
 
 impl FileWriter {
-    /// Returns the first bytes of the file.
-    pub(crate) fn begin(&mut self, has_field_expiries: bool, now: WallTime) -> Vec<u8> {
+    /// Returns the first bytes of the file, which end with the [encoded](super::encode_libraries) `libraries`.
+    pub(crate) fn begin(&mut self, has_field_expiries: bool, libraries: &[u8], now: WallTime) -> Vec<u8> {
         let version = if has_field_expiries { FIELD_EXPIRY_VERSION } else { STREAM_VERSION };
         let mut header = format!("REDIS{version:04}").into_bytes();
         write_at_once(&mut header, async |encoder| {
@@ -30,6 +30,7 @@ impl FileWriter {
                 encoder.string(value.as_bytes()).await;
             }
         });
+        header.extend_from_slice(libraries);
         self.checksum = crc64(0, &header);
         header
     }

@@ -119,6 +119,7 @@ fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
 /// Writes the keys that have not expired. The expiry of a collection is known only from the last of the requests that recreate
 /// it, so all requests for a key are buffered before any is written.
 fn write_restored(restored: &Restored, output: &mut Output<impl Write>) -> Result<(), ExitError> {
+    restored.libraries().try_for_each(|code| output.library(code))?;
     let now_ms = now().millis() as i64;
     let (mut database, mut commands) = (0, Vec::new());
     let mut finish_key = |database: u8, commands: &[u8]| {

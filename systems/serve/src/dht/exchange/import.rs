@@ -67,6 +67,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
         return Ok(());
     }
     let mut target = Target::new(connect()?, report)?;
-    let sent = source.each_key(|key| target.add(key));
+    let sent = source.libraries().iter().try_for_each(|library| target.add_library(library));
+    let sent = sent.and_then(|()| source.each_key(|key| target.add(key)));
     target.finish(sent)
 }

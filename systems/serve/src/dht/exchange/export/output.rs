@@ -32,6 +32,14 @@ impl<W: Write> Output<W> {
         self.write(&select).and_then(|()| self.write(commands)).map_err(unwritable)
     }
 
+    /// Writes the command that loads a function library.
+    pub(super) fn library(&mut self, code: &[u8]) -> Result<(), ExitError> {
+        let mut command = Vec::new();
+        write_request(&mut command, &[b"FUNCTION", b"LOAD", b"REPLACE", code]);
+        self.checksum = crc64(self.checksum, &command);
+        self.write(&command).map_err(unwritable)
+    }
+
     /// Marks the export as complete, and returns its number of keys.
     pub(super) fn finish(mut self, left_out: u64) -> Result<u64, ExitError> {
         let marker = Marker::End { left_out, checksum: self.checksum }.to_command();

@@ -3,7 +3,7 @@
 
 use super::key_reader::{KeyReader, Progress};
 use super::output::Output;
-use super::source::{Source, describe, scan_page};
+use super::source::{Replied, Source, array, describe, scan_page};
 use crate::dht::exchange::connection::{Connection, error_text};
 use dht::export::Reply;
 use reactor::ExitError;
@@ -37,6 +37,12 @@ pub(super) fn connect(address: &str, auth_file: Option<&Path>) -> Result<Connect
 
 pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) -> Result<LeftOut, ExitError> {
     let databases = server.call(&[b"INFO", b"keyspace"], databases)??;
+    match server.call(&[b"FUNCTION", b"LIST", b"WITHCODE"], |reply| array(reply, library_code))? {
+        Ok(libraries) => libraries.iter().try_for_each(|code| output.library(code))?,
+        // Redis has functions since version 7.
+        Err(error) if error.starts_with("ERR unknown command") => {}
+        Err(error) => eprintln!("the export has no function libraries, because they cannot be read: {error}"),
+    }
     let mut export =
         Export { source: Source::new(server)?, output, database: 0, left_out: LeftOut::default() };
     databases.into_iter().try_for_each(|database| export.read_database(database))?;
@@ -122,6 +128,15 @@ fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
     let text = String::from_utf8_lossy(text);
     let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
     Ok(text.lines().filter_map(number).collect())
+}
+
+/// Returns the code from the description of a library in the reply to FUNCTION LIST WITHCODE.
+fn library_code(library: Reply<'_>) -> Replied<Vec<u8>> {
+    let Reply::Array(fields) = library else { return Err(describe(library)) };
+    match fields.iter().skip_while(|field| !matches!(field, Reply::Bulk(b"library_code"))).nth(1) {
+        Some(Reply::Bulk(code)) => Ok(code.to_vec()),
+        _ => Err(describe(library)),
+    }
 }
 
 fn is_cluster_node(info: Reply<'_>) -> bool {

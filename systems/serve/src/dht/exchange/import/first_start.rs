@@ -71,6 +71,7 @@ impl<'a> RedisFiles<'a> {
             self.is("aof-load-truncated", "no").then_some("`aof-load-truncated yes` loads the complete part");
         let source = Source::verify(self.open(path)?, truncation_hint, &mut report)?;
         let mut writer = SnapshotWriter::default();
+        source.libraries().iter().for_each(|library| writer.add_library(library));
         let mut written = Ok(());
         source.each_key(|loaded| {
             match report.count_if_missing(loaded) {

@@ -27,7 +27,7 @@ pub(super) enum Record<'a> {
         position: u64,
         role: Role,
     },
-    /// A library of functions, by its name.
+    /// The code of a library of functions.
     Library(Vec<u8>),
     /// A notice for the user. It does not make the import fail.
     Note(String),
@@ -134,7 +134,7 @@ impl State {
         Some(match record {
             RdbRecord::Select(database) => Record::Select(database),
             RdbRecord::Key(key) => Record::Key(key),
-            RdbRecord::Library(code) => Record::Library(library_name(&code)),
+            RdbRecord::Library(code) => Record::Library(code.into_owned()),
             RdbRecord::ModuleData => Record::Note(
                 "data that modules store beside the keys, such as search indexes, is not imported".to_owned(),
             ),
@@ -168,6 +168,10 @@ impl State {
                     || invalid("SELECT has an invalid database number"),
                     |number| Ok(Some(Record::Select(number))),
                 );
+            }
+            (Self::Export { collection, .. }, [b"LOAD", b"REPLACE", code]) if is("FUNCTION") => {
+                *collection = None;
+                return Ok(Some(Record::Library(code.to_vec())));
             }
             (Self::Export { collection, .. }, [key, ..]) if is("SET") || is("DEL") => {
                 *collection = is("DEL").then(|| (position, key.to_vec()));
@@ -233,12 +237,6 @@ impl State {
         };
         Stop { error: ExitError::unreadable(sentence), complete_length }
     }
-}
-
-/// Returns the name of a function library from the first line of its code, such as `#!lua name=mine`.
-pub(super) fn library_name(code: &[u8]) -> Vec<u8> {
-    let name = code.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
-    name.unwrap_or_default().to_vec()
 }
 
 #[cfg(test)]

@@ -2,24 +2,21 @@
 //!
 //! The engine of dht executes the commands. An unknown command could have changed any key, so it fails the whole import.
 
-use super::reader::{Record, Role, library_name};
+use super::reader::{Record, Role};
 use super::report::{Report, shorten};
 use dht::import::{Failure, Loader};
 use machine::WallTime;
 use reactor::ExitError;
-use std::collections::BTreeSet;
 
 pub(super) struct Replay {
     loader: Loader,
-    /// The names of the function libraries.
-    libraries: BTreeSet<Vec<u8>>,
     /// The first argument of the previous command, which is usually its key.
     previous_key: Vec<u8>,
 }
 
 impl Replay {
     pub(super) fn new(now: WallTime) -> Self {
-        Self { loader: Loader::new(now), libraries: BTreeSet::new(), previous_key: Vec::new() }
+        Self { loader: Loader::new(now), previous_key: Vec::new() }
     }
 
     /// Applies a record of the file `name`.
@@ -34,7 +31,7 @@ impl Replay {
                 self.loader.select(database).map_err(|failure| unsupported("SELECT", &failure))?
             }
             Record::Key(key) => self.loader.insert(&key),
-            Record::Library(name) => _ = self.libraries.insert(name),
+            Record::Library(code) => load_library(&mut self.loader, &code, report),
             Record::Note(_) => {}
             Record::Command { words, position, role } => {
                 let place = || {
@@ -55,9 +52,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Reports the function libraries that still exist as not imported, and returns the loader that holds the keys.
-    pub(super) fn finish(self, report: &mut Report) -> Loader {
-        self.libraries.iter().for_each(|name| report.leave_out(name, "function libraries"));
+    /// Returns the loader that holds the keys and libraries.
+    pub(super) fn finish(self) -> Loader {
         self.loader
     }
 
@@ -67,11 +63,10 @@ impl Replay {
         };
         if is(0, "FUNCTION") {
             match words {
-                [_, _, .., code] if is(1, "LOAD") => _ = self.libraries.insert(library_name(code)),
-                [_, _, library] if is(1, "DELETE") => _ = self.libraries.remove(*library),
-                _ if is(1, "FLUSH") => self.libraries.clear(),
-                _ if is(1, "RESTORE") => _ = self.libraries.insert(b"(restored)".to_vec()),
-                _ => return Err(Failure::Unsupported("the subcommand is unknown".to_owned())),
+                [_, _, .., code] if is(1, "LOAD") => load_library(&mut self.loader, code, report),
+                // A library that was left out cannot be deleted, and has already been reported.
+                [_, _, _] if is(1, "DELETE") => _ = self.loader.execute(words),
+                _ => self.loader.execute(words)?,
             }
             return Ok(());
         }
@@ -89,6 +84,16 @@ impl Replay {
             (*key).clone_into(&mut self.previous_key);
         }
         self.loader.execute(words)
+    }
+}
+
+/// Adds or replaces a function library. If dht cannot load it, it is reported as left out.
+pub(super) fn load_library(loader: &mut Loader, code: &[u8], report: &mut Report) {
+    if let Err(Failure::Rejected(reason) | Failure::Unsupported(reason)) =
+        loader.execute(&[b"FUNCTION", b"LOAD", b"REPLACE", code])
+    {
+        let name = code.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
+        report.leave_out(name.unwrap_or_default(), &format!("function libraries ({reason})"));
     }
 }
 

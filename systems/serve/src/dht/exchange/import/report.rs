@@ -14,6 +14,8 @@ const KEY_SHOWN_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) imported: u64,
+    /// The function libraries that were imported.
+    pub(super) libraries: u64,
     expired: u64,
     /// The keys that the server evicted during the import.
     pub(super) evicted: u64,
@@ -92,6 +94,9 @@ impl Report {
 
     /// Prints the summary if everything was imported, and otherwise returns it as the error.
     pub(super) fn finish(&self) -> Result<(), ExitError> {
+        if self.libraries > 0 {
+            eprintln!("loaded {} function libraries", self.libraries);
+        }
         if self.expired > 0 {
             eprintln!("skipped {} keys that have expired", self.expired);
         }

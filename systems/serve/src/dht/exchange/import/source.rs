@@ -2,16 +2,16 @@
 
 use super::input::InputFile;
 use super::reader::{self, Record, Role, Stop};
-use super::replay::{Replay, unsupported};
+use super::replay::{Replay, load_library, unsupported};
 use super::report::Report;
 use crate::dht::exchange::connection::now;
-use dht::import::{Loaded, Loader};
+use dht::import::{Loaded, LoadedLibrary, Loader};
 use reactor::ExitError;
 
 /// Input that has been verified.
 pub(super) enum Source {
     /// Snapshots and exports. They describe one key after another, so only one key is in memory at a time.
-    Files(Vec<InputFile>),
+    Files(Vec<InputFile>, Vec<LoadedLibrary>),
     /// The keys that result from replaying any other input, such as an append-only file.
     Replayed(Box<Loader>),
 }
@@ -47,13 +47,21 @@ impl Source {
                 reader::read(file, |record| replay.apply(record, &file.name, report))
                     .map_err(|stop| stop.error)?;
             }
-            return Ok(Self::Replayed(Box::new(replay.finish(report))));
+            return Ok(Self::Replayed(Box::new(replay.finish())));
         }
         if contents.has_export {
             stream(&files, |_| Ok(()))?;
         }
-        contents.libraries.iter().for_each(|name| report.leave_out(name, "function libraries"));
-        Ok(Self::Files(files))
+        let mut loader = Loader::new(now());
+        contents.libraries.iter().for_each(|code| load_library(&mut loader, code, report));
+        Ok(Self::Files(files, loader.libraries()))
+    }
+
+    pub(super) fn libraries(&self) -> Vec<LoadedLibrary> {
+        match self {
+            Self::Files(_, libraries) => libraries.clone(),
+            Self::Replayed(loader) => loader.libraries(),
+        }
     }
 
     pub(super) fn each_key(
@@ -61,7 +69,7 @@ impl Source {
         visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
     ) -> Result<(), ExitError> {
         match self {
-            Self::Files(files) => stream(&files, visit),
+            Self::Files(files, _) => stream(&files, visit),
             Self::Replayed(loader) => loader.take_all(visit),
         }
     }
@@ -72,6 +80,7 @@ impl Source {
 struct Contents {
     has_logged_commands: bool,
     has_export: bool,
+    /// The code of each function library.
     libraries: Vec<Vec<u8>>,
 }
 
@@ -90,7 +99,7 @@ impl Contents {
                     }
                 }
                 Record::Command { .. } => self.has_export = true,
-                Record::Library(name) => self.libraries.push(name),
+                Record::Library(code) => self.libraries.push(code),
                 Record::Note(note) => report.note(note),
                 Record::Select(_) | Record::Key(_) => {}
             }

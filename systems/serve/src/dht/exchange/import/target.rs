@@ -9,7 +9,7 @@
 use super::report::{Report, shorten};
 use crate::dht::exchange::connection::{Connection, error_text};
 use dht::export::{Reply, write_request};
-use dht::import::{Loaded, LoadedKey};
+use dht::import::{Loaded, LoadedKey, LoadedLibrary};
 use reactor::ExitError;
 
 /// The replies are read when this many are outstanding.
@@ -54,6 +54,19 @@ impl Target {
             pending: Vec::new(),
             pending_replies: 0,
         })
+    }
+
+    /// Adds or replaces a function library. This must precede the first key, because it does not wait for outstanding replies.
+    pub(super) fn add_library(&mut self, library: &LoadedLibrary) -> Result<(), ExitError> {
+        if library.code().len() as u64 > self.length_max {
+            self.report.leave_out(library.name(), "function libraries that are too long");
+            return Ok(());
+        }
+        match self.server.call(&[b"FUNCTION", b"LOAD", b"REPLACE", library.code()], error_text)? {
+            Some(error) => self.report.refuse(shorten(library.name()), &error),
+            None => self.report.libraries += 1,
+        }
+        Ok(())
     }
 
     pub(super) fn add(&mut self, loaded: Loaded<'_>) -> Result<(), ExitError> {
