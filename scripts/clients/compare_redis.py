@@ -156,7 +156,9 @@ class Episode:
         """Returns random requests that have exactly one reply, also inside a transaction."""
         chosen = [self.command() for _ in range(self.random.randint(0, most))]
         # The dht runs HELLO after the data commands of its transaction, so their replies keep the old protocol.
-        return [each for one in chosen if one.how == "one" and one.name != "hello" for each in with_context(one)]
+        # FUNCTION STATS also runs late, so it would count libraries that the transaction loads after it.
+        late = ("hello", "function|stats")
+        return [each for one in chosen if one.how == "one" and one.name not in late for each in with_context(one)]
 
     def transaction(self):
         """Returns a transaction. Commands between WATCH and MULTI may change a watched key."""

@@ -77,6 +77,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) has_other_nodes: bool,
     /// Whether the keys of other cores are copies, whose changes are discarded.
     pub(crate) has_copies: bool,
+    /// Whether a script has called the command.
+    pub(crate) is_in_script: bool,
 }
 
 /// A key with its location in the table. The key need not exist.
@@ -112,6 +114,7 @@ impl<'a> Keyspace<'a> {
             scan_end: 0,
             has_other_nodes: false,
             has_copies: false,
+            is_in_script: false,
         }
     }
 

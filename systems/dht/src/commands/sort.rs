@@ -83,9 +83,10 @@ impl Strings {
 fn sort(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, may_store: bool) -> Result {
     let mut options =
         Options::parse(args, may_store, keyspace.has_other_nodes.then(|| Slot::of(args.at(1))))?;
+    let must_be_deterministic = options.destination.is_some() || keyspace.is_in_script;
     let value = keyspace.read(args.key(1, keyspace));
-    if options.keeps_order && options.destination.is_some() && matches!(value, Some(ValueRef::Set(_))) {
-        // A set has no order, but a stored result must be deterministic.
+    if options.keeps_order && must_be_deterministic && matches!(value, Some(ValueRef::Set(_))) {
+        // A set has no order, so it is sorted anyway.
         (options.keeps_order, options.is_alphabetic, options.by) = (false, true, None);
     }
     let elements = value.map(|value| copy_elements(value, &options)).transpose()?.unwrap_or_default();

@@ -120,6 +120,7 @@ impl Environment<'_> {
         let (keys, arguments) = args.words[3..].split_at(key_count);
         let (version, reply_max) = (reply.version(), self.limits.reply_max.max(self.limits.request_max));
         let mut interpreter = core::mem::take(&mut keyspace.programs().interpreter);
+        keyspace.is_in_script = true;
         let mut host = ScriptHost {
             environment: self,
             keyspace,
@@ -132,6 +133,7 @@ impl Environment<'_> {
         let result =
             interpreter.run(program, keys, arguments, &mut host, version, reply_max, reply.bytes_mut());
         let retry = host.retry;
+        keyspace.is_in_script = false;
         keyspace.programs().interpreter = interpreter;
         let result = match result {
             Ok(()) => Ok(()),
