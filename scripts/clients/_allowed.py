@@ -24,6 +24,7 @@ KEY_COUNT_AT = [
     re.compile(rb"eval.*|fcall.*|b[lz]mpop|z(union|inter|diff)store"),
 ]
 PARAMETERS_AFTER_7_0 = {b"set-max-listpack-entries", b"set-max-listpack-value"}
+PARAMETERS_OF_DHT_ONLY = {b"script-memory-limit", b"script-time-limit"}
 CLIENT_FIELDS_LEAST = {"id", "addr", "name", "age", "idle", "flags", "db", "cmd", "user", "resp"}
 INFO_SECTIONS = {"server", "clients", "memory", "persistence", "stats", "cpu", "cluster", "keyspace"}
 # Parameters whose values are the server's own; every other one that both know must be equal.
@@ -277,6 +278,7 @@ def parameters(theirs, ours, asked):
     )
     if asked.version < (7, 2):
         ours = {name: value for name, value in ours.items() if name not in PARAMETERS_AFTER_7_0}
+    ours = {name: value for name, value in ours.items() if name not in PARAMETERS_OF_DHT_ONLY}
     few = len(theirs) < 5
     missing = few and set(theirs) - set(ours) or set(ours) - set(theirs)
     return not missing and all(
