@@ -115,6 +115,7 @@ impl Dht {
         results.add(self.answer(&query, cx));
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
+            Query::Info(_) => results.cores[0].tracking_clients += u64::from(session.tracking.is_some()),
             Query::ListClients(filter) if session.matches(filter) => {
                 results.text.push_str(&session.describe(cx.now(), self.shard.core.0));
             }
