@@ -12,8 +12,6 @@ use std::time::Duration;
 const PUBLISHERS: usize = 2;
 const STEPS: usize = 24;
 const KEYS: usize = 7;
-/// The number of script variants. Each is rolled back only until the server has learned that it uses undeclared keys.
-const VARIANTS: u64 = 4;
 const SUBSCRIPTIONS: [&str; 3] =
     ["SUBSCRIBE news0 news1", "SUBSCRIBE news0 news1", "PSUBSCRIBE news* unused*"];
 
@@ -34,7 +32,8 @@ fn draw_step(
         format!("DEL {other}"),
     ];
     let [write, publish, delete] = texts.each_ref().map(|text| Command::new(text));
-    let variant = simulation.workload().below(VARIANTS);
+    // Each step has its own variant, because a script is rolled back only until the server has learned that it uses undeclared keys.
+    let variant = step as u64;
     // The second publisher sends only scripts, so that several of them share a transaction.
     let commands = match simulation.workload().below([40, 10][publisher]) {
         0 if publisher == 0 => vec![eval(0, &[&key], &[write, publish, Command::new(EXCEED_BUDGET)])],
@@ -92,7 +91,7 @@ fn check_writes(simulation: &mut Simulation<Dht>, reader: &mut Connection, subsc
 fn start(seed: u64, durability: Durability, will_crash: bool) -> (Simulation<Dht>, Vec<Subscriber>) {
     let config = Config { durability, has_data: true, ..config(Limits::default()) };
     let mut simulation = Simulation::new(seed, racing_setup(seed, config));
-    let loads: Vec<_> = (0..VARIANTS).map(|variant| Request::Command(load(variant))).collect();
+    let loads: Vec<_> = (0..=STEPS as u64).map(|variant| Request::Command(load(variant))).collect();
     Connection::open(&mut simulation).ask(&mut simulation, &loads);
     let subscribers = SUBSCRIPTIONS.map(|subscription| Subscriber::new(&mut simulation, subscription));
     for publisher in 0..PUBLISHERS {
@@ -113,7 +112,7 @@ fn wait_for_messages(simulation: &mut Simulation<Dht>, subscribers: &mut [Subscr
 
 #[test]
 fn each_message_arrives_once_in_order_and_after_its_write() {
-    for_seeds(24, |seed| {
+    for_seeds(48, |seed| {
         let durability = [Durability::Memory, Durability::Batch, Durability::Sync][(seed % 3) as usize];
         let (mut simulation, mut subscribers) = start(seed, durability, false);
         let mut reader = Connection::open(&mut simulation);
@@ -130,7 +129,7 @@ fn each_message_arrives_once_in_order_and_after_its_write() {
 
 #[test]
 fn sync_keeps_the_write_before_a_message_that_was_received() {
-    for_seeds(24, |seed| {
+    for_seeds(48, |seed| {
         let (mut simulation, mut subscribers) = start(seed, Durability::Sync, true);
         let last = simulation.workload().between(1, STEPS as u64) as usize;
         while subscribers.iter().all(|subscriber| subscriber.seen[0] < last) {
