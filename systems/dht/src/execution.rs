@@ -87,6 +87,7 @@ pub(crate) struct Engine {
     /// The number of running transactions that need strict order.
     strict_transactions: usize,
     /// Transactions that will serve waiters, and that start once this core's store is back in place.
+    #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     wakes: Vec<Box<Transaction>>,
     scripts: Scripts,
     long_script: LongScript,

@@ -142,6 +142,7 @@ pub(crate) struct Release {
     pub(super) has_changed: bool,
     pub(super) snapshot: Option<SnapshotStart>,
     /// The transactions that serve the waiters of the returned keys. They get the locks next.
+    #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     pub(super) wakes: Vec<Box<Transaction>>,
 }
 

@@ -3,7 +3,7 @@
 
 use crate::concurrent::SETTLING_TIME;
 use crate::resp::{Bytes, Connection, Reply, Request};
-use crate::{ask, config, racing_setup};
+use crate::{ask, check, config, racing_setup};
 use dht::{Config, Dht, Durability, Limits};
 use sim::{Simulation, for_seeds};
 use std::time::Duration;
@@ -295,5 +295,41 @@ fn waiters_are_served_in_the_order_of_their_arrival() {
         let served: Vec<_> = replies.flat_map(|reply| elements_of(&reply)).collect();
         assert_eq!(served, elements.iter().map(Bytes::new).collect::<Vec<_>>());
         assert_no_waiters(&mut simulation);
+    });
+}
+
+#[test]
+fn a_waiter_with_a_destination_on_another_core_is_served_before_the_next_command() {
+    const PUSHES: [&[&str]; 3] = [
+        &["RPUSH queue a", "RPUSH queue b"],
+        &["WATCH queue", "MULTI", "RPUSH queue a b", "EXEC"],
+        &["EVAL redis.call('RPUSH',KEYS[1],'a','b') 1 queue"],
+    ];
+    for_seeds(48, |seed| {
+        let mut simulation = start(seed);
+        for index in 0..2 {
+            let waiter = simulation.client();
+            simulation.send(waiter, format!("BLMOVE queue destination{index} LEFT LEFT 0\r\n"));
+        }
+        simulation.run_for(SETTLING_TIME);
+        let pushes = simulation.workload().pick(&PUSHES).expect("there are choices").iter();
+        let requests: Vec<_> = pushes.chain(&["LPOP queue"]).map(|text| Request::command(text)).collect();
+        let replies = Connection::open(&mut simulation).ask(&mut simulation, &requests);
+        assert_eq!(replies.last(), Some(&Reply::Nil));
+        assert_no_waiters(&mut simulation);
+    });
+}
+
+#[test]
+fn client_unblock_keeps_the_replies_of_both_clients_apart() {
+    for_seeds(8, |seed| {
+        let mut simulation = start(seed);
+        let (waiter, other) = (simulation.client(), simulation.client());
+        let id = ask(&mut simulation, waiter, "CLIENT ID", "\r\n");
+        simulation.send(waiter, "BLPOP queue 0\r\n");
+        simulation.run_for(SETTLING_TIME);
+        let unblock = format!("ECHO mine\r\nCLIENT UNBLOCK {}", id[1..].trim());
+        check(&mut simulation, other, &[(&unblock, "$4\r\nmine\r\n:1")]);
+        check(&mut simulation, waiter, &[("PING", "*-1\r\n+PONG")]);
     });
 }
