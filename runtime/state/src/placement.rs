@@ -75,7 +75,7 @@ impl std::error::Error for Refused {}
 #[derive(Clone, PartialEq, Eq)]
 pub struct Placement {
     epoch: u64,
-    /// Sorted.
+    /// The members, in sorted order.
     members: Vec<Member>,
     /// The packed owner of each slot, indexed by slot.
     owners: Box<[u32]>,

@@ -125,8 +125,8 @@ struct Line {
 pub struct Queue<H> {
     items: Slab<Item<H>>,
     lines: BTreeMap<LineKey, Line>,
-    /// For each priority, the groups in round-robin order, each with the stamp of its line. An entry is skipped if its
-    /// line no longer exists. There are few priorities, so a priority without groups is not removed.
+    /// For each priority, the groups in round-robin order, each with the stamp of its line. An entry is skipped if its line no longer
+    /// exists. There are few priorities, so a priority stays in the map even when it has no groups left.
     turns: BTreeMap<Reverse<i8>, VecDeque<(u32, u64)>>,
     /// The lines that `pass` has set aside, with their stamps.
     passed: Vec<(LineKey, u64)>,

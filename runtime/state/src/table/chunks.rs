@@ -10,7 +10,7 @@ use super::relocation::Relocator;
 /// waste more space in the partly filled last chunk of each segment. This size wasted the least in measurements.
 pub(super) const CHUNK: usize = 384;
 
-/// The number of chunks reachable without an extra cache miss. They hold 56 records of 53 bytes.
+/// The number of chunks that can be reached without an extra cache miss. They hold 56 records of 53 bytes.
 const FIRST_CHUNKS: usize = 8;
 
 type Chunk = Box<[u8; CHUNK]>;

@@ -38,7 +38,7 @@ type ByClass = [usize; CLASSES];
 pub struct Compactor {
     /// The tables' turnover (the sum of their growth and shrinkage, in bytes) at the last survey.
     turnover: usize,
-    /// The most bytes that each class has had since the last complete pass began.
+    /// The peak size of each size class, in bytes, since the last complete pass began.
     peaks: ByClass,
     /// The estimated free bytes in partly used pages, at the last survey.
     waste: usize,
@@ -49,7 +49,7 @@ pub struct Compactor {
 #[derive(Debug)]
 struct Pass {
     relocator: Relocator,
-    /// The most bytes that each class has had since this pass began.
+    /// The peak size of each size class, in bytes, since this pass began.
     peaks: ByClass,
     table: usize,
     cursor: Cursor,

@@ -297,9 +297,8 @@ impl Segment {
         true
     }
 
-    /// Tries to overwrite an entry's value and deadline in place, and returns whether it succeeded. The old value must
-    /// be unshared bytes with the same length and type tag, and it must have a deadline exactly if the new value has
-    /// one.
+    /// Tries to overwrite an entry's value and deadline in place, and returns whether it succeeded. The old value must be unshared bytes
+    /// with the same length and type tag, and either both values or neither must have a deadline.
     #[inline]
     pub(super) fn overwrite(&mut self, at: usize, content: &Content<'_>, deadline: u64) -> bool {
         let Body::Bytes(value) = &content.body else { return false };

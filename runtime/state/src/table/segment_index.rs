@@ -54,8 +54,8 @@ impl Listing {
         self.0 as usize >> LEVEL_BITS
     }
 
-    /// Whether a segment with `count` entries may keep this listing. The ranges of entry counts that the levels allow
-    /// overlap, so that a segment does not change its level each time one entry is added and removed.
+    /// Whether a segment with `count` entries may keep this listing. Each level allows a range of entry counts. These ranges overlap, so
+    /// that a segment does not change its level each time one entry is added and removed.
     #[inline]
     pub(super) const fn suits(self, count: usize) -> bool {
         let places = 1 << self.level();

@@ -69,7 +69,7 @@ impl SizeClasses {
         self.turnover
     }
 
-    /// Returns the bytes of all classes for a table that uses `total` bytes.
+    /// Returns the size of each class in bytes, given that the whole table uses `total` bytes.
     pub(super) fn with_structure(&self, total: usize) -> [usize; CLASSES] {
         let mut bytes = self.bytes;
         // Cleared entries stay in their classes until they are freed, but are no longer part of `total`.
