@@ -62,7 +62,8 @@ pub(crate) struct Clients {
     accepted: u64,
     /// Clients that sent SHUTDOWN. They get no reply, and their connections are closed when the process exits.
     shutdown_requested_by: Vec<ReplyTo>,
-    /// The output buffer of a connection to another node is full. Framed text is not read, because it might have to be forwarded.
+    /// The output buffer of a connection to another node is full. While this is set, no framed text requests are read, because they might
+    /// have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
     is_log_congested: bool,
     pub(crate) pause: Option<Pause>,
@@ -265,7 +266,8 @@ impl Clients {
         self.sessions.get(conn)
     }
 
-    /// Returns the connections of the sessions that match `predicate`, except a session that is taken out.
+    /// Returns the connections of the sessions that match `predicate`, except a session that the current event has taken out of the
+    /// collection.
     pub(crate) fn find(&self, predicate: impl Fn(&Session) -> bool) -> Vec<ConnId> {
         self.sessions.conns(predicate)
     }
@@ -290,7 +292,7 @@ impl Clients {
             .extend(source.continuations(from, to).map(|marked| marked.continuation.into_value()));
     }
 
-    /// Returns a copy of a collection that no reply needs any more.
+    /// Returns a collection that was copied for a long reply and is no longer needed.
     #[inline]
     pub(crate) fn take_unused_copy(&mut self) -> Option<Box<dyn Object>> {
         self.sessions.unused_copies.pop()
@@ -341,7 +343,8 @@ impl Clients {
         true
     }
 
-    /// Puts back a session that was taken out. Sends its replies, then closes it if it is finished, or resumes it if possible.
+    /// Returns a session to the collection at the end of an event, and sends its replies. The connection is then closed if the session is
+    /// finished, or resumed if it can be.
     pub(crate) fn release(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
         session.is_at_barrier &= session.is_pipelining();

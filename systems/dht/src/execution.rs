@@ -264,7 +264,7 @@ impl Engine {
         }
     }
 
-    /// Like [`admit_write`](Self::admit_write), for commands whose writes are not known yet.
+    /// Like [`admit_write`](Self::admit_write), for commands that may or may not turn out to write.
     fn admit(&mut self, bytes: Option<usize>) -> Admission {
         let log = self.admit_write(None::<fn() -> usize>).err();
         let memory =

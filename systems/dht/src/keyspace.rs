@@ -223,7 +223,7 @@ impl<'a> Keyspace<'a> {
         self.table_mut(key).set_usage(place, idle_seconds, frequency, now);
     }
 
-    /// Moves a value with its expiry to a different key, and replaces that key's value. Returns whether `from` existed.
+    /// Moves the value and the expiry of `from` to the different key `to`, replacing any value of `to`. Returns whether `from` existed.
     pub(crate) fn rename(&mut self, from: Key<'_>, to: Key<'_>) -> bool {
         let Some(place) = self.find(from) else { return false };
         self.record(from, &Effect::Delete);

@@ -143,7 +143,7 @@ impl Service for Dht {
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Message>) {
         let (listener, from) = match opened {
             Opened::Accepted { listener, from, .. } => (Some(listener), from),
-            // Requests to another node were written when it was dialled.
+            // This is a connection to another node. Its requests were already written when it was dialled, so nothing remains to be done.
             Opened::Dialled => return,
             Opened::Pipe(..) => unreachable!("this service starts no processes"),
         };

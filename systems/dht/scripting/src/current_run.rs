@@ -1,6 +1,6 @@
 //! The run that is in progress on this thread: its host, its settings and its use of time, memory and stack.
 //!
-//! Native functions outlive a run, so they cannot borrow the host. Instead, [`enter`] lends it to a thread-local variable.
+//! Native functions outlive a run, so they cannot borrow the host. Instead, [`enter`] lends the host to a thread-local variable.
 
 use crate::host::{Host, Interrupt, TICK_INSTRUCTIONS};
 use crate::location::Location;
@@ -12,22 +12,22 @@ use wire::resp::Version;
 /// Native code copies about this many bytes in the time of one Lua instruction.
 pub(crate) const BYTES_PER_INSTRUCTION: usize = 64;
 
-/// The message of Lua for a failed allocation.
+/// Lua's error message for a failed allocation.
 pub(crate) const OUT_OF_MEMORY: &str = "not enough memory";
 
-/// A run from inside a native function.
+/// The current run, as a native function sees it.
 pub(crate) struct Run<'a> {
     pub(crate) host: &'a mut dyn Host,
     pub(crate) progress: &'a mut Progress,
 }
 
-/// The state of a run, apart from Lua's own.
+/// The part of a run's state that is kept outside Lua.
 pub(crate) struct Progress {
     /// The protocol of `redis.call`, which `redis.setresp` selects.
     pub(crate) version: Version,
     /// The state of `math.random`, once it is seeded.
     pub(crate) random: Option<u64>,
-    /// The executed instructions, and the equivalent of the work in native functions.
+    /// The number of executed Lua instructions, plus the work of native functions converted to instructions.
     pub(crate) instructions: u64,
     /// The place where the host interrupted the script.
     pub(crate) interrupted: Option<Location>,
@@ -35,13 +35,13 @@ pub(crate) struct Progress {
     pub(crate) error: Option<(String, Location)>,
     /// The functions that have been registered so far. It is `None` unless a library is being loaded.
     pub(crate) registered: Option<Vec<(Function, Compiled)>>,
-    /// The line that errors name if a tail call has removed the script from the stack.
+    /// The line to report in an error if a tail call has removed the script from the stack.
     last_line: Location,
     memory_max: usize,
     stack_start: usize,
 }
 
-/// A Lua function that a run can start with.
+/// A compiled Lua function that can be the entry point of a run.
 #[derive(Debug)]
 pub(crate) struct Compiled {
     /// The function is in the registry, because mlua can hold only 8,000 direct references.
@@ -79,7 +79,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Records an interruption, and returns the error that unwinds the script. The sandbox raises it again wherever it is caught.
+    /// Records an interruption, and returns the error that unwinds the script. The sandbox raises the error again whenever the script
+    /// catches it.
     pub(crate) fn interrupt(&mut self, lua: &Lua, _: Interrupt) -> Error {
         if self.progress.interrupted.is_none() {
             self.progress.interrupted = Some(self.location(lua));
@@ -92,7 +93,7 @@ impl Run<'_> {
         Location::current(lua).unwrap_or_else(|| self.progress.last_line.clone())
     }
 
-    /// Fails if the Lua state would exceed its memory limit with `bytes` more.
+    /// Fails if the Lua state would exceed its memory limit by allocating `bytes` more bytes.
     pub(crate) fn check_memory(&self, lua: &Lua, bytes: usize) -> Result<()> {
         if lua.used_memory().saturating_add(bytes) > self.progress.memory_max {
             return Err(Error::MemoryError(OUT_OF_MEMORY.into()));

@@ -14,13 +14,14 @@ use mlua::{Function, Lua, Result, Table, Value};
 
 /// `string.gsub` may call back into the script only while the run uses at most this much of the thread's stack.
 ///
-/// Lua allows 200 nested native calls, which would take 2 MiB with the buffer of `gsub`. Other frames are much smaller.
+/// Lua allows 200 nested native calls. Each call of `gsub` has a buffer on the stack, so 200 of them would take 2 MiB. The frames of other
+/// native functions are much smaller.
 const STACK_BYTES_MAX: usize = 256 * 1024;
 
 /// An error quotes at most this much of a name, because the memory limit does not cover the errors of native functions.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The use of a Lua state.
+/// The kind of code that a Lua state runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Scripts,
@@ -28,7 +29,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Returns the name that errors give to the code.
+    /// Returns the name under which the code appears in error messages.
     pub(crate) fn chunk_name(self) -> &'static str {
         match self {
             Kind::Scripts => "@user_script",

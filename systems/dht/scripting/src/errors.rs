@@ -44,7 +44,7 @@ impl ErrorReply {
         let table = lua.create_table()?;
         table.raw_set("err", lua.create_string(&self.text)?)?;
         if self.is_from_command {
-            // Redis keeps this note for itself in the table, where scripts can see it.
+            // Redis stores this internal flag in the error table. Scripts can see the flag, so it is set here too.
             table.raw_set("ignore_error_stats_update", true)?;
         }
         Ok(table)
@@ -78,8 +78,9 @@ pub(crate) fn at_caller(lua: &Lua, message: &str) -> Error {
 
 /// Returns the value that a script sees for a caught error.
 ///
-/// A line of the sandbox at the start of a message is removed. It is replaced by the script's line if `is_on_stack`, which means that the
-/// caller is a message handler of the sandbox.
+/// If a message starts with a location in the sandbox's own code, that location is removed. If `is_on_stack` is true, the script's location
+/// is put in its place. `is_on_stack` means that the caller is a message handler of the sandbox, so the failed function is still on the
+/// stack.
 pub(crate) fn translate(lua: &Lua, (error, is_on_stack): (Value, bool)) -> Result<Value> {
     let text = match error {
         Value::Error(error) => match root_cause(&error).downcast_ref::<ErrorReply>() {
@@ -127,7 +128,7 @@ pub(crate) fn text_of(field: &[u8]) -> String {
     String::from_utf8_lossy(until_zero(field)).into_owned()
 }
 
-/// Cuts a text at its first zero byte, as Redis does wherever it uses a string of C.
+/// Truncates a text at its first zero byte, as Redis does wherever it uses a C string.
 pub(crate) fn until_zero(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }

@@ -7,12 +7,12 @@ pub const TICK_INSTRUCTIONS: u32 = 10_000;
 
 /// The server, as a running script sees it.
 pub trait Host {
-    /// Executes a command for `redis.call` or `redis.pcall`, and returns its reply in RESP of `version`. `words` is not empty.
+    /// Executes a command for `redis.call` or `redis.pcall`, and returns its reply in the given RESP `version`. `words` is not empty.
     ///
     /// The host reports unknown commands, wrong arities and forbidden commands as error replies.
     fn call(&mut self, words: &[&[u8]], version: Version) -> Result<&[u8], Interrupt>;
 
-    /// Is called after about every [`TICK_INSTRUCTIONS`] Lua instructions, also in coroutines.
+    /// The interpreter calls this method after about every [`TICK_INSTRUCTIONS`] Lua instructions, also in coroutines.
     fn tick(&mut self) -> Result<(), Interrupt>;
 
     /// Answers `redis.acl_check_cmd`. The error is the message, such as "Invalid command passed to redis.acl_check_cmd()".
@@ -21,7 +21,7 @@ pub trait Host {
     /// Logs a message for `redis.log`. The level is between 0 (debug) and 3 (warning).
     fn log(&mut self, level: u8, text: &[u8]);
 
-    /// Returns the seed for `math.random`. A run requests it at most once, and only if it needs it.
+    /// Returns the seed for `math.random`. A run requests it at most once, and only if the script needs random numbers.
     fn random_seed(&mut self) -> u64;
 }
 

@@ -20,7 +20,7 @@ const LOAD_TICKS_MAX: u32 = 1000;
 #[derive(Debug)]
 pub struct Interpreter {
     memory_max: usize,
-    // A panic of the host unwinds Lua as an error does, so it leaves the states usable.
+    // A panic in the host unwinds the Lua stack in the same way as a Lua error, so the states remain usable afterwards.
     scripts: AssertUnwindSafe<Option<Scripts>>,
     libraries: AssertUnwindSafe<Option<Libraries>>,
 }
@@ -33,9 +33,10 @@ struct Scripts {
 
 #[derive(Debug)]
 struct Libraries {
-    /// A name can have several libraries, because the caller may still refuse a library that has been loaded.
+    /// The compiled libraries by name. Several libraries can have the same name, because the caller may reject a library after it has been
+    /// loaded.
     compiled: BTreeMap<Box<str>, Vec<CompiledLibrary>>,
-    /// The number of loads until the libraries that no longer exist are removed.
+    /// The number of loads until the next sweep, which removes the compiled code of libraries that no longer exist.
     loads_until_sweep: usize,
     state: State,
 }
@@ -63,7 +64,7 @@ impl Interpreter {
         self.memory_max = bytes;
     }
 
-    /// Returns the bytes used by the state of scripts and by the state of functions.
+    /// Returns the memory, in bytes, of the Lua state for scripts and of the Lua state for functions.
     pub fn memory(&self) -> (usize, usize) {
         (
             self.scripts.as_ref().map_or(0, |scripts| scripts.state.memory()),
@@ -99,7 +100,7 @@ impl Interpreter {
         }
     }
 
-    /// Closes the state of scripts.
+    /// Closes the Lua state for scripts, which drops all compiled scripts.
     pub fn forget_scripts(&mut self) {
         *self.scripts = None;
     }
@@ -112,12 +113,12 @@ impl Interpreter {
         }
     }
 
-    /// Closes the state of functions.
+    /// Closes the Lua state for functions, which drops all compiled libraries.
     pub fn forget_libraries(&mut self) {
         *self.libraries = None;
     }
 
-    /// Runs a program, and appends its reply in RESP of `version`. A program that another interpreter has loaded is compiled first.
+    /// Runs a program, and appends its reply in the given RESP `version`. A program that another interpreter has loaded is compiled first.
     ///
     /// A result `{err=...}` and a reply of more than `reply_max` bytes are failures. After a failure, `reply` may end with an incomplete
     /// reply, which the caller must remove.
@@ -207,7 +208,8 @@ impl Libraries {
         if let Some(index) = self.compiled.get(&library.name).and_then(|all| all.iter().position(is_same)) {
             return Ok(index);
         }
-        // The count of ticks varies slightly, and a library that was loaded just in time must not fail here.
+        // Allow twice the usual number of ticks. The count varies slightly between runs, and a library that barely met the limit when it
+        // was first loaded must not fail here.
         let (functions, callbacks) = self.register(&library.code, 2 * LOAD_TICKS_MAX)?;
         if !functions
             .iter()

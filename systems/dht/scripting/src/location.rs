@@ -1,6 +1,7 @@
 //! Finds the line of a script at which an error happened.
 //!
-//! Some standard functions are wrapped by Lua code of the sandbox. Its frames are skipped, so that errors name the script's line.
+//! Some standard functions are wrapped by Lua code of the sandbox. The sandbox's stack frames are skipped, so that errors name the script's
+//! line.
 
 use mlua::Lua;
 use std::borrow::Cow;
@@ -49,7 +50,8 @@ impl Location {
         frames(lua, 0).find_map(Frame::into_location)
     }
 
-    /// Returns the line that has called the running native function, unless another native function or the sandbox has called it.
+    /// Returns the line of the script that called the running native function. Returns `None` if the caller is another native function or
+    /// the sandbox.
     pub(crate) fn of_caller(lua: &Lua) -> Option<Self> {
         frames(lua, 1).next()?.into_location()
     }
@@ -71,7 +73,7 @@ pub(crate) fn is_called_by_script(lua: &Lua, level: usize) -> bool {
     matches!(caller, Some(Frame::Script(_) | Frame::Replaced))
 }
 
-/// Returns the rest of a message that starts with a line of the sandbox.
+/// If a message starts with a location in the sandbox's code, returns the rest of the message.
 pub(crate) fn strip_sandbox_prefix(message: &[u8]) -> Option<&[u8]> {
     let rest = message.strip_prefix(&SANDBOX_CHUNK.as_bytes()[1..])?.strip_prefix(b":")?;
     let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();

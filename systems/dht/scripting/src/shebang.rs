@@ -11,7 +11,7 @@ pub(crate) fn strip(source: &[u8]) -> &[u8] {
     line_end(source).map_or(source, |end| &source[end..])
 }
 
-/// Returns the flags of a script, which needs no shebang. The error is the complete text of Redis's reply.
+/// Returns the flags of a script. The shebang is optional in a script. The error is the complete text of Redis's reply.
 pub fn script_flags(body: &[u8]) -> Result<Flags, String> {
     if !body.starts_with(b"#!") {
         return Ok(Flags::default());

@@ -15,7 +15,7 @@ use mlua::{Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, StdLib, Value, Vm
 use std::borrow::Cow;
 use wire::resp::Version;
 
-/// Lua's lexer overflows an integer on a delimiter of a gigabyte.
+/// The maximum length of source code, in bytes. A string delimiter that is a gigabyte long would overflow an integer in Lua's lexer.
 const SOURCE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// The first byte of compiled Lua code.
@@ -24,7 +24,7 @@ const BYTECODE_MARK: u8 = 0x1b;
 /// Garbage below this size is left to the incremental collector.
 const GARBAGE_BYTES_MIN: usize = 8 * 1024 * 1024;
 
-/// Each step of the collector makes up for a kilobyte of allocations.
+/// The number of garbage collector steps after each compilation. Each step compensates for a kilobyte of allocations.
 const COLLECTOR_STEPS_PER_COMPILATION: usize = 3;
 
 /// The arguments of a run.
@@ -73,7 +73,7 @@ impl State {
         if source.len() > SOURCE_BYTES_MAX {
             return Err("the source code is too long".into());
         }
-        // After a space, Lua reads bytecode as text and rejects it.
+        // Bytecode must never be loaded. With a space in front, Lua treats the bytecode as source text and rejects it.
         let text = match source {
             [BYTECODE_MARK, ..] => Cow::Owned([b" ", source].concat()),
             _ => Cow::Borrowed(source),
@@ -133,7 +133,7 @@ impl State {
             }
             (Ok(text), ..) => text,
             (Err(_), _, Some((text, location))) => Some(format!("{text} {}", location.suffix(call.name))),
-            // Lua calls no message handler if it lacks the memory or the stack for one.
+            // Lua calls no message handler if there is not enough memory or stack space to run the handler.
             (Err(error), ..) => Some(format!(
                 "ERR Error running script {}, {}",
                 String::from_utf8_lossy(call.name),
@@ -200,7 +200,7 @@ impl State {
     }
 }
 
-/// The host of a library's code, which can reach no command. It limits the time, and discards log messages.
+/// The host that is used while a library is being loaded. It executes no commands, limits the loading time, and discards log messages.
 struct Loader {
     ticks_left: u32,
 }

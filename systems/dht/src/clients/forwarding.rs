@@ -6,11 +6,12 @@
 
 use crate::commands::row::{COPIES, Command, FAST, READONLY};
 
-/// The number of outstanding requests allowed on a new connection. A command such as HGET also narrows the window to this.
+/// The initial window, which is the number of requests that may be outstanding. A command such as HGET also narrows the window to this
+/// size.
 const WINDOW_FIRST: usize = 64;
 /// The window after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
 const WINDOW_SLOW: usize = 16;
-/// The window aims at this many bytes of outstanding replies. Blobs are shared with the table, so they do not count.
+/// The window is sized so that the outstanding replies total about this many bytes. Blobs are shared with the table, so they do not count.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]

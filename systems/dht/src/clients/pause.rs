@@ -22,7 +22,7 @@ impl Clients {
         self.pause = None;
         cx.set_timer_at(Timer::Pause.id(), None);
         let is_paused = |session: &Session| session.awaited() == Some(Awaited::EndOfPause);
-        // The writer may hold replies for the client that has sent CLIENT UNPAUSE.
+        // The writer may hold replies for the client that sent CLIENT UNPAUSE. Set them aside while the writer is used for other clients.
         let own_replies = core::mem::take(&mut self.writer.buffer);
         for conn in self.sessions.conns(is_paused) {
             let Some(mut session) = self.sessions.take(conn) else { continue };

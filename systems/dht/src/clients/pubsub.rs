@@ -71,7 +71,7 @@ impl Clients {
         self.sessions.subscribers.changes.pop_front()
     }
 
-    /// Like every push, a confirmation is sent even after CLIENT REPLY OFF.
+    /// Sends the confirmation of a subscription change. Like every push, it is sent even after CLIENT REPLY OFF.
     fn confirm(&mut self, session: &mut Session, kind: TopicKind, action: &str, name: Option<&[u8]>) {
         let count = |kind| session.subscription_count(kind);
         let (prefix, count) = match kind {
@@ -93,7 +93,7 @@ impl Clients {
 
     /// Sends an event to its receivers on this core. Returns the number of receivers that were closed because they do not read.
     ///
-    /// No session may be taken out of the collection.
+    /// The caller must first put back any session that it has taken out of the collection.
     pub(crate) fn deliver_event(&mut self, event: &Event, cx: &mut impl Context) -> usize {
         match event {
             Event::Command(line) => self.fan_out(TopicKind::Monitor, b"", |_| line.clone(), cx),
@@ -177,7 +177,8 @@ fn encode(words: &[&[u8]], version: Version) -> Vec<u8> {
     bytes
 }
 
-/// A long push is shared by all its receivers. Copying a short one is cheaper.
+/// Returns a push in the form in which it is sent to each receiver. A long push is shared by all receivers, and a short push is copied,
+/// because that is cheaper.
 fn shared(push: &Blob) -> Piece<'_> {
     if push.len() < BLOB_MIN { Piece::Bytes(push) } else { Piece::Blob(push.clone()) }
 }

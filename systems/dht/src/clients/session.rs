@@ -67,13 +67,13 @@ pub(crate) struct Session {
     pub(crate) deferred: Option<Box<Deferred>>,
     pub(crate) watched: WatchedKeys,
     pub(super) wait: Option<Wait>,
-    /// It is `None` unless the client has at least one subscription.
+    /// The client's subscriptions, or `None` if it has none.
     pub(super) subscriptions: Option<Box<Subscriptions>>,
-    /// It is `None` unless CLIENT TRACKING is on.
+    /// The client's tracking state, or `None` if CLIENT TRACKING is off.
     pub(crate) tracking: Option<Box<Tracking>>,
     /// CLIENT CACHING applies to the next command or transaction.
     pub(crate) has_caching: bool,
-    /// Is derived from the two fields above by [`set_caching`](Self::set_caching).
+    /// The tracking state that is sent with each request. It is derived from the two fields above by [`set_caching`](Self::set_caching).
     pub(crate) request_tracking: RequestTracking,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) sync_options: SyncOptions,
@@ -99,7 +99,8 @@ pub(crate) struct Multi {
     pub(crate) deferred: Buffer,
     /// At least one queued command uses a key that this core does not own, or is not a plain command on keys.
     pub(crate) needs_transaction: bool,
-    /// A CLIENT command that may turn tracking on has been queued. It is executed after the reads, so all later reads are tracked.
+    /// A CLIENT command that may turn tracking on has been queued. That command is executed only after the transaction's reads, so every
+    /// read that is queued after it is tracked as a precaution.
     pub(crate) tracks_all_reads: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
@@ -110,15 +111,15 @@ pub(crate) struct Multi {
 pub(super) struct Wait {
     pub(super) awaited: Awaited,
     pub(super) token: WaitToken,
-    /// It is `None` until the first attempt of the command has blocked.
+    /// The waiter of the command. It is `None` until the command's first attempt has blocked.
     pub(super) waiter: Option<Arc<Waiter>>,
     pub(super) deadline: Option<Instant>,
-    /// This core has taken the token, because the client has gone.
+    /// Whether this core has cancelled the wait by taking its token, because the client has gone.
     pub(super) is_cancelled: bool,
 }
 
 impl Wait {
-    /// Returns false until the first attempt of a command on keys has blocked.
+    /// Whether the command is actually waiting. For a command that waits for keys, this is false until its first attempt has blocked.
     pub(super) fn has_blocked(&self) -> bool {
         self.waiter.is_some() || self.awaited != Awaited::Keys
     }
@@ -133,7 +134,7 @@ pub(crate) enum Awaited {
     Acknowledgements {
         wanted: Acknowledgements,
         is_durable: bool,
-        /// The batch of this core's journal that follows the client's writes, until it is durable.
+        /// The number of the journal batch on this core that follows the client's writes. It is cleared once that batch is durable.
         batch: Option<u64>,
     },
 }
@@ -235,7 +236,8 @@ impl Session {
             .any(|kind| self.subscription_count(*kind) > 0)
     }
 
-    /// RESP2 cannot distinguish a message from a reply, so its subscribers may use only a few commands.
+    /// Whether the client is a subscriber that uses RESP2. RESP2 cannot distinguish a message from a reply, so such a client may use only a
+    /// few commands.
     pub(crate) fn is_in_subscriber_mode(&self) -> bool {
         self.version() == Version::Two && self.is_subscriber()
     }
@@ -244,7 +246,7 @@ impl Session {
         self.subscription_count(TopicKind::Monitor) > 0
     }
 
-    /// Whether the runtime has every reply, so that a push can be written directly.
+    /// Whether all replies have been passed to the runtime, so that a push can be written directly.
     #[inline]
     pub(super) fn has_sent_all_replies(&self) -> bool {
         self.replies.is_idle() && self.waiting.is_empty() && self.withheld.is_empty()
@@ -380,7 +382,7 @@ impl Session {
             .unwrap_or_default();
     }
 
-    /// Whether a reply may be on its way for which no place is reserved, so that a push could overtake it.
+    /// Whether the client expects a reply that has no reserved place in the reply queue. A push could overtake such a reply.
     pub(crate) fn awaits_unreserved_reply(&self) -> bool {
         self.deferred.is_some()
             || self.wait.as_ref().is_some_and(|wait| wait.waiter.is_none() || wait.token.is_taken())

@@ -32,12 +32,12 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// Returns the number of sessions, including one that is taken out.
+    /// Returns the number of sessions, including a session that the current event has taken out of the collection.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Returns the bytes of waiting replies of all sessions, except one that is taken out.
+    /// Returns the total bytes of waiting replies. A session that the current event has taken out of the collection is not counted.
     #[inline]
     pub(super) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
@@ -94,7 +94,8 @@ impl Sessions {
         }
     }
 
-    /// Ends the wait of a session, if it has one. The core that serves a waiter removes it from the queue of the ready key.
+    /// Ends the wait of a session, if it has one. If the waiter was served, the core that served it removes it from the queue of the ready
+    /// key.
     pub(super) fn end_wait(&mut self, session: &mut Session, is_served: bool) {
         let Some(wait) = session.wait.take() else { return };
         session.is_in_transaction = false;

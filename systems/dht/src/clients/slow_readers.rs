@@ -31,9 +31,8 @@ impl Clients {
         if room > 0 { room } else { self.waiting_room(session) }
     }
 
-    /// Returns how many more bytes of replies may wait for this client. A client gets at most three quarters of the
-    /// memory that the others leave, so the clients with the largest backlogs are paused first and a new client always
-    /// finds room.
+    /// Returns how many more bytes of replies may wait for this client. A client gets at most three quarters of the memory that the other
+    /// clients leave unused, so the clients with the largest backlogs are paused first and a new client always finds room.
     #[cold]
     fn waiting_room(&self, session: &Session) -> usize {
         self.unread_max(session).saturating_sub(session.waiting.bytes()).min(REPLIES_PER_EVENT)

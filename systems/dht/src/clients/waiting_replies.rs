@@ -106,7 +106,7 @@ impl WaitingReplies {
         }
     }
 
-    /// Moves the copies of collections from which finished long replies were written to `into`.
+    /// Moves the collection copies that finished long replies no longer need to `into`.
     #[inline]
     pub(super) fn take_unused_copies(&mut self, into: &mut Vec<Box<dyn Object>>) {
         if let Some(long) = &mut self.long_replies {

@@ -101,14 +101,15 @@ impl Clients {
     pub(crate) fn end_wait(&mut self, session: &mut Session, is_served: bool, cx: &mut impl Context) {
         self.sessions.end_wait(session, is_served);
         session.last_request_at = cx.now();
-        // Input that arrived during the wait is delivered again only after a pause.
+        // The runtime delivers unread input again only when a paused connection is resumed. So pause the connection if input arrived during
+        // the wait.
         if session.has_unread {
             session.pause(cx);
         }
     }
 
-    /// Makes sure that nothing more is consumed for a client that has gone or is about to be closed. As in Redis, a client that has only
-    /// shut down its write side counts as gone.
+    /// Cancels the wait of a client that has gone or is about to be closed, so that its blocking command consumes no elements. As in Redis,
+    /// a client that has only shut down its write side counts as gone.
     pub(super) fn cancel_wait(&mut self, session: &mut Session) {
         if let Some(wait) = &mut session.wait {
             wait.is_cancelled |= wait.token.take();
@@ -154,7 +155,8 @@ impl Clients {
             .iter()
             .find(|session| session.wait.is_some() && session.info.id == id)
             .map(|session| session.conn);
-        // The writer may hold replies for the client that has sent the command.
+        // The writer may hold replies for the client that sent CLIENT UNBLOCK. Set them aside while the writer is used for the blocked
+        // client.
         let own_replies = core::mem::take(&mut self.writer.buffer);
         let is_ended = conn.is_some_and(|conn| self.interrupt_wait(conn, error, cx));
         self.writer.buffer = own_replies;

@@ -100,8 +100,8 @@ impl NodeConnections {
         }
     }
 
-    /// Forwards a request to another node. If the request ends in a long value, `value` holds the same bytes as a blob,
-    /// which is sent without a copy.
+    /// Forwards a request to another node. If the request ends in a long value, `value` holds the same bytes as a blob, which is sent
+    /// without being copied.
     pub(crate) fn forward(
         &mut self,
         to: NodeId,

@@ -21,7 +21,7 @@ pub(crate) enum Attempt<'a> {
         token: &'a WaitToken,
         /// Whether a key can be used on this core now.
         is_usable: &'a dyn Fn(&[u8]) -> bool,
-        /// Is set when this attempt has taken the token.
+        /// Set to true when this attempt has taken the wait's token.
         is_claimed: &'a mut bool,
     },
 }

@@ -1,4 +1,4 @@
-//! The arguments that the commands which pop from lists and from sorted sets have in common.
+//! The arguments that the pop commands of lists and of sorted sets have in common.
 
 use crate::commands::args::Args;
 use crate::commands::score::parse_score;
@@ -17,7 +17,7 @@ pub(super) struct MultiPop<E> {
 }
 
 impl<E: Copy> MultiPop<E> {
-    /// `first` is the index of `numkeys`.
+    /// Parses the arguments, starting with `numkeys` at the index `first`.
     pub(super) fn parse(args: &Args<'_>, first: usize, ends: &[(&str, E)]) -> Result<Self> {
         let key_count = args.count(first, 1, "ERR numkeys should be greater than 0")?;
         let keys = first + 1..key_count.saturating_add(first + 1);

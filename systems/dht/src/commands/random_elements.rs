@@ -1,4 +1,4 @@
-//! The random selection of elements that HRANDFIELD, SRANDMEMBER and ZRANDMEMBER share.
+//! Selects random elements for HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
 
 use crate::commands::args::Args;
 use crate::protocol::errors::{Error, Result};

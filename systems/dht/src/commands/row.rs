@@ -26,7 +26,7 @@ pub(crate) struct Command {
     pub(crate) keys: &'static [KeySpec],
     pub(crate) handler: Handler,
     pub(crate) summary: &'static str,
-    /// The ACL categories that do not follow from the flags.
+    /// The command's ACL categories, other than those that its flags imply.
     pub(crate) categories: Option<&'static [&'static str]>,
     pub(crate) group: &'static str,
     /// The index in the table. The table sets this and the following fields.
@@ -318,7 +318,8 @@ pub(crate) const COPIES: Flags = 1 << 19;
 pub(crate) const UPDATES_CACHE: Flags = 1 << 20;
 /// With `ON_FIELD`, the last word is prefetched instead of word 2.
 pub(crate) const FIELD_IS_LAST: Flags = 1 << 21;
-/// The changes of the command cannot be rolled back. Together with a script, it is therefore executed only in a script's last attempt.
+/// The changes of the command cannot be rolled back. If it is used together with a script, it is therefore executed only in the script's
+/// last attempt, which is never retried.
 pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
 /// The command is not a write, but Redis may replicate it. Read-only scripts cannot use it, and CLIENT PAUSE WRITE delays it.
 pub(crate) const MAY_REPLICATE: Flags = 1 << 23;

@@ -181,7 +181,7 @@ pub(crate) struct SyncOptions {
     pub(crate) accepts_end_mark: bool,
     /// `rdb-only`: the client does not expect the writes that follow the file.
     pub(crate) is_file_only: Option<bool>,
-    /// `rdb-filter-only`: the client wants only functions, of which there are none.
+    /// `rdb-filter-only`: the client wants only the function libraries, and no keys.
     pub(crate) omits_keys: bool,
 }
 
@@ -224,7 +224,8 @@ pub enum Query {
 }
 
 impl Query {
-    /// Whether the query changes state that must be the same on all cores. The client's next request waits until all have applied it.
+    /// Whether the query changes state that must be the same on all cores. The client's next request waits until all cores have applied the
+    /// change.
     pub(crate) fn changes_all_cores(&self) -> bool {
         matches!(self, Self::Configure(_) | Self::Pause(_))
     }

@@ -86,7 +86,8 @@ fn sort(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, may
     let must_be_deterministic = options.destination.is_some() || keyspace.is_in_script;
     let value = keyspace.read(args.key(1, keyspace));
     if options.keeps_order && must_be_deterministic && matches!(value, Some(ValueRef::Set(_))) {
-        // A set has no order, so it is sorted anyway.
+        // A set has no defined order, but a stored result or a script's result must be deterministic. So the set is sorted even though BY
+        // asks for no sorting.
         (options.keeps_order, options.is_alphabetic, options.by) = (false, true, None);
     }
     let elements = value.map(|value| copy_elements(value, &options)).transpose()?.unwrap_or_default();
@@ -119,7 +120,7 @@ fn sort(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, may
     })
 }
 
-/// Copies all elements. If they are not to be sorted, it copies only those of the result, in their final order.
+/// Copies the elements of a collection. If no sorting is needed, it copies only the elements of the result, in their final order.
 fn copy_elements(value: ValueRef<'_>, options: &Options<'_>) -> Result<Strings> {
     let wanted = if options.keeps_order { options.limit(value.len()) } else { 0..value.len() };
     let is_reversed = options.keeps_order && options.is_descending;

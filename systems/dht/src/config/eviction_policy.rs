@@ -50,7 +50,7 @@ policies! {
     AllKeysRandom = "allkeys-random",
     /// Evicts a random key with an expiry.
     VolatileRandom = "volatile-random",
-    /// Evicts the key that expires first, from a random sample of keys with an expiry.
+    /// Evicts the key that expires first in a randomly chosen database.
     VolatileTtl = "volatile-ttl",
 }
 

@@ -32,20 +32,20 @@ pub struct Settings {
     /// A script that has run for this long is ended with an error, and its changes are rolled back (`script-time-limit`). The default is
     /// 5 minutes.
     pub script_time_max: Duration,
-    /// The memory of one Lua interpreter, in bytes (`script-memory-limit`). A script that needs more fails with an error. The default is
-    /// 1 GiB.
+    /// The memory limit of one Lua interpreter, in bytes (`script-memory-limit`). A script that needs more fails with an error. The default
+    /// is 1 GiB.
     pub script_memory_max: usize,
     /// The events that are published as keyspace notifications (`notify-keyspace-events`). The default is none.
     pub keyspace_events: KeyspaceEvents,
-    /// The number of keys that the node tracks for client-side caches (`tracking-table-max-keys`). Each core has an equal share, and
-    /// invalidates the keys beyond it. Zero means no limit. The default is 1,000,000.
+    /// The maximum number of keys that the node tracks for client-side caches (`tracking-table-max-keys`). Each core has an equal share,
+    /// and invalidates keys when it exceeds that share. Zero means no limit. The default is 1,000,000.
     pub tracked_keys_max: usize,
 }
 
 impl Settings {
     /// The largest value of `script-time-limit`, in milliseconds.
     pub const SCRIPT_TIME_MS_MAX: u64 = i32::MAX as u64;
-    /// The smallest value of `script-memory-limit`, in bytes. The libraries of Lua need a part of it.
+    /// The smallest value of `script-memory-limit`, in bytes. Lua's own libraries already use part of this memory.
     pub const SCRIPT_MEMORY_MIN: usize = 1 << 20;
 }
 

@@ -129,7 +129,7 @@ impl Engine {
         let mut store = self.store.take();
         self.serve_waiters(store.as_mut_slice(), None);
         self.store = store;
-        // These transactions lock their keys before the next command can take an element.
+        // Start these transactions now, so that they lock their keys before the next command can take an element.
         for wake in core::mem::take(&mut self.wakes) {
             self.submit(wake);
         }
@@ -155,7 +155,7 @@ impl Engine {
                 }
             }
             Keyspace::new(stores, &mut self.journal, self.now).remove_ended_waiters(key, served);
-            // No reply depends on the keys that were only examined.
+            // Clear the journal's flag that delays replies, because no reply depends on the keys that were only examined.
             self.journal.take_must_wait();
         }
     }
@@ -225,7 +225,8 @@ fn attempt(
     };
     keyspace.database = request.database;
     keyspace.client = request.reply_to.conn.to_bits();
-    // A woken XREAD may also track keys of other cores here. Their owners have tracked them since the first attempt, so that is harmless.
+    // A woken XREAD may also track keys of other cores here. That is harmless, because the cores that own those keys have tracked them
+    // since the first attempt.
     execute_tracked(request, keyspace, |keyspace| {
         execute(&request.args(limits, None), keyspace, reply, &mut attempt)
     })

@@ -83,7 +83,8 @@ impl Engine {
         if transaction.blocks_client() && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
             if self.holds_events() && (transaction.publishes || transaction.has_scripts) {
-                // The client's next request could publish on another core, and overtake the messages that wait here.
+                // Keep the client blocked until the log is durable. Otherwise its next request could publish on another core, and overtake
+                // the messages that are waiting on this core.
                 let mut entry = Buffer::default();
                 replies::write(header, &mut entry, |_| ());
                 self.hold_entries(transaction.home, &mut entry, Mark::default());

@@ -32,7 +32,7 @@ pub(super) struct LongScript {
     queued: Option<Box<Job>>,
     /// The time at which this core handed its work to the pool.
     began_at: Instant,
-    /// Every core has this while a long script is running.
+    /// The shared state of the running long script. It is set on every core while such a script runs.
     control: Option<Arc<ScriptControl>>,
     /// The time at which this core learned of the script.
     announced_at: WallTime,

@@ -105,7 +105,7 @@ impl Engine {
                 break;
             }
         }
-        // No reply depends on these removals yet.
+        // Clear the journal's flag that delays replies, because no reply depends on these removals yet.
         self.journal.take_must_wait();
         self.serve_own_waiters();
     }

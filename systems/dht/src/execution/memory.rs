@@ -73,7 +73,7 @@ impl Engine {
             .map_or(self.memory.published.evictable, |store| store.evictable(self.limits.policy))
     }
 
-    /// The bytes by which the node would exceed its limit with `more` bytes.
+    /// The bytes by which the node would exceed its limit if it allocated `more` additional bytes.
     #[inline]
     fn excess(&self, more: u64) -> u64 {
         (self.own_bytes() + self.memory.others.bytes + more).saturating_sub(self.limits.memory_max)

@@ -53,7 +53,7 @@ pub(crate) enum TrackingMessage {
         prefix: Box<[u8]>,
         is_registered: bool,
     },
-    /// A CLIENT TRACKING with REDIRECT needs the connection of the receiver's client `id`.
+    /// Asks the receiver for the connection of its client `id`, which a CLIENT TRACKING with REDIRECT has named.
     FindClient {
         id: u64,
         reply_to: ReplyTo,

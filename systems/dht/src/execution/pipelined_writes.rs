@@ -1,8 +1,8 @@
 //! Tracks the writes that may have overtaken an earlier request of their pipeline.
 //!
-//! The commands of a pipeline run in parallel. In `SET x 1; SET y 1`, the first write can find `x` locked by an `MGET x y` that is on
-//! its way to the core of `y`, where the second write has already been executed. The `MGET` would see the later write without the
-//! earlier one.
+//! The commands of a pipeline run in parallel. Suppose that one client sends `SET x 1; SET y 1` while another sends `MGET x y`. The `MGET`
+//! locks `x`, so the first write has to wait. The second write is executed on the core of `y` before the `MGET` arrives there. The `MGET`
+//! would see the later write without the earlier one.
 //!
 //! That is possible only if the pipeline's core sent the earlier write after the transaction began. Delivery between cores is causal,
 //! so anything that was sent before is ahead of the transaction at every stop. For each slot, this module tracks the last pipelined write,
@@ -71,7 +71,8 @@ impl PipelinedWrites {
         }
     }
 
-    /// Whether one of the slots has a write whose predecessors may have been sent at `since` or later.
+    /// Whether one of the slots has a pipelined write for which an earlier request of the same pipeline may have been sent at `since` or
+    /// later.
     pub(super) fn has_any_since(&self, since: Instant, mut slots: impl Iterator<Item = Slot>) -> bool {
         let recent = self.sent_by.partition_point(|sent_by| *sent_by >= since);
         let is_recent =

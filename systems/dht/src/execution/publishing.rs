@@ -1,6 +1,6 @@
 //! Sends [events](crate::keyspace::events) to the cores that have receivers for them, and keeps the directory of topics up to date.
 //!
-//! Events leave a core in the order in which they were produced, and after the replies of their commands. Under `sync`, they wait for the
+//! Events leave a core in the order in which they were produced, and after the replies of their commands. Under `sync`, events wait for the
 //! log whenever those replies do.
 
 use super::Engine;
@@ -26,7 +26,8 @@ pub(super) enum Outgoing {
 impl Engine {
     /// Takes the events of an execution from the journal. `must_wait` is whether its reply waits for the log.
     ///
-    /// Returns whether the events wait. If they do, the reply must wait too, so that the client's next message cannot overtake them.
+    /// Returns whether the events must wait for the log. If they must, the reply must wait too, so that the client's next message cannot
+    /// overtake them.
     #[inline(never)]
     pub(super) fn collect_events(&mut self, must_wait: bool) -> bool {
         let must_wait = must_wait || self.holds_events();

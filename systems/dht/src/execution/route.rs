@@ -74,15 +74,16 @@ impl Transaction {
     pub(crate) fn for_wait(request: &Request<'_>, token: WaitToken, router: Router<'_>) -> Box<Self> {
         let mut transaction = Self::for_command(request, router.shard.core, router);
         transaction.purpose = Purpose::Wait(token);
-        // The waiter is added to the keys, so copies of them are not enough.
+        // The waiter must be added to the queues of the keys themselves, so the transaction borrows the keys instead of copying them.
         transaction.access = Access::Exclusive;
         transaction
     }
 
-    /// Returns the transaction that serves the waiters of `key`, the first of which also needs `destination`.
+    /// Returns the transaction that serves the waiters of `key`. `destination` is another key that the first waiter needs.
     ///
-    /// It visits the owner of `key` first, even if that is not the lower core, so that no other command takes the new elements. It does
-    /// not wait for a lock on a lower core, but starts again in ascending order.
+    /// The transaction visits the owner of `key` first, so that no other command takes the new elements. It may therefore visit the cores
+    /// in descending order, in which waiting for a lock could deadlock. If the lock on the lower-numbered core is not free, the transaction
+    /// starts again in ascending order instead of waiting.
     pub(super) fn for_wake(
         database: u8,
         key: &[u8],
@@ -124,7 +125,7 @@ impl Transaction {
         router: Router<'_>,
     ) -> Box<Self> {
         let loans: Vec<Loan> = watched.iter().map(|(_, key)| Loan::new(Slot::of(key), key)).collect();
-        // The watches are removed on the executing core, so they must travel there.
+        // The executing core removes the watches. They must therefore travel there with their keys, which requires exclusive access.
         let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
         let mut transaction =
             Self::new(Purpose::Exec { reply_to, count, watched }, router.shard.core, access);
@@ -232,7 +233,8 @@ impl Transaction {
                     self.scan_end = router.shard.cores;
                     CoreId(core as u16)
                 }
-                // On this core, the command's function will report the invalid argument or find no keys.
+                // The argument is invalid or names no core. Execute the command on this core, where it will report the error or find no
+                // keys.
                 Some(StoreOf::Scan(_)) | None => own,
             }),
         };

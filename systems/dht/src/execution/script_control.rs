@@ -20,7 +20,8 @@ pub(crate) struct ScriptControl {
 }
 
 impl ScriptControl {
-    /// Is called before each script, because one EXEC may contain several. `function_call` has the words of an FCALL.
+    /// Records the start of a script. It is called for each script, because one EXEC may contain several. If the request is an FCALL,
+    /// `function_call` has its words.
     pub(super) fn begin(&self, function_call: Option<&[&[u8]]>) {
         *self.function_call() = function_call.map(|words| words.iter().map(|word| (*word).into()).collect());
         let _ = self.state.fetch_update(AcqRel, Acquire, |state| (state == WRITING).then_some(READING));
@@ -31,12 +32,12 @@ impl ScriptControl {
         self.function_call.lock().expect("nothing panics under the lock")
     }
 
-    /// Is called after a script has been ended. A kill applies to one script only.
+    /// Clears a kill request after the script has been ended, because a kill applies to only one script.
     pub(super) fn acknowledge(&self) {
         let _ = self.state.compare_exchange(KILLED, READING, AcqRel, Acquire);
     }
 
-    /// Is called before each write. From then on, the script cannot be killed.
+    /// Records that the script is about to write. From then on, the script cannot be killed.
     pub(super) fn begin_write(&self) {
         let _ = self.state.compare_exchange(READING, WRITING, AcqRel, Acquire);
     }

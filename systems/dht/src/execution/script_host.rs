@@ -23,7 +23,7 @@ use scripting::{Failure, Host, Interrupt, Library, Program, Script, TICK_INSTRUC
 use std::sync::Arc;
 use wire::resp::Version;
 
-/// The work that scripts may do on a core before they are moved to a pool thread, in Lua instructions. It takes about 10 ms.
+/// The work that scripts may do on a core before they are moved to a pool thread, in Lua instructions. That much work takes about 10 ms.
 pub(super) const BUDGET: u64 = 2_000_000;
 /// The work that one command is assumed to cause, besides its bytes.
 const CALL_COST: u64 = 100;
@@ -42,7 +42,7 @@ pub(super) struct Environment<'a> {
     pub(super) admission: &'a Admission,
     /// Returns whether a key is available. It is `None` if the keyspace has the stores of all cores.
     pub(super) scope: Option<&'a dyn Fn(&[u8]) -> bool>,
-    /// It is present on a pool thread, where a script is never retried.
+    /// The state that is shared with the cores. It is present only on a pool thread, where a script is never retried.
     pub(super) control: Option<&'a ScriptControl>,
     /// The part of [`BUDGET`] that is left.
     pub(super) budget: u64,
@@ -190,7 +190,7 @@ impl Environment<'_> {
         Ok((Loaded::Script(script), key_count))
     }
 
-    /// Rolls back a script on a pool thread that was ended from outside, and returns its error.
+    /// Rolls back a script that was stopped from outside while it ran on a pool thread, and returns its error.
     fn abandon(&self, location: &str, keyspace: &mut Keyspace<'_>) -> String {
         let control = self.control.expect("a script on a core is interrupted only for a retry");
         let reason = control.reason_to_end().expect("the script was interrupted");

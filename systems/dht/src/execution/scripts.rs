@@ -19,7 +19,7 @@ pub(super) struct Scripts {
 impl Engine {
     /// Whether [`execute_script`](Self::execute_script) can be used for a request whose declared keys are in `slots`.
     pub(crate) fn can_execute_script(&self, request: &Request<'_>, slots: &[Slot]) -> bool {
-        // The writes of a pipeline must be recorded by slot, which a transaction does.
+        // With several cores, a pipelined script needs a transaction, because only a transaction records the slots of its pipelined writes.
         self.can_execute_on(slots)
             && (self.shard.cores == 1 || !(request.is_pipelined || self.scripts.undeclared.contains(request)))
     }

@@ -65,12 +65,12 @@ impl Engine {
         }
     }
 
-    /// Lets a transaction that serves waiters go ahead of everything that waits for their key. The caller must then release its own lock
-    /// on that key, and call [`run_granted`](Self::run_granted).
+    /// Gives a transaction that serves waiters the next lock on the awaited key, ahead of all other requests for that key. The caller must
+    /// then release its own lock on the key, and call [`run_granted`](Self::run_granted).
     pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
         match &wake.stops[0].loans[..] {
             [key] => self.locks.request_first(key.slot, wake),
-            // A lock on two slots must keep its place in both queues, or it could deadlock.
+            // A lock on two slots must not skip ahead in their queues, because that could cause a deadlock.
             _ => self.send_on(wake),
         }
     }

@@ -201,13 +201,14 @@ impl UndeclaredKeys {
 }
 
 impl Transaction {
-    /// Whether the client's further requests must wait until this transaction has been executed. They could overtake it at a later stop or
-    /// in a script's second attempt, overtake its messages, or depend on one of its connection commands.
+    /// Whether the client's further requests must wait until this transaction has been executed. Otherwise they could overtake the
+    /// transaction at a later stop or in a script's second attempt. They could also overtake its published messages, or depend on one of
+    /// its connection commands.
     pub(crate) fn blocks_client(&self) -> bool {
         self.stops.len() > 1 || self.has_server_commands || self.has_scripts || self.publishes
     }
 
-    /// The address of the client of a transaction that has one.
+    /// Returns the reply address of the transaction's client. The transaction must have a client.
     pub(super) fn client(&self) -> ReplyTo {
         match self.purpose {
             Purpose::Exec { reply_to, .. } => reply_to,
@@ -220,7 +221,7 @@ impl Transaction {
         self.writes || self.scripts_may_write
     }
 
-    /// Fails if the commands outside scripts must not be executed.
+    /// Fails if the transaction's commands must be refused. Commands that scripts call are checked separately.
     pub(super) fn check_admission(&self) -> Result {
         if self.writes { self.admission.check(self.needs_memory) } else { Ok(()) }
     }
@@ -229,8 +230,8 @@ impl Transaction {
         self.access == Access::Store && self.stops.len() == usize::from(shard.cores)
     }
 
-    /// Whether the transaction may change a key at its last stop. Of that core it has whole slots, and of the others only the borrowed
-    /// keys.
+    /// Whether the transaction may change `key` while it executes at its last stop. On that core, it may change any key in the slots that
+    /// it has locked. From other cores, it has only the keys that it has borrowed.
     pub(super) fn holds(&self, key: &[u8], cluster: &Cluster) -> bool {
         let slot = Slot::of(key);
         let stop = self.stops.iter().find(|stop| stop.core == cluster.core_of(slot));
@@ -246,7 +247,7 @@ impl Transaction {
         })
     }
 
-    /// Whether the transaction can end with an error for its client, and needs no clean-up on any core then.
+    /// Whether the transaction can be ended by sending an error to its client, without any clean-up on other cores.
     pub(super) fn can_be_refused(&self) -> bool {
         matches!(self.purpose, Purpose::Commands | Purpose::Wait(_))
             && self.next_stop == 0

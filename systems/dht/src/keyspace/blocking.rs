@@ -12,7 +12,7 @@ impl Keyspace<'_> {
         queue.waiters.push_back(waiter);
     }
 
-    /// Marks a key as ready. Changes that WATCH can see do this by themselves.
+    /// Marks a key as ready. A change that is visible to WATCH marks its key automatically.
     pub(crate) fn signal_waiters(&mut self, key: Key<'_>) {
         self.store(key).waiters.signal(key.database, key.name);
     }
@@ -66,8 +66,8 @@ impl Keyspace<'_> {
             == length
     }
 
-    /// Records that `count` waits for a key have ended. The queue is compacted once half of it may consist of ended waits, so the cost
-    /// for each wait is constant.
+    /// Records that `count` waits for a key have ended. The queue is compacted once half of it may consist of waiters whose waits have
+    /// ended, so the cost for each wait is constant.
     pub(crate) fn remove_ended_waiters(&mut self, key: Key<'_>, count: usize) {
         let queues = &mut self.store(key).waiters.queues;
         let Some(queue) = queues.get_mut(key.name) else { return };

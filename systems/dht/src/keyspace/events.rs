@@ -45,7 +45,7 @@ pub(crate) struct Addressed {
 
 #[derive(Debug, Default)]
 pub(crate) struct Events {
-    /// It is shared with the journal of a script that runs on a pool thread.
+    /// The directory of topics. It is shared with the journal of a script that runs on a pool thread.
     pub(crate) directory: Arc<Directory>,
     /// If set, PUBSUB reports only the subscribers of this core.
     pub(crate) reported_core: Option<CoreId>,

@@ -1,7 +1,7 @@
 //! The invalidations for client-side caches that this core has yet to send.
 //!
 //! A spurious invalidation costs the client one read, while a lost one leaves it with stale data. Invalidations therefore survive a
-//! rollback. They do not wait for the log either, because the client's next read of the key does.
+//! rollback. They do not wait for the log either, because the client's next read of the key waits for it.
 
 use machine::{ConnId, CoreId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub(crate) struct Tracker {
 pub(crate) enum Invalidation {
     /// A key that a client has read.
     Read { conn: ConnId, key: Box<[u8]> },
-    /// A key that has a broadcast prefix. `writer` is the client that changed it, if that client uses NOLOOP.
+    /// A key that starts with a registered broadcast prefix. `writer` is the client that changed it, if that client uses NOLOOP.
     Broadcast { key: Box<[u8]>, writer: Option<Tracker> },
     /// A database has been flushed.
     All,

@@ -54,7 +54,7 @@ pub(super) struct Undo {
 /// The earlier state of a changed key.
 #[derive(Debug, Default)]
 pub(super) struct Saved {
-    /// `Some(None)` means that the key did not exist, and `None` that only parts of it have been saved.
+    /// The saved entry. `Some(None)` means that the key did not exist, and `None` means that only parts of its value have been saved.
     pub(super) entry: Option<Option<Detached>>,
     /// The overwritten parts of a long string with their offsets, oldest first, and the string's original length.
     pub(super) parts: Vec<(usize, Box<[u8]>)>,
@@ -223,7 +223,7 @@ impl Journal {
         !self.effects.is_empty() || self.is_barrier
     }
 
-    /// The number of the batch that has, or will have, the latest effect.
+    /// The number of the batch that contains the latest effect. That batch may not have been sent yet.
     pub(crate) fn last_batch(&self) -> u64 {
         self.taken + u64::from(self.has_batch())
     }

@@ -63,7 +63,7 @@ impl Keyspace<'_> {
             return;
         }
         if self.journal.undo.is_some() {
-            // These removals could not be rolled back.
+            // The current changes may still be rolled back, and a rollback could not restore the keys that are removed here.
             return;
         }
         let Store { databases, field_expiries, watches, waiters, tracked, counters, garbage, .. } =

@@ -5,7 +5,7 @@ use crate::keyspace::programs::Programs;
 use scripting::{Script, Sha};
 use std::sync::Arc;
 
-/// The number of scripts that are kept although only EVAL has loaded them, as in Redis. The least recently used one is evicted.
+/// The maximum number of cached scripts that only EVAL has loaded, as in Redis. Beyond it, the least recently used script is evicted.
 const EVICTABLE_MAX: usize = 500;
 
 impl Keyspace<'_> {

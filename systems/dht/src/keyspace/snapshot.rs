@@ -109,7 +109,8 @@ impl<O: Output> Snapshot<O> {
         self.next >= position_of(DATABASES, Slot::default(), 0)
     }
 
-    /// The memory that the snapshot uses, in bytes, not counting chunks that it shares or once shared.
+    /// The memory that the snapshot uses, in bytes. Chunks that the snapshot shares with stored values, or used to share with them, are not
+    /// counted.
     pub(crate) fn memory(&self) -> usize {
         self.output.bytes() + self.ahead.len() * size_of::<u64>() * 3 / 2
     }

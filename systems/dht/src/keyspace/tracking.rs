@@ -10,7 +10,7 @@ impl Store {
     /// Marks the watches and the waiters of a changed key, and invalidates it in the caches of clients.
     #[inline]
     pub(super) fn signal_change(&mut self, database: u8, key: &[u8], invalidations: &mut Invalidations) {
-        // The sum needs only one branch.
+        // Add the counts, so that checking all of them takes only one branch.
         if self.watches.len() + self.waiters.queues.len() + self.tracked.len() + invalidations.prefixes.len()
             > 0
         {

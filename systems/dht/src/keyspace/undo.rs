@@ -1,7 +1,7 @@
 //! Rolls back the changes of a script that has to start again elsewhere, or that has reached its time limit.
 //!
 //! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares its chunks. A long string has no
-//! chunks, so a change of part of it saves only the overwritten bytes.
+//! chunks, so when part of it changes, only the overwritten bytes are saved.
 
 use super::{Key, Keyspace};
 use crate::keyspace::journal::{Saved, Undo};

@@ -15,8 +15,8 @@ use machine::CoreId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The right to end one wait. A core takes it before it serves the waiter, and the client's core takes it at a timeout or a disconnect.
-/// So a wait ends exactly once, and no element is consumed for a client that is known to have gone.
+/// The right to end one wait. A core takes the token before it serves the waiter, and the client's core takes the token at a timeout or a
+/// disconnect. So a wait ends exactly once, and no element is consumed for a client that is known to have gone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WaitToken(Arc<AtomicU8>);
 
@@ -145,7 +145,7 @@ impl Queue {
 }
 
 impl Waiter {
-    /// Whether the wait continues, and a key of this database with a value of the type `found` could end it.
+    /// Whether the waiter is still waiting, and could be served by a key in `database` whose value has the type `found`.
     pub(super) fn is_waiting(&self, database: u8, found: Option<Type>) -> bool {
         self.database == database
             && (self.condition.wanted.is_none() || self.condition.wanted == found)

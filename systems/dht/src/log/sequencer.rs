@@ -15,7 +15,8 @@ use core::time::Duration;
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
-/// How long effects may wait to be appended under [`Durability::Batch`]. The disk takes a little longer.
+/// How long effects may wait to be appended under [`Durability::Batch`]. They become durable a little later, once the disk has written
+/// them.
 const BATCH_TIME: Duration = Duration::from_millis(5);
 /// Effects of this many bytes are appended without waiting.
 const BATCH_BYTES: usize = 1024 * 1024;

@@ -83,7 +83,7 @@ pub(crate) struct Continuation {
 }
 
 impl Continuation {
-    /// `bytes` is an estimate of what is left to write.
+    /// Creates a continuation. `bytes` is the estimated size of the unwritten part of the reply.
     pub(super) fn new(value: Box<dyn Object>, step: Box<dyn Step>, version: Version, bytes: usize) -> Self {
         Self { charge: bytes.min(CHARGE_MAX), value, step, version }
     }

@@ -28,7 +28,7 @@ pub(crate) mod value_type {
     pub(crate) const SET_LISTPACK: u8 = 20;
     /// Adds the time at which each consumer was last active.
     pub(crate) const STREAM_3: u8 = 21;
-    /// Only the release candidates of Redis 7.4 wrote these two, which lack the earliest expiry.
+    /// Only the release candidates of Redis 7.4 wrote these two types, which do not store the hash's earliest expiry.
     pub(crate) const HASH_EXPIRING_RC: u8 = 22;
     pub(crate) const HASH_LISTPACK_EXPIRING_RC: u8 = 23;
     /// A hash with fields that expire. The earliest expiry precedes the fields.

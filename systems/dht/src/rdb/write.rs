@@ -35,7 +35,7 @@ pub(crate) fn dump(value: ValueRef<'_>) -> Vec<u8> {
     with_footer(payload, version)
 }
 
-/// Returns the payload of FUNCTION DUMP. The version that added the counters of streams also added functions.
+/// Returns the payload of FUNCTION DUMP. It uses the same RDB version as streams, because that version also introduced functions.
 pub(crate) fn dump_libraries(libraries: &Libraries) -> Vec<u8> {
     with_footer(encode_libraries(libraries), STREAM_VERSION)
 }

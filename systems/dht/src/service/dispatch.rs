@@ -204,7 +204,8 @@ impl Dht {
         }
     }
 
-    /// Sends the reply that was just written, which begins at `start`, in its order. With `must_wait`, it first waits for the log.
+    /// Sends the reply that was just written, which begins at `start`, after the client's earlier replies. With `must_wait`, the reply is
+    /// held until the log is durable.
     pub(super) fn end_reply(&mut self, session: &mut Session, must_wait: bool, is_write: bool, start: Mark) {
         if must_wait {
             self.hold_reply(session, session.format(), is_write, start);

@@ -1,7 +1,8 @@
 //! Delivers invalidations to the tracking clients of this core, or to the clients to which they are redirected.
 //!
 //! An invalidation must not overtake the reply to the read that it invalidates, so it is written after all outstanding replies. The reply
-//! to a blocking command, or to an EXEC with server commands, has no reserved place. Invalidations are postponed while one is on its way.
+//! to a blocking command, or to an EXEC with server commands, has no reserved place. Invalidations are postponed while such a reply is on
+//! its way.
 
 use super::Dht;
 use crate::clients::session::Session;
@@ -148,7 +149,7 @@ impl Dht {
         }
     }
 
-    /// Writes the postponed invalidations of the clients whose waits have ended in another way than by a reply from the engine.
+    /// Writes the postponed invalidations of the clients whose waits have ended without a reply from the engine.
     #[inline]
     pub(super) fn push_postponed_invalidations(&mut self, cx: &mut impl DhtContext) {
         if self.invalidations.postponed.is_empty() {
@@ -175,7 +176,8 @@ impl Push {
         bytes
     }
 
-    /// Writes the message. RESP2 has no pushes, so there only a subscriber receives a message, and only for a redirection.
+    /// Writes the message. RESP2 has no pushes, so a RESP2 client receives only invalidations that were redirected to it, and only if it is
+    /// a subscriber.
     fn write(&self, version: Version, is_subscriber: bool, writer: &mut Writer<'_>) {
         let keys = match (self, version) {
             (Self::BrokenRedirect(id), Version::Three) => {

@@ -11,8 +11,8 @@ impl Dht {
     /// Returns true, and blocks the session, if its next request could overtake an earlier message or write.
     ///
     /// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
-    /// therefore waits for the replies to all earlier ones. It is not known whether a script publishes, but a script that runs elsewhere
-    /// blocks its client anyway. So a script has to wait only for the messages that this core holds.
+    /// therefore waits for the replies to all earlier ones. It is not known in advance whether a script publishes, but a script that runs
+    /// on another core blocks its client's later requests anyway. So a script has to wait only for the messages that this core holds.
     #[inline(never)]
     pub(super) fn postpone_for_messages(&self, session: &mut Session, command: &Command) -> bool {
         let (flags, may_run_script) = match &session.multi {
@@ -21,7 +21,8 @@ impl Dht {
             None => (command.flags, matches!(command.handler, Handler::Script(_))),
         };
         let could_overtake = flags & PUBSUB != 0 || (may_run_script && self.engine.holds_events());
-        // A client may receive its own messages. They are delivered before its next request changes its subscriptions or gets a reply.
+        // A client may receive its own messages. Those messages must be delivered before the client's next request changes its
+        // subscriptions or gets a reply.
         let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;
         let must_wait =
             (could_overtake && session.is_pipelining()) || (may_receive && self.engine.has_ready_events());

@@ -105,8 +105,8 @@ impl Dht {
         }
     }
 
-    /// Adds or removes the prefixes of a client. Delivery between cores is causal, so all cores know a prefix before any write that follows
-    /// the client's reply.
+    /// Adds or removes the prefixes of a client. Delivery between cores is causal, so all cores know a prefix before any write that is sent
+    /// after the client has received its reply.
     fn register_prefixes(&mut self, conn: ConnId, prefixes: &BTreeSet<Box<[u8]>>, is_registered: bool) {
         for prefix in prefixes {
             if self.invalidations.prefixes.set(prefix, conn, is_registered) {

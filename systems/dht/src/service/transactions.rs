@@ -25,11 +25,11 @@ const TRACKING_COMMANDS: [usize; 2] = [id_of("client|caching"), id_of("client|tr
 const NEVER_QUEUED: [usize; 6] =
     [EXEC, id_of("discard"), id_of("multi"), id_of("watch"), id_of("quit"), id_of("reset")];
 
-/// The bytes of the requests that one transaction may queue, as in Redis.
+/// The maximum bytes of requests that one transaction may queue, as in Redis.
 const QUEUE_BYTES_MAX: usize = 1 << 30;
 /// The capacity with which the queue starts, so that it seldom has to grow.
 const QUEUE_BYTES_FIRST: usize = 512;
-/// The keys that one client may watch.
+/// The maximum number of keys that one client may watch.
 const WATCHED_MAX: usize = 1 << 20;
 
 impl Dht {

@@ -33,7 +33,8 @@ pub struct CoreStats {
     pub subscribers: u64,
     /// The channels, patterns and shard channels that have subscribers on any core.
     pub topics: [u64; 3],
-    /// Clients with CLIENT TRACKING, the tracked keys, the pairs of such a key and a client, and the broadcast prefixes of the node.
+    /// This field and the next three count the clients with CLIENT TRACKING, the tracked keys, the pairs of a tracked key and a client that
+    /// tracks it, and the node's broadcast prefixes.
     pub tracking_clients: u64,
     pub tracking_keys: u64,
     pub tracking_items: u64,

@@ -1,4 +1,5 @@
-//! The sizes of a collection's heap blocks. Compaction uses their typical size to detect that they have changed.
+//! The sizes of a collection's heap blocks. Compaction watches the typical block size to detect that a collection has moved to another size
+//! class.
 
 /// The bytes that the allocation of an `Arc` needs besides its contents: two reference counts, and room for alignment. mimalloc adds up to
 /// seven bytes to most requests with an alignment of eight, so an `Arc` that fills a size class exactly gets a block of the next class.

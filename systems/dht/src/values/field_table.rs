@@ -25,10 +25,10 @@ use std::sync::Arc;
 const PAGE_MAX: usize = 256;
 /// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
 const FINGERPRINT_BITS: u32 = 20;
-/// The approximate bytes that one call of [`FieldTable::free_some`] frees. The allocator returns all pages of the last 100 ms to the operating system
-/// at once. For 150 MB, that stops the core for 10 ms.
+/// The approximate number of bytes that one call of [`FieldTable::free_some`] frees. The number is small, because the allocator returns all
+/// memory pages that were freed in the last 100 ms to the operating system at once. Returning 150 MB blocks the core for 10 ms.
 const FREE_BYTES: usize = 192 * 1024;
-/// The pages of the directory that one call of [`FieldTable::free_some`] takes apart.
+/// The maximum number of directory pages whose segments one call of [`FieldTable::free_some`] groups by address.
 const PAGES_GROUPED_MAX: usize = 8;
 /// Segments are freed together if their addresses differ only in this many low bits.
 const REGION_BITS: u32 = 21;
@@ -327,8 +327,9 @@ impl FieldTable {
 
     /// Frees some segments of a table that is no longer used. Returns whether more are left.
     ///
-    /// In the order of their hashes, the segments lie all over the heap, so nearly all memory pages would become empty in the last few
-    /// steps. The first steps therefore only group the segments by address. The number of steps does not depend on any address.
+    /// Segments with neighbouring hashes are scattered over the heap. If they were freed in hash order, nearly all memory pages would
+    /// become empty only in the last few steps. The first steps therefore only group the segments by address. The number of steps does not
+    /// depend on any address.
     pub(super) fn free_some(&mut self) -> bool {
         for _ in 0..PAGES_GROUPED_MAX {
             let Some(page) = self.root.items.pop() else { break };

@@ -26,7 +26,8 @@ const SEQUENCE_MAX: usize = 128;
 const LISTPACK_MEMBER_MAX: usize = 64;
 const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LISTPACK_MEMBER_MAX);
 
-/// The shared mark of a sequence whose members have their own marks. It equals the mark of the empty string, which is never shared.
+/// The shared mark of a sequence whose members have their own marks. It equals the mark of the empty string, so that mark is never used as
+/// a shared mark.
 const MIXED: u8 = 0;
 const EMPTY_SEQUENCE: &[u8] = &[0, 0, MIXED];
 

@@ -100,7 +100,7 @@ fn a_snapshot_without_a_log_is_a_prefix() {
 
 #[test]
 fn batch_loses_only_writes_within_its_window() {
-    // The window assumes that the cores run and that the disk writes.
+    // The window holds only if the cores keep running and the disk keeps writing, so most faults are disabled.
     let setup = |seed| setup(seed, Durability::Batch).faults(Faults { cut: 200, ..Faults::none() });
     for_seeds(16, |seed| drop(run(seed, setup(seed), Promise::OlderThan(BATCH_WINDOW))));
     let too_short = Promise::OlderThan(Duration::from_millis(1));

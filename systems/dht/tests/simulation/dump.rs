@@ -97,7 +97,8 @@ fn field<'a>(map: &'a Reply, name: &str) -> &'a Reply {
     &map.items().chunks(2).find(|pair| *pair[0].bytes() == *name.as_bytes()).expect("the field exists")[1]
 }
 
-/// The model knows only IDs with the sequence number 0. Other IDs, which `XADD *` generates, get different numbers too.
+/// Converts a stream ID to a number. The model knows only IDs with the sequence number 0, which become their time. The other IDs, which
+/// `XADD *` generates, are also mapped to distinct numbers.
 fn id_number(id: &Reply) -> i64 {
     let text = String::from_utf8_lossy(&id.bytes()).into_owned();
     let (time, sequence) = text.split_once('-').expect("an ID has two parts");

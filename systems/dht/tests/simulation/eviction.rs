@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const SEEDS: u64 = 60;
 const ROUNDS: usize = 12;
-/// Bytes that a core's table may need beside its entries: a segment that is split or grows.
+/// The bytes that a core's table may need in addition to its entries, for example while a segment is split or grows.
 const OVERHEAD: i64 = 64 << 10;
 
 /// The writes and reads of one round, and the two replies that each may get.

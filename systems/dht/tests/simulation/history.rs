@@ -30,7 +30,7 @@ pub(crate) enum Ending {
     Replied(Reply),
     /// The server refused the request, so it must have no effect.
     Refused,
-    /// The request may have been executed until now, but not later: the log failed, or the client disconnected.
+    /// The log failed or the client disconnected. The request may have been executed by now, but it cannot be executed later.
     InDoubt,
 }
 
@@ -142,7 +142,7 @@ struct Search<'a> {
     kept: Required,
     found: &'a Data,
     now_ms: i64,
-    /// The models that were reached, by the applied operations and by whether a prefix has matched `found`.
+    /// The models that the search has reached. The key is the set of applied operations, and whether a prefix has matched `found`.
     visited: BTreeMap<(Operations, bool), Vec<Model>>,
     states: usize,
 }

@@ -141,7 +141,7 @@ impl Reply {
         Self::Array(values.into_iter().map(Self::Bulk).collect())
     }
 
-    /// This reply in RESP2. In RESP3 it is `head`, followed by `items`.
+    /// Returns an expectation that is this reply in RESP2, and `head` followed by `items` in RESP3.
     pub(crate) fn or_in_resp3(self, head: &str, items: impl IntoIterator<Item = Self>) -> Self {
         let mut bytes = format!("{head}\r\n").into_bytes();
         items.into_iter().for_each(|item| item.encode(Version::Three, &mut bytes));

@@ -55,8 +55,8 @@ const HASHES: &[&str] = &[
     "HPEXPIRETIME $hash FIELDS 2 $field $field",
 ];
 
-/// Commands that let fields expire soon. As in Redis, a hash whose last field has expired exists until the server
-/// notices, which the model cannot predict. So these follow an `HSET` of a field that no command removes.
+/// Commands that let fields expire soon. As in Redis, a hash whose last field has expired exists until the server notices, which the model
+/// cannot predict. So each of these commands follows an `HSET` of a field that no command removes.
 const EXPIRING_FIELDS: &[&str] = &[
     "HSETEX $same PXAT $deadline FIELDS 2 $field $value $field $value",
     "HGETEX $same PXAT $deadline FIELDS 1 $field",
@@ -202,7 +202,7 @@ pub(crate) struct Workload {
     rng: Rng,
     /// The keys that usually hold strings, and then those of each type in [`COLLECTIONS`].
     keys: [Vec<String>; 6],
-    /// Most commands on collections are drawn from these tables, so that they meet on the same keys.
+    /// Most commands on collections are drawn from these tables, so that they often use the same keys.
     main_tables: [&'static [&'static str]; 3],
     last_id: u64,
     is_shared: bool,
@@ -404,7 +404,7 @@ impl Workload {
         self.bytes(length)
     }
 
-    /// A time half an hour after one of these numbers of hours from now.
+    /// Picks one of `hours` at random, and returns the time that is that many hours plus half an hour from now.
     fn deadline(&mut self, hours: &[i64]) -> String {
         (self.now_ms + HOUR_MS / 2 + HOUR_MS * self.pick(hours)).to_string()
     }

@@ -5,7 +5,7 @@ use mlua::{Either, Error, IntoLua, Lua, LuaString, Result, Table, Value};
 use wire::Outcome;
 use wire::resp::{Many, Replies, Reply, ReplyLimits, Version};
 
-/// Only strings of at most this many bytes are worth validating in [`short_text`].
+/// The maximum length, in bytes, of a string that [`short_text`] checks for valid UTF-8. For longer strings, the check does not pay off.
 const SHORT_TEXT_MAX: usize = 256;
 
 /// Returns the table `KEYS` or `ARGV`.
@@ -35,7 +35,7 @@ pub(crate) fn reply(lua: &Lua, bytes: &[u8], version: Version) -> Result<Value> 
     }
 }
 
-/// A reply or a part of it. The parser has bounded its depth.
+/// A reply, or an element nested in a reply. The parser has already limited the nesting depth.
 struct Element<'a>(Reply<'a>, Version);
 
 impl IntoLua for Element<'_> {
@@ -87,7 +87,8 @@ fn tagged(lua: &Lua, tag: &str, value: impl IntoLua) -> Result<Table> {
     lua.create_table_from([(tag, value)])
 }
 
-/// Returns short UTF-8 as `&str`, which mlua pushes straight onto the stack. Other bytes cost a counted reference each.
+/// Returns `bytes` as a `&str` if they are short and valid UTF-8. mlua pushes a `&str` directly onto the Lua stack, whereas it creates a
+/// counted reference for any other byte string.
 fn short_text(bytes: &[u8]) -> Option<&str> {
     if bytes.len() <= SHORT_TEXT_MAX { std::str::from_utf8(bytes).ok() } else { None }
 }

@@ -56,7 +56,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Writes a table such as `{ok=...}` or `{double=...}`, and returns whether `table` is one.
+    /// Writes `table` if it represents a scalar reply, such as `{ok=...}` or `{double=...}`. Returns whether it wrote a reply.
     #[inline(never)] // Keeps the frames of the recursion small.
     fn write_scalar(&mut self, table: &Table) -> Result<bool> {
         let line = |text: &[u8]| String::from_utf8_lossy(text).replace(['\r', '\n'], " ");

@@ -15,7 +15,7 @@ enum Word {
     Number(Range<usize>),
 }
 
-/// Calls `body` with the words for `arguments`. Fails unless there are some, and all are strings or numbers.
+/// Calls `body` with the words for `arguments`. Fails if there are no arguments, or if an argument is neither a string nor a number.
 pub(crate) fn with_words<R>(arguments: &MultiValue, body: impl FnOnce(&[&[u8]]) -> Result<R>) -> Result<R> {
     if arguments.is_empty() {
         return raise("Please specify at least one argument for this redis lib call");
@@ -37,12 +37,13 @@ pub(crate) fn with_words<R>(arguments: &MultiValue, body: impl FnOnce(&[&[u8]]) 
     body(&slices.collect::<SmallVec<[&[u8]; WORDS_INLINE]>>())
 }
 
-/// Appends a number with all its digits, of which Lua itself would keep only 14, and returns the range of the text.
+/// Appends a number as text, and returns the range of that text in `buffer`. All digits are kept, whereas Lua's own conversion keeps only
+/// 14.
 fn append_number(buffer: &mut Vec<u8>, number: f64) -> Range<usize> {
     const TEXT_MAX: usize = 32;
     let start = buffer.len();
     buffer.reserve(TEXT_MAX);
-    // The text is that of a double in RESP3, except that zero has no sign.
+    // Format the number like a RESP3 double, except that zero has no sign.
     Writer::new(buffer, Version::Three).double(number + 0.0);
     start + ",".len()..buffer.len() - "\r\n".len()
 }

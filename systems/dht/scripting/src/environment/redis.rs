@@ -8,13 +8,13 @@ use crate::program::sha;
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 use wire::resp::Version;
 
-/// The version of Redis whose behaviour scripts can expect, as text and with one byte for each part.
+/// The version of Redis whose behaviour scripts can expect, as text and as a number with one byte for each part of the version.
 const VERSION: (&str, u32) = ("7.4.0", 0x07_04_00);
 
 /// A simple command takes about as long as this many instructions.
 const COMMAND_INSTRUCTIONS: usize = 50;
 
-/// `redis.log` cuts longer messages.
+/// The maximum length of a message in `redis.log`, in bytes. Longer messages are truncated.
 const LOG_BYTES_MAX: usize = 64 * 1024;
 
 const LOG_LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
@@ -45,7 +45,8 @@ pub(super) fn create(lua: &Lua, kind: Kind) -> Result<Table> {
     table.raw_set("setresp", lua.create_function(setresp)?)?;
     table.raw_set("set_repl", lua.create_function(set_repl)?)?;
     if kind == Kind::Scripts {
-        // These behave as in Redis without a debugger, and effects are always what is replicated.
+        // The debugging functions behave as in Redis when no debugger is attached. `replicate_commands` returns true, because the server
+        // always logs the effects of a script and not the script itself.
         table.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
         table.raw_set("debug", lua.create_function(|_, ()| Ok(()))?)?;
         table.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
@@ -100,7 +101,8 @@ fn status_reply(lua: &Lua, arguments: MultiValue) -> Result<Table> {
     reply_table(lua, &arguments, |text| lua.create_table_from([("ok", text)]))
 }
 
-/// Returns the table for the only argument, which must be a string. Wrong arguments yield an error table, and raise nothing.
+/// Wraps the only argument, which must be a string, in a reply table. For invalid arguments, it returns an error table instead of raising
+/// an error.
 fn reply_table(
     lua: &Lua,
     arguments: &MultiValue,
@@ -165,7 +167,7 @@ fn only(arguments: &MultiValue) -> Option<&Value> {
     arguments.front().filter(|_| arguments.len() == 1)
 }
 
-/// Returns the whole part of a number, or of a string that holds one.
+/// Returns the integer part of a number, or of a string that holds one.
 fn integer(lua: &Lua, value: &Value) -> Result<Option<i64>> {
     Ok(lua.coerce_number(value.clone())?.map(truncate))
 }

@@ -33,7 +33,8 @@ pub(super) fn register_function(lua: &Lua, arguments: MultiValue) -> Result<()> 
         description: description.map(|text| text.as_bytes()[..].into()),
         flags: Flags { has_shebang: true, ..flags },
     };
-    // The time limit of the load thus also bounds the search for duplicates, and the memory outside of Lua.
+    // Charge for the search for a duplicate name, and for the bytes that are stored outside Lua. The time limit for loading a library then
+    // bounds both.
     current_run::charge(
         lua,
         registered + function.name.len() + function.description.as_ref().map_or(0, |text| text.len()),

@@ -5,7 +5,7 @@ use crate::current_run::{self, BYTES_PER_INSTRUCTION};
 use crate::errors::at_caller;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
-/// The speed by which `os.clock` converts instructions into seconds. It is roughly that of a script that calls functions.
+/// The rate at which `os.clock` converts instructions into seconds. It is roughly the speed of a script that calls functions.
 const INSTRUCTIONS_PER_SECOND: f64 = 1e8;
 
 /// A call of a native function takes about as long as this many instructions.
@@ -61,7 +61,8 @@ fn randomseed(lua: &Lua, values: MultiValue) -> Result<()> {
     Ok(())
 }
 
-/// Checks the size of the result first. Lua's own function would append single bytes until the memory is full.
+/// Implements `string.rep`, and checks the size of the result before building it. Lua's own function would append single bytes until the
+/// memory is full.
 fn rep(lua: &Lua, values: MultiValue) -> Result<LuaString> {
     let arguments = Arguments { lua, function: "rep", values };
     let text = arguments.convert(1, "string", Lua::coerce_string)?.as_bytes();

@@ -5,7 +5,8 @@ use crate::errors::at_caller;
 use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use std::fmt::Display;
 
-/// A longer message is cut, because it may quote the script's text, and the memory limit does not cover errors.
+/// The maximum length of an error message, in characters. A message may quote text from the script, and the memory limit does not cover
+/// errors, so longer messages are truncated.
 const MESSAGE_CHARS_MAX: usize = 512;
 
 /// One call of a native function. Positions of arguments start at 1.
@@ -59,7 +60,7 @@ impl Call<'_> {
         string.map(|string| string.as_bytes()).ok_or_else(|| self.wrong_type(position, "string"))
     }
 
-    /// Returns the error for an invalid argument. It names the function as the script did.
+    /// Returns the error for an invalid argument. The error uses the name by which the script called the function.
     #[cold]
     pub(super) fn bad_argument(&self, position: usize, reason: impl Display) -> Error {
         let names = self.lua.inspect_stack(0, |frame| {

@@ -1,11 +1,12 @@
-//! Bounds the time, memory and nesting of the libraries. Lua's own limits see neither the work nor the buffers of native code.
+//! Bounds the time, memory and nesting of the libraries. Lua's own limits cover neither the work nor the buffers of native code.
 
 use super::call::error;
 use crate::current_run;
 use mlua::{Lua, LuaString, Result};
 
-/// The deepest nesting of tables that is encoded or decoded. It bounds the recursion of the JSON encoder, and the references that a
-/// conversion holds, of which `mlua` allows about 8,000. It is the default of `cjson`, where a script can only lower it.
+/// The deepest nesting of tables that is encoded or decoded. The limit bounds the recursion of the JSON encoder. It also bounds the number
+/// of references that a conversion holds, because `mlua` allows only about 8,000. This value is also the default depth limit of `cjson`,
+/// which a script can lower but not raise.
 pub(super) const NESTING_MAX: usize = 1000;
 
 /// The decoders track this many nested tables without an allocation.
@@ -44,21 +45,22 @@ pub(super) fn charge_bytes(lua: &Lua, count: usize) -> Result<()> {
 
 /// Returns the number of bytes that the script may still allocate.
 fn free_memory(lua: &Lua) -> Result<usize> {
-    // `mlua` reveals the limit only when it is replaced. Zero means no limit.
+    // `mlua` has no getter for the limit, but its setter returns the previous value. Zero means no limit.
     let limit = lua.set_memory_limit(0)?;
     lua.set_memory_limit(limit)?;
     Ok(if limit == 0 { usize::MAX } else { limit.saturating_sub(lua.used_memory()) })
 }
 
-/// Runs a decoder, without the memory limit if an input of `input_bytes` cannot reach that limit.
+/// Runs a decoder. If decoding `input_bytes` bytes cannot reach the memory limit, the limit is disabled during the call.
 ///
-/// While a limit is set, `mlua` makes a protected call, which allocates two closures, for each string, table and assignment.
+/// That is faster, because with a limit `mlua` makes a protected call for each string, table and assignment, and each protected call
+/// allocates two closures.
 pub(super) fn run_decoder<T>(
     lua: &Lua,
     input_bytes: usize,
     decoder: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
-    // The allowance for `used_memory` covers a doubling of the table in which Lua interns all strings.
+    // Add `used_memory` as a margin, because Lua may double the size of the table in which it interns all strings.
     let needed = input_bytes.saturating_mul(DECODED_BYTES_PER_BYTE_MAX).saturating_add(lua.used_memory());
     if needed > free_memory(lua)? {
         return decoder();

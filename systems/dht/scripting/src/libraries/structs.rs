@@ -51,7 +51,7 @@ enum Item {
     Setting(u8),
 }
 
-/// The unread part of a format string, and the settings that the part before it has made.
+/// The unread part of a format string, and the settings that are in effect at that point.
 struct Format<'a> {
     call: &'a Call<'a>,
     rest: &'a [u8],
@@ -192,7 +192,7 @@ fn pack(mut call: Call<'_>) -> Result<LuaString> {
             Item::Text(kind) => {
                 let bytes = call.bytes(position)?;
                 position += 1;
-                // As in Redis, the error names the argument after the string.
+                // As in Redis, the error reports the position of the next argument instead of the position of the string.
                 let field = if size == 0 { Some(&*bytes) } else { bytes.get(..size) };
                 output.write(field.ok_or_else(|| call.bad_argument(position, "string too short"))?)?;
                 if kind == Text::Terminated {

@@ -1,7 +1,8 @@
 //! How many entries a group has read, and how many it has yet to read.
 //!
 //! Both numbers are computed from the counters of the stream, without counting entries. They are unknown if XDEL may have left a gap in the
-//! part of the stream that matters. The rules are those of Redis, including its results for counters that a client has set inconsistently.
+//! part of the stream on which they depend. The rules are those of Redis, including its results for counters that a client has set
+//! inconsistently.
 
 use crate::values::stream::{Counters, Id, Position, Stream};
 

@@ -323,7 +323,8 @@ pub(super) fn xreadgroup(
     let member = read.member.expect("the parser requires GROUP");
     let sources = read.sources(args, keyspace, attempt)?;
     let is_claimed = sources.iter().any(|source| source.has_reply) && attempt.claim();
-    // Only the first attempt creates the consumer without delivering anything.
+    // A later attempt that has nothing to deliver must change nothing. Only the first attempt creates the consumer even if there are no
+    // entries.
     if !is_claimed && matches!(attempt, Attempt::Wake { .. }) {
         return Ok(());
     }

@@ -100,7 +100,8 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     Translation::Words(kept)
 }
 
-/// XNACK releases pending entries. They go to the consumer with the empty name, and can be claimed at once.
+/// Translates XNACK, which releases pending entries, into a claim. The entries go to the consumer with the empty name, and other consumers
+/// can claim them at once.
 fn as_claim<'a>(
     key: &'a [u8],
     group: &'a [u8],

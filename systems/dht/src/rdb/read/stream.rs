@@ -163,7 +163,8 @@ fn read_group(input: &mut Input<'_>, value_type: u8, stream: &DecodedStream) -> 
         "a group has the same consumer twice",
     )?;
     if value_type >= STREAM_5 {
-        // Entries that were released with XNACK have no owner. Redis shows them under the empty name, so that consumer gets them.
+        // Entries that were released with XNACK have no owner. Redis shows them under the empty name, so they are assigned to a consumer
+        // with that name.
         let mut released = Consumer::default();
         read_owned(input, &mut released)?;
         match consumers.iter_mut().find(|consumer| consumer.name.is_empty()) {

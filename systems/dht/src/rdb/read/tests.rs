@@ -140,7 +140,8 @@ fn stream(numbers: &[u8], counters: [u8; 3], pending: &[u8], owned: &[u8]) -> Ve
 
 #[test]
 fn a_stream_must_keep_its_invariants() {
-    // The counts and the shared field 7; an entry with that field; a deleted entry; an entry with the field 8.
+    // The node starts with the counts and the shared field 7. Then come an entry with that field, a deleted entry, and an entry with the
+    // field 8.
     let node = [2, 1, 1, 7, 0, 2, 0, 0, 70, 4, 3, 1, 0, 71, 4, 0, 2, 0, 1, 8, 80, 6];
     check(&[b"REDIS0009", &stream(&node, [2, 7, 0], &[5], &[5])], &["s [(5, 0), (7, 0)] 7,8 [(Some(1), 1)]"]);
     for (index, number, expected) in

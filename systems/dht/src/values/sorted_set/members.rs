@@ -39,8 +39,8 @@ impl Alias<'_> {
 pub(super) struct Members {
     pub(super) table: FieldTable,
     hasher: RandomState,
-    /// If a member's handle is already in use, the member gets the next free handle. This field is the greatest distance so far between
-    /// those two handles. It is almost always 0.
+    /// If a member's handle is already in use, the member gets the next free handle. This field is the greatest distance so far between a
+    /// member's original handle and the handle that it got. It is almost always 0.
     displacement_max: u64,
 }
 

@@ -112,7 +112,7 @@ impl Node {
         size_of::<Subtree>() + ARC_OVERHEAD + content
     }
 
-    /// How full the node is, rounded up. Above 100 it must be split.
+    /// How full the node is, as a percentage that is rounded up. A node above 100 percent must be split.
     #[inline]
     fn percent_full(&self) -> usize {
         match self {

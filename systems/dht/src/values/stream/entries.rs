@@ -17,7 +17,7 @@ pub(crate) enum Threshold {
     MinId(Id),
 }
 
-/// No chunk is empty.
+/// The entries of a stream, stored in chunks. No chunk is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {
     /// All chunks but the last.

@@ -45,7 +45,8 @@ impl Encoder<'_> {
         }
     }
 
-    /// Checks that a table can be encoded. Returns `None` if it is to be encoded as an object, as an empty table is.
+    /// Checks that a table can be encoded, and returns its length if it is an array. Returns `None` if the table must be encoded as an
+    /// object, which is also the case for an empty table.
     #[inline(never)]
     fn array_len(&self, table: &Table, depth: usize) -> Result<Option<usize>> {
         if depth > self.settings.encode_depth_max.min(NESTING_MAX) {

@@ -129,7 +129,7 @@ fn set_integer(
     setting: &mut usize,
     range: RangeInclusive<usize>,
 ) -> Result<usize> {
-    // Redis ignores the high 32 bits, and always reports the first argument.
+    // Redis ignores the high 32 bits of the value. Its error always names argument 1, whichever argument is out of range.
     let value = call.integer_or(position, *setting as i64)? as u32 as usize;
     if !range.contains(&value) {
         return Err(call.bad_argument(
@@ -157,7 +157,8 @@ fn set_invalid_numbers(call: &Call<'_>, settings: &mut Settings) -> Result<Value
     }
 }
 
-/// Returns the element of `values` that the first argument selects: "off" or false, "on" or true, and "null" if there is a third.
+/// Returns the element of `values` that the first argument selects. "off" or false selects the first element, "on" or true selects the
+/// second, and "null" selects the third if there is one.
 fn choice<T: Copy>(call: &Call<'_>, values: &[T]) -> Result<Option<T>> {
     match call.optional(1) {
         None => Ok(None),

@@ -17,7 +17,7 @@ pub(super) fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiVa
     let input = call.bytes(1)?;
     let (len, shown_offset) = (input.len(), offset as i32);
     if offset < 0 || limit < 0 {
-        // Redis shows the length of the input in place of the limit.
+        // Redis's error message shows the length of the input where the limit should be, so this message does too.
         return Err(error(
             lua,
             format_args!("Invalid request to unpack with offset of {shown_offset} and limit of {len}."),
