@@ -28,7 +28,7 @@ SORTED_SET_COMMANDS = {"bzpopmin": pop, "bzpopmax": pop, "bzmpop": lambda m: [ti
 
 
 def is_comparable(request, version):
-    """Returns false if a spoilt request could wait for long. Redis 7.0 does not detect the overflow of a timeout."""
+    """Returns false if a corrupted request could block for long. Redis 7.0 does not detect timeout overflow."""
     if request.name not in LIST_COMMANDS | SORTED_SET_COMMANDS or len(request.words) < 2:
         return True
     invalid = INVALID_TIMEOUTS if version >= (7, 2) else INVALID_TIMEOUTS[:4]

@@ -17,7 +17,7 @@ CALLING = [
     b"redis.setresp(3) return redis.call(unpack(ARGV))",
     b"local reply = redis.pcall(unpack(ARGV)) return {type(reply), reply, #KEYS}",
     b"return {pcall(redis.call, unpack(ARGV))}",
-    # The first write stays, whether or not the second command fails or uses an undeclared key.
+    # The first write is kept, whether or not the second command fails or uses an undeclared key.
     b"redis.call('append', KEYS[1] or 'n', 'x') return redis.call(unpack(ARGV))",
     b"#!lua\n" + CALL,
     b"#!lua flags=no-writes\n" + CALL,

@@ -91,7 +91,8 @@ def invalidations(address, scenario, number):
     with contextlib.ExitStack() as stack:
         wires = {name: stack.enter_context(Wire(address)) for name in "abr"}
         wires["b"].ask("FLUSHALL")
-        # Both use one version, because after a flush Redis writes the null of the tracking client's version to the other.
+        # Connections a and r use the same RESP version. After a flush, Redis sends r a null that is encoded in the
+        # version of the tracking client, a.
         for name in "ar":
             wires[name].ask("HELLO", 2 + number % 2 if "$r" in scenario else 3)
         target = decoded(wires["r"].ask("CLIENT", "ID"))

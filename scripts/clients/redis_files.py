@@ -25,7 +25,7 @@ SECONDS_MAX = 120
 DATABASES = range(3)
 GROUPS = 600
 COMMANDS_PER_GROUP = 15
-# Expiries are either this short, so that they have passed when the keys are compared, or far in the future.
+# An expiry is either far in the future, or this short. A short expiry has passed by the time the keys are compared.
 BRIEF_MS = 300
 UNSUPPORTED = (b"array", b"vectorset")
 # The command that reads a whole value, by type.
