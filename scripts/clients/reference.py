@@ -49,6 +49,7 @@ GROUPS = {
     "server": "Server",
     "cluster": "Cluster",
     "scripting": "Scripting",
+    "pubsub": "Pub/sub",
 }
 ACCESS = {b"readonly": "read", b"write": "write", b"admin": "admin"}
 SECONDS_MAX = 30
