@@ -385,7 +385,9 @@ impl Session {
     /// Whether the client expects a reply that has no reserved place in the reply queue. A push could overtake such a reply.
     pub(crate) fn awaits_unreserved_reply(&self) -> bool {
         self.deferred.is_some()
-            || self.wait.as_ref().is_some_and(|wait| wait.waiter.is_none() || wait.token.is_taken())
+            || self.wait.as_ref().is_some_and(|wait| {
+                wait.awaited == Awaited::Keys && (wait.waiter.is_none() || wait.token.is_taken())
+            })
     }
 
     /// Whether the client's command has blocked.

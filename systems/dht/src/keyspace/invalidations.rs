@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
+/// Once this many invalidations are pending for one core, all keys of its clients are invalidated instead.
+const PENDING_MAX: usize = 1 << 16;
+
 /// A client that has turned tracking on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tracker {
@@ -22,7 +25,7 @@ pub(crate) enum Invalidation {
     Read { conn: ConnId, key: Box<[u8]> },
     /// A key that starts with a registered broadcast prefix. `writer` is the client that changed it, if that client uses NOLOOP.
     Broadcast { key: Box<[u8]>, writer: Option<Tracker> },
-    /// A database has been flushed.
+    /// A database has been flushed, or too many keys have changed at once.
     All,
 }
 
@@ -40,7 +43,11 @@ pub(crate) struct Invalidations {
 
 impl Invalidations {
     pub(super) fn add(&mut self, core: CoreId, invalidation: Invalidation) {
-        self.pending.entry(core).or_default().push(invalidation);
+        let pending = self.pending.entry(core).or_default();
+        if pending.len() >= PENDING_MAX {
+            *pending = vec![Invalidation::All];
+        }
+        pending.push(invalidation);
     }
 
     /// Adds an invalidation for each core that has registered a prefix of the key.

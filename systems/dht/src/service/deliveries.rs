@@ -58,6 +58,7 @@ impl Dht {
             self.write_postponed_invalidations(&mut session);
             self.clients.release(session, cx);
         }
+        self.route_invalidations(cx);
     }
 
     #[inline]

@@ -19,6 +19,8 @@ pub(super) struct InvalidationDelivery {
     /// The clients of this core that have registered each broadcast prefix.
     pub(super) prefixes: Prefixes<ConnId>,
     postponed: BTreeMap<ConnId, Vec<Push>>,
+    /// The invalidations for clients whose running EXEC may still turn tracking on.
+    unrouted: Vec<(ConnId, InvalidKeys)>,
 }
 
 #[derive(Debug)]
@@ -74,7 +76,7 @@ impl Dht {
         for invalidation in invalidations {
             match invalidation {
                 Invalidation::Read { conn, key } => {
-                    if self.tracking_of(conn).is_some_and(|tracking| tracking.mode != Mode::Broadcast) {
+                    if self.tracking_of(conn).is_none_or(|tracking| tracking.mode != Mode::Broadcast) {
                         self.invalidate(conn, Some([key].into()), cx);
                     }
                 }
@@ -82,7 +84,9 @@ impl Dht {
                     changed.entry(key).or_insert(writer).take_if(|first| Some(*first) != writer);
                 }
                 Invalidation::All => {
-                    for conn in self.clients.find(|session| session.tracking.is_some()) {
+                    for conn in
+                        self.clients.find(|session| session.tracking.is_some() || session.deferred.is_some())
+                    {
                         self.invalidate(conn, None, cx);
                     }
                 }
@@ -123,7 +127,18 @@ impl Dht {
                 .engine
                 .send_tracking(to.core, TrackingMessage::Redirected { source: conn, target: to.conn, keys }),
             Some(None) => self.push_tracking(conn, Push::Own(keys), cx),
+            None if self.clients.get(conn).is_some_and(|session| session.deferred.is_some()) => {
+                self.invalidations.unrouted.push((conn, keys))
+            }
             None => {}
+        }
+    }
+
+    /// Tries again to deliver the invalidations that arrived during an EXEC.
+    #[inline]
+    pub(super) fn route_invalidations(&mut self, cx: &mut impl DhtContext) {
+        for (conn, keys) in core::mem::take(&mut self.invalidations.unrouted) {
+            self.invalidate(conn, keys, cx);
         }
     }
 

@@ -26,6 +26,7 @@ mod serializability;
 mod slow_readers;
 mod slowlog;
 mod subscribers;
+mod tracking;
 mod transcripts;
 mod waitaof;
 mod waiters;
