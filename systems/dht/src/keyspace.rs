@@ -73,6 +73,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) client: u64,
     /// A scan continues on the next core only if that core's number is below this value.
     pub(crate) scan_end: u16,
+    /// The request has arrived at a core's own port. This field is set only for single commands on whole stores.
+    pub(crate) is_at_core_port: bool,
     /// Whether some slots belong to other nodes. This field is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
     /// Whether the keys of other cores are copies, whose changes are discarded.
@@ -112,6 +114,7 @@ impl<'a> Keyspace<'a> {
             database: 0,
             client: 0,
             scan_end: 0,
+            is_at_core_port: false,
             has_other_nodes: false,
             has_copies: false,
             is_in_script: false,

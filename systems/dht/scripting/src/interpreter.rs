@@ -141,7 +141,12 @@ impl Interpreter {
             Program::Script(script) => {
                 let Scripts { compiled, state } = self.scripts();
                 let code = compiled_script(compiled, state, script).map_err(Failure::Error)?;
-                state.run(code, &call(&script.sha), host, reply)
+                let result = state.run(code, &call(&script.sha), host, reply);
+                // A failed run can leave its arguments reachable, and they must not make later scripts fail.
+                if result.is_err() && state.memory() > state.memory_max / 2 {
+                    self.forget_scripts();
+                }
+                result
             }
             Program::Function(library, index) => {
                 let libraries = self.libraries();

@@ -1,4 +1,7 @@
 //! FCALL and FUNCTION. The engine runs the functions, because they call other commands.
+//!
+//! A cluster client sends FUNCTION LOAD and FUNCTION DELETE to the port of every core, but all cores share the libraries. At those ports,
+//! it is therefore not an error to load the same code again or to delete a library that is already gone.
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
@@ -62,8 +65,10 @@ fn load(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     if let Some(index) = (1..last).find(|index| !args.is(*index, "REPLACE")) {
         return Err(format!("ERR Unknown option given: {}", shown(args.at(index))).into());
     }
+    let is_repeated = keyspace.is_at_core_port
+        && keyspace.programs().libraries.iter().any(|library| *library.code == *args.at(last));
     let programs = keyspace.programs();
-    if last == 1 {
+    if last == 1 && !is_repeated {
         check_name_is_free(args.at(last), &programs.libraries)?;
     }
     let library = programs.interpreter.load_library(args.at(last))?;
@@ -99,7 +104,7 @@ fn check_functions_are_free(
 }
 
 fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    if !keyspace.remove_library(args.at(1)) {
+    if !keyspace.remove_library(args.at(1)) && !keyspace.is_at_core_port {
         return Err("ERR Library not found".into());
     }
     reply.ok();

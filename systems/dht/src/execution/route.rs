@@ -49,6 +49,7 @@ impl Transaction {
             undeclared: None,
             admission: Admission::default(),
             scan_end: 0,
+            is_at_core_port: false,
             now: WallTime::default(),
             saw_pending_write: false,
         })
@@ -222,6 +223,7 @@ impl Transaction {
     }
 
     fn route_to_stores(&mut self, request: &Request<'_>, reach: Reach, router: Router<'_>) {
+        self.is_at_core_port = router.is_at_core_port;
         let own = router.shard.core;
         let only = match reach {
             Reach::Node | Reach::NodeIf(_) => None,

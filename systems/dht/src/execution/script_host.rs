@@ -134,6 +134,10 @@ impl Environment<'_> {
             interpreter.run(program, keys, arguments, &mut host, version, reply_max, reply.bytes_mut());
         let retry = host.retry;
         keyspace.is_in_script = false;
+        if let (Loaded::Function(library, _), Err(Failure::Interrupted { .. })) = (&loaded, &result) {
+            // The library's local variables cannot be rolled back, so they start again from their initial values.
+            interpreter.forget_library(&library.name);
+        }
         keyspace.programs().interpreter = interpreter;
         let result = match result {
             Ok(()) => Ok(()),
@@ -245,6 +249,9 @@ impl ScriptHost<'_, '_, '_> {
         let Environment { limits, admission, .. } = self.environment;
         if command.keys_of(words).any(|key| key.len() > limits.key_max) {
             return Err(Error::key_too_long(limits.key_max));
+        }
+        if words.iter().any(|word| word.len() > limits.value_max) {
+            return Err(Error::VALUE_TOO_LONG);
         }
         if self.keyspace.has_other_nodes
             && self.environment.scope.is_none()

@@ -64,6 +64,7 @@ pub(crate) struct Transaction {
     pub(super) admission: Admission,
     /// A scan continues on later cores up to this number, exclusive.
     pub(super) scan_end: u16,
+    pub(super) is_at_core_port: bool,
     /// The latest wall-clock time among the cores that the transaction has visited.
     pub(super) now: WallTime,
     /// The transaction has borrowed a key with a change that was not durable yet.

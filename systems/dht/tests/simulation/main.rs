@@ -21,6 +21,7 @@ mod pubsub;
 mod rdb_files;
 mod replay;
 mod resp;
+mod script_faults;
 mod scripts;
 mod serializability;
 mod slow_readers;

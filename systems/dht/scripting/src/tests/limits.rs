@@ -145,3 +145,22 @@ fn command_can_have_thousands_of_words() {
     assert!(count("'w' .. i", 7999).starts_with("-ERR"));
     assert_eq!(count("'w' .. i", 7950), ":7950");
 }
+
+#[test]
+fn argument_above_the_memory_limit_does_not_affect_later_scripts() {
+    let mut session = Session::default();
+    session.interpreter.set_memory_max(MEMORY_MAX);
+    let script = session.interpreter.load_script(b"return {#ARGV[1]}").unwrap();
+    let (program, argument) = (crate::Program::Script(&script), vec![b'x'; 2 * MEMORY_MAX]);
+    let result = session.interpreter.run(
+        program,
+        &[],
+        &[&argument],
+        &mut session.host,
+        session.version,
+        100,
+        &mut Vec::new(),
+    );
+    assert!(result.is_err());
+    assert_eq!(session.eval("return 1"), ":1");
+}
