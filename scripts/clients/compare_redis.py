@@ -30,6 +30,7 @@ from _resp import Closed, Error, Wire, decoded, elements, encoded
 from _server import Server
 
 SEEDS = 3
+ROUNDS_MAX = 10
 REQUESTS = 3000
 EPISODE_MAX = 30
 TRANSACTION_MAX = 6
@@ -309,7 +310,7 @@ class Names:
         self.random = random.Random(f"{seed}/names")
         self.available, self.compared = available, compared
         self.left = {False: [], True: []}
-        self.has_drawn_all = False
+        self.rounds = 0
 
     def next(self, is_standalone):
         left = self.left[is_standalone]
@@ -317,8 +318,12 @@ class Names:
             left += [name for name in self.compared if is_standalone or not name.startswith(CLUSTER_COMMANDS)]
             left += [name for name in self.compared if name in DATA]
             self.random.shuffle(left)
-        self.has_drawn_all |= is_standalone and len(left) == 1
+        self.rounds += is_standalone and len(left) == 1
         return left.pop()
+
+    def are_covered(self, report):
+        """Whether every command has been drawn and compared. A transaction may drop a drawn command, so this can take several rounds."""
+        return self.rounds >= ROUNDS_MAX or (self.rounds > 0 and all(report.compared[name] for name in self.compared))
 
 
 def compare(reference, dhts, seeds, report, covered):
@@ -335,8 +340,8 @@ def compare(reference, dhts, seeds, report, covered):
         requests = requests if len(new) > FEW_COMMANDS else requests // 3
         for seed in seeds if compared else []:
             names, number, end = Names(seed, available, compared), 0, report.made + requests
-            # The first seed goes on until it has drawn every command, so that no run leaves one out.
-            while report.made < end or (seed == seeds[0] and not ONLY_FAMILY and not names.has_drawn_all):
+            # The first seed goes on until it has covered every command, so that no run leaves one out.
+            while report.made < end or (seed == seeds[0] and not ONLY_FAMILY and not names.are_covered(report)):
                 episode = Episode(seed, number, names, reference)
                 episode.run(redis, dhts[episode.is_standalone], report)
                 number += 1

@@ -237,7 +237,7 @@ def test_ignored_settings_and_missing_persistence_are_logged():
 
 
 def test_config_set_takes_effect_or_fails():
-    values = ["", "yes", "no", "0", "5", "always", "everysec", "60 1", "KEA", "allkeys-lru"]
+    values = ["", "yes", "no", "0", "5", "always", "everysec", "60 1", "AKE", "allkeys-lru"]
     for conf, appendonly in (('save ""', "no"), ("appendonly yes\nappendfsync always", "yes")):
         with directory() as home, Dht(home, SOCKET_ONLY + conf) as dht:
             client = dht.client()
