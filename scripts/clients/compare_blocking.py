@@ -9,13 +9,10 @@ import contextlib
 import re
 import shlex
 import string
-import sys
 import time
 
-from _redis_server import Redis
-from _reference_servers import references
 from _resp import PATIENCE_SECONDS, Wire, decoded, encoded
-from _server import Server
+from _scenarios import compare
 
 ROUNDS = 8
 CLIENTS = "abcd"
@@ -106,21 +103,7 @@ def execute(action, wire, words, observer):
 
 
 def main():
-    reference = next((each for each in references()[0] if each.version == (7, 4)), None)
-    if reference is None:
-        print("  SKIPPED: Redis 7.4 is not available")
-        return
-    differing = 0
-    with Redis(reference.program) as redis, Server("--log-level", "error") as dht:
-        for scenario in SCENARIOS:
-            for number in range(ROUNDS):
-                expected, found = (list(run(server.resp, scenario, number)) for server in (redis, dht))
-                for (step, theirs), (_, ours) in zip(expected, found, strict=True):
-                    if theirs != ours:
-                        differing += 1
-                        print(f"  {scenario}\n    round {number}, {step}\n    redis {theirs}\n    dht   {ours}")
-    print(f"  {len(SCENARIOS)} scenarios in {ROUNDS} rounds, {differing} differing replies")
-    sys.exit(1 if differing else 0)
+    compare([(run, scenario) for scenario in SCENARIOS], ROUNDS)
 
 
 if __name__ == "__main__":

@@ -3,12 +3,9 @@
 import contextlib
 import shlex
 import string
-import sys
 
-from _redis_server import Redis
-from _reference_servers import references
 from _resp import Wire, decoded, encoded
-from _server import Server
+from _scenarios import compare
 
 ROUNDS = 6
 # The keys $x, $y and $z get new names in each round, so that they belong to different cores.
@@ -107,22 +104,8 @@ def invalidations(address, scenario, number):
 
 
 def main():
-    reference = next((each for each in references()[0] if each.version == (7, 4)), None)
-    if reference is None:
-        print("  SKIPPED: Redis 7.4 is not available")
-        return
     scenarios = [(notifications, each) for each in WRITES] + [(invalidations, each) for each in TRACKING]
-    differing = 0
-    with Redis(reference.program) as redis, Server("--log-level", "error") as dht:
-        for run, scenario in scenarios:
-            for number in range(ROUNDS):
-                expected, found = (list(run(server.resp, scenario, number)) for server in (redis, dht))
-                for (step, theirs), (_, ours) in zip(expected, found, strict=True):
-                    if theirs != ours:
-                        differing += 1
-                        print(f"  {scenario}\n    round {number}, {step}\n    redis {theirs}\n    dht   {ours}")
-    print(f"  {len(scenarios)} scenarios in {ROUNDS} rounds, {differing} differing replies")
-    sys.exit(1 if differing else 0)
+    compare(scenarios, ROUNDS)
 
 
 if __name__ == "__main__":

@@ -178,7 +178,7 @@ fn dump(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     reply.check_length(args.limits.reply_max)
 }
 
-/// What FUNCTION RESTORE does with the existing libraries.
+/// The way in which FUNCTION RESTORE treats the existing libraries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Policy {
     Append,

@@ -43,7 +43,7 @@ impl WaitToken {
     }
 }
 
-/// What a blocked command waits for.
+/// The keys and the timeout for which a blocked command waits.
 #[derive(Clone, Debug)]
 pub(crate) struct Condition {
     /// The indexes of the words that are the awaited keys.
