@@ -25,6 +25,11 @@ pub trait Context {
     type Message;
 
     /// Returns the monotonic time and the wall-clock time of the current event.
+    ///
+    /// In `on_bytes`, the clocks were read after all the delivered bytes had arrived, even if the process was stopped
+    /// in between. A lease that is valid at this time had therefore not expired when the request was sent. Other events
+    /// have no such guarantee: a message from another core may have been sent after the clocks were read. The monotonic
+    /// clock advances while the process is stopped, but not while the machine is suspended.
     fn clocks(&self) -> Now;
 
     /// Returns the monotonic time of the current event.
@@ -68,6 +73,16 @@ pub trait Context {
     /// Returns how many more bytes can be written before back-pressure applies, or 0 if the connection has ended. A
     /// service with a lot of output should stop at 0 and continue in `on_writable`.
     fn writable_bytes(&self, conn: ConnId) -> usize;
+
+    /// Registers a short heartbeat that another thread writes to `conn` while this core is stuck in a long event, or
+    /// removes it if `heartbeat` is `None`. The simulator ignores this, because its events take no time.
+    ///
+    /// The heartbeat is written every 50 ms once a turn has lasted 50 ms, and until it has lasted 30 s. A stopped process
+    /// writes nothing. The registration takes effect after the first turn in which the connection is open and all its
+    /// output has been sent, and ends with the connection. Write nothing else to the connection after registering.
+    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
+        let _ = (conn, heartbeat);
+    }
 
     /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
     /// stalled one. It may make a system call, so do not call it for every request.

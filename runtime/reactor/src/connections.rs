@@ -95,6 +95,12 @@ impl Connections {
         Some(self.table.get(id.0)?.fd.as_ref()?.as_fd())
     }
 
+    /// Returns the socket of a connection that is established and has no unsent output.
+    pub(crate) fn flushed_socket(&self, id: ConnId) -> Option<BorrowedFd<'_>> {
+        let conn = self.table.get(id.0)?;
+        self.socket(id).filter(|_| matches!(conn.state, State::Open) && conn.output.waiting() == 0)
+    }
+
     pub(crate) fn unsent_bytes(&self, id: ConnId) -> usize {
         self.table.get(id.0).map_or(0, |conn| conn.output.waiting())
     }

@@ -11,6 +11,7 @@ use crate::lifecycle::CoreLifecycle;
 use crate::listeners::Listeners;
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::StallDetector;
+use crate::stall_heartbeats::StallHeartbeats;
 use crate::supervisor::children::Children;
 use crate::timers::RuntimeTimers;
 use crate::wal::storage::Storage;
@@ -53,6 +54,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) lifecycle: CoreLifecycle,
     pub(crate) counters: Counters,
     pub(crate) stall_detector: StallDetector,
+    pub(crate) stall_heartbeats: StallHeartbeats,
     /// The call that another core forwarded, if the current event delivers one.
     pub(crate) forwarded_call: Option<ForwardedCall>,
     pub(crate) message: PhantomData<fn(M)>,
@@ -100,6 +102,7 @@ pub(crate) fn deliver<S: Service>(
     event: Event,
     handle: impl FnOnce(&mut S, &mut CoreContext<S::Message>),
 ) {
+    cx.stall_heartbeats.begin_event(cx.now.at);
     handle(service, cx);
     report_timing(service, cx, event, 1);
 }
@@ -141,6 +144,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn writable_bytes(&self, conn: ConnId) -> usize {
         self.connections.writable_bytes(conn, self.limits.output_high)
+    }
+
+    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
+        self.stall_heartbeats.set(conn, heartbeat);
     }
 
     fn progress(&self, conn: ConnId) -> Progress {
@@ -288,6 +295,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn fail(&mut self, why: &str) {
         self.lifecycle.failure.get_or_insert_with(|| why.to_owned());
+    }
+
+    fn restart(&mut self, why: &str) {
+        self.lifecycle.restart_reason.get_or_insert_with(|| why.to_owned());
     }
 }
 

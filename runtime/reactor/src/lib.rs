@@ -23,6 +23,7 @@ mod metrics;
 mod released;
 mod run;
 mod stall_detector;
+mod stall_heartbeats;
 mod stand_in;
 pub mod supervisor;
 mod syscall;

@@ -5,6 +5,7 @@ pub(crate) mod commands;
 mod core_commands;
 pub mod fatal;
 pub(crate) mod main_thread;
+pub(crate) mod restart;
 mod shutdown;
 pub(crate) mod signals;
 
@@ -19,6 +20,7 @@ pub(crate) struct CoreLifecycle {
     pub(crate) exported_state: Option<Vec<u8>>,
     pub(crate) wants_reload: bool,
     pub(crate) failure: Option<String>,
+    pub(crate) restart_reason: Option<String>,
     is_supervisor_loss_reported: bool,
 }
 
@@ -54,6 +56,8 @@ enum Exit {
     No,
     /// This turn is the last.
     Stopping,
+    /// This turn is the last, and unsent output is discarded.
+    Abandoning,
     /// The core is closing its remaining connections, with a FIN instead of a reset.
     Ending,
 }

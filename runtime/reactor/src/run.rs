@@ -15,11 +15,13 @@ use crate::io_uring::{ReceiveBuffers, Ring};
 use crate::lifecycle::CoreLifecycle;
 use crate::lifecycle::commands::{CoreReport, EndReport};
 use crate::lifecycle::fatal::{ExitError, STATUS_BUG};
-use crate::lifecycle::main_thread::MainThread;
+use crate::lifecycle::main_thread::{MainThread, Outcome};
+use crate::lifecycle::restart::Restarter;
 use crate::lifecycle::signals;
 use crate::listeners::{ListenAddresses, Listeners};
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::{StallDetector, StallWarnings};
+use crate::stall_heartbeats::StallHeartbeats;
 use crate::stand_in::{self, EarlyConnection, Recovery, StandIn};
 use crate::supervisor::SupervisorClient;
 use crate::supervisor::children::Children;
@@ -115,6 +117,7 @@ where
 {
     let (cpus, is_pinned) = config.chosen_cores()?;
     let signals = signals::block(config.reload.is_some(), config.hot_upgrade)?;
+    let restarter = Restarter::new();
     descriptor_table::reserve();
     // Set up the cores before doing anything that is visible outside this process.
     let (core_threads, refusal) = CoreThreads::new(config.name, &cpus, is_pinned, config.limits);
@@ -173,6 +176,7 @@ where
     let main_thread = MainThread {
         config: &mut config,
         cores: &cores,
+        restarter: &restarter,
         reports: reported,
         signals,
         generations: generations.as_deref(),
@@ -191,9 +195,12 @@ where
     let services: Result<Vec<_>, ExitError> = ended.into_iter().map(service_of).collect();
     let outcome = services.and_then(|services| Ok((services, outcome?)));
     // After a hot upgrade the supervisor keeps running for the new process.
-    let is_upgraded = matches!(outcome, Ok((_, true)));
+    let is_upgraded = matches!(outcome, Ok((_, Outcome::Upgraded)));
     if let Some(supervisor) = supervisor.filter(|_| !is_upgraded) {
         supervisor.wait();
+    }
+    if matches!(outcome, Ok((_, Outcome::Restart))) {
+        restarter.restart()?;
     }
     outcome.map(|(services, _)| services.into_iter().flatten().collect())
 }
@@ -250,6 +257,7 @@ async fn serve<S: Service>(
         lifecycle: CoreLifecycle::default(),
         counters: Counters::default(),
         stall_detector: StallDetector::new(shard.core, start.stall_threshold, start.stall_warnings),
+        stall_heartbeats: StallHeartbeats::new(start.warn),
         forwarded_call: None,
         message: PhantomData,
     };

@@ -94,13 +94,13 @@ impl<S: Service> Core<S> {
     /// Runs one turn without sleeping. Returns whether it did any work.
     pub(crate) fn turn(&mut self) -> bool {
         self.cx.counters.turns += 1;
+        // The completions are taken before the clock is read, so the time of an event is later than the arrival of its
+        // input. They are handled after the messages from other cores, so input cannot overtake an earlier message.
+        self.take_completions();
         self.cx.now = clock::now();
         self.cx.stall_detector.begin_turn(self.cx.now.at);
         let mut busy = self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);
-        // Take the socket completions from the ring first, then receive messages from other cores, and only then handle
-        // the completions. Input then cannot overtake a message that was sent before the input arrived.
-        self.take_completions();
         busy |= self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);
         self.deliver_pending();
@@ -108,6 +108,7 @@ impl<S: Service> Core<S> {
         if busy {
             self.cx.stall_detector.end_step(Step::Flush);
         }
+        self.cx.stall_heartbeats.end_turn(&self.cx.connections);
         self.report();
         busy
     }
@@ -181,6 +182,7 @@ impl<S: Service> Core<S> {
     }
 
     fn deliver_messages(&mut self, mut delivery: CoreDelivery) {
+        self.cx.stall_heartbeats.begin_event(self.cx.now.at);
         self.cx.stall_detector.received_from_core(delivery.sent_at);
         for call in std::mem::take(&mut delivery.calls) {
             self.deliver_call(call);

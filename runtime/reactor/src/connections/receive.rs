@@ -6,6 +6,7 @@ use super::socket::disconnect_reason;
 use super::tag;
 use crate::context::{CoreContext, deliver};
 use crate::io_uring::{Completion, Op};
+use crate::timers::clock;
 use crate::turn::Core;
 use machine::{Blob, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
@@ -141,7 +142,11 @@ impl<S: Service> Core<S> {
             let count = unsafe { libc::read(conn.raw(), bytes.as_mut_ptr().cast(), bytes.len()) };
             match count {
                 0 => self.cx.disconnect(id, DisconnectReason::Closed),
-                1.. => self.arrived(id, Arrived::InPipeBuffer(count as usize)),
+                1.. => {
+                    // These bytes may have arrived after the turn began.
+                    self.cx.now = clock::now();
+                    self.arrived(id, Arrived::InPipeBuffer(count as usize));
+                }
                 _ => {
                     let error = io::Error::last_os_error();
                     if error.kind() != io::ErrorKind::WouldBlock {

@@ -27,6 +27,8 @@ pub(crate) enum CoreCommand {
     UpgradeAborted,
     /// Stop running turns and exit.
     Stop,
+    /// Like `Stop`, but discard unsent output.
+    Abandon,
     /// The result of a host name lookup.
     Resolved(Requester, io::Result<Vec<SocketAddr>>),
     /// The result of a blob store request.
@@ -65,6 +67,8 @@ pub(crate) enum CoreReport {
     /// The core's state for the new process of a hot upgrade.
     ExportedState(CoreId, Vec<u8>),
     ReloadRequested,
+    /// The service requested a restart for this reason, and its core has stopped running turns.
+    RestartRequested(String),
     Failed(ExitError),
     Ended,
 }

@@ -20,6 +20,10 @@ impl<S: Service> Core<S> {
         if let Some(why) = lifecycle.failure.take() {
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(why)));
         }
+        if let Some(why) = lifecycle.restart_reason.take() {
+            lifecycle.exit = Exit::Abandoning;
+            let _ = self.reports.send(CoreReport::RestartRequested(why));
+        }
         if self.cx.children.are_lost() && !lifecycle.is_supervisor_loss_reported {
             lifecycle.is_supervisor_loss_reported = true;
             let sentence = "the process supervisor was killed, which also ended all child processes";
@@ -90,6 +94,7 @@ impl<S: Service> Core<S> {
                 deliver(service, cx, Event::Order, |service, cx| service.on_upgrade_aborted(cx));
             }
             CoreCommand::Stop => self.stop(),
+            CoreCommand::Abandon => cx.lifecycle.exit = Exit::Abandoning,
             CoreCommand::BlobStore(event) => cx.pending.push_back(PendingEvent::BlobStore(event)),
             CoreCommand::Resolved(requester, found) => cx.resolved(requester, found),
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),

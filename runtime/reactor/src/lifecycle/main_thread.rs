@@ -6,6 +6,7 @@
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
+use super::restart::Restarter;
 use crate::config::RuntimeConfig;
 use crate::cores::channels::CoreHandles;
 use crate::hot_upgrade::child::{Progress, UpgradeChild};
@@ -23,6 +24,19 @@ use std::time::{Duration, Instant};
 /// still running halfway between their deadline and the end of the timeout are stopped, so that the process exits in
 /// time.
 const GRACE: Duration = Duration::from_millis(200);
+/// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that they
+/// cannot overwrite those of the new program. A core that takes longer is treated as by `kill -9`.
+const ABANDON_MAX: Duration = Duration::from_secs(5);
+
+/// Why the cores have exited.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Finished,
+    /// Another process has taken over.
+    Upgraded,
+    /// A service has requested a restart.
+    Restart,
+}
 
 enum Event {
     Signal(i32),
@@ -35,6 +49,7 @@ enum Event {
 pub(crate) struct MainThread<'a, C> {
     pub(crate) config: &'a mut RuntimeConfig<C>,
     pub(crate) cores: &'a CoreHandles,
+    pub(crate) restarter: &'a Restarter,
     pub(crate) reports: Receiver<CoreReport>,
     pub(crate) signals: Receiver<i32>,
     /// Coordinates the cores while they recover their logs.
@@ -53,6 +68,7 @@ struct State {
     /// The shutdown deadline, or `None` if no shutdown has begun.
     ends_at: Option<Instant>,
     failure: Option<ExitError>,
+    restart_reason: Option<String>,
     /// Whether SIGUSR2 arrived before all cores had reported that they had started. The upgrade then begins after
     /// startup. The signal is not ignored, because a core may already be serving clients, so the sender of the signal
     /// may consider the process ready.
@@ -71,8 +87,8 @@ struct Upgrade {
 }
 
 impl<C: Clone> MainThread<'_, C> {
-    /// Runs until every core has exited. Returns true if another process has taken over.
-    pub(crate) fn run(mut self) -> Result<bool, ExitError> {
+    /// Runs until every core has exited.
+    pub(crate) fn run(mut self) -> Result<Outcome, ExitError> {
         let mut state = State::default();
         let mut hook_at = self.config.metrics_hook.as_ref().map(|(period, _)| Instant::now() + *period);
         while state.complete < self.cores.len() {
@@ -95,10 +111,21 @@ impl<C: Clone> MainThread<'_, C> {
                 }
             }
         }
-        self.command_all(|| CoreCommand::Stop);
+        let is_abandoned = state.restart_reason.is_some();
+        self.command_all(|| if is_abandoned { CoreCommand::Abandon } else { CoreCommand::Stop });
         self.give_up_start("another core failed to start");
         if let Some(child) = state.upgrade.child.take().filter(|_| !state.upgrade.is_done) {
             child.abandon();
+        }
+        let outcome = if state.upgrade.is_done { Outcome::Upgraded } else { Outcome::Finished };
+        if let Some(why) = &state.restart_reason {
+            let is_exiting = state.ends_at.is_some();
+            (self.config.warn)(&format!(
+                "{}: {why}",
+                if is_exiting { "exiting early" } else { "restarting" }
+            ));
+            self.wait_for_abandoned_cores(is_exiting);
+            return Ok(if is_exiting { outcome } else { Outcome::Restart });
         }
         let unfinished = self.wait_for_cores(state.failure.as_ref(), state.ends_at.is_some());
         match (state.failure, unfinished.first()) {
@@ -107,7 +134,7 @@ impl<C: Clone> MainThread<'_, C> {
                 let after_upgrade = self.config.upgrade_timeout.filter(|_| state.upgrade.is_done);
                 Err(ExitError::unfinished(*core, after_upgrade.unwrap_or(self.config.shutdown_timeout)))
             }
-            (None, _) => Ok(state.upgrade.is_done),
+            (None, _) => Ok(outcome),
         }
     }
 
@@ -183,6 +210,10 @@ impl<C: Clone> MainThread<'_, C> {
             CoreReport::ShutdownComplete => state.complete += 1,
             CoreReport::Unfinished(_) => unreachable!("no core has been stopped yet"),
             CoreReport::ReloadRequested => self.reload(),
+            CoreReport::RestartRequested(why) => {
+                state.restart_reason = Some(why);
+                return ControlFlow::Break(());
+            }
             CoreReport::ExportedState(core, exported) => {
                 let upgrade = &mut state.upgrade;
                 upgrade.exported.push((core, exported));
@@ -309,6 +340,19 @@ impl<C: Clone> MainThread<'_, C> {
             Ok(child) => upgrade.child = Some(child),
             Err(error) => (self.config.warn)(&format!("{}; this process keeps serving", error.sentence)),
         }
+    }
+
+    /// Waits for all cores to exit. After [`ABANDON_MAX`], the process restarts or exits without them.
+    fn wait_for_abandoned_cores(&self, is_exiting: bool) {
+        let deadline = Instant::now() + ABANDON_MAX;
+        while self.reports.recv_deadline(deadline).is_ok() {}
+        if self.reports.is_disconnected() {
+            return;
+        }
+        if !is_exiting && let Err(error) = self.restarter.restart() {
+            fatal::exit(error);
+        }
+        std::process::exit(0);
     }
 
     /// Waits for all cores to exit, and returns those whose service had not finished. An unresponsive core must not

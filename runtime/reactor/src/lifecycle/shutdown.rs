@@ -47,11 +47,14 @@ impl<S: Service> Core<S> {
         if let Phase::ShuttingDown(shutdown) = &self.cx.lifecycle.phase {
             send_until = send_until.min(shutdown.by);
         }
-        self.run_while(|core| {
-            let is_sending = core.cx.connections.has_unsent() && clock::instant() < send_until;
-            let is_syncing = !core.cx.storage.is_done() && clock::instant() < sync_until;
-            is_sending || is_syncing
-        });
+        self.cx.stall_heartbeats.stop();
+        if self.cx.lifecycle.exit != Exit::Abandoning {
+            self.run_while(|core| {
+                let is_sending = core.cx.connections.has_unsent() && clock::instant() < send_until;
+                let is_syncing = !core.cx.storage.is_done() && clock::instant() < sync_until;
+                is_sending || is_syncing
+            });
+        }
         self.cx.storage.warn_of_loss(self.cx.shard.core);
         self.cx.stop_listening();
         self.cx.lifecycle.exit = Exit::Ending;
@@ -72,6 +75,7 @@ impl<S: Service> Core<S> {
             }
             self.cx.ring.enter(Some(Duration::from_millis(1)));
             self.take_completions();
+            self.cx.now = clock::now();
             self.handle_completions();
         }
     }

@@ -2,14 +2,20 @@
 
 use super::fatal::ExitError;
 use flume::Receiver;
+use std::os::unix::thread::JoinHandleExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::thread::JoinHandle;
 
 /// Receives SIGTERM and SIGINT, and SIGHUP and SIGUSR2 if the program handles them. The first [`run`](crate::run())
 /// starts the signal thread, and later runs share it. If each run had its own signal thread, a signal could go to the
 /// thread of a run that has already ended.
 static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
+/// The signal thread. It exits if it receives [`WAKE_UP`] after its handle has been taken.
+static THREAD: Mutex<Option<JoinHandle<()>>> = Mutex::new(None);
+/// A signal that processes ignore by default, so that using it changes nothing for other senders.
+const WAKE_UP: i32 = libc::SIGURG;
 
 /// Whether SIGTERM or SIGINT has arrived since this process first called [`run`](crate::run()). A program that calls
 /// `run` several times should not call it again once this is true.
@@ -31,6 +37,7 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
         libc::sigemptyset(&raw mut set);
         libc::sigaddset(&raw mut set, libc::SIGTERM);
         libc::sigaddset(&raw mut set, libc::SIGINT);
+        libc::sigaddset(&raw mut set, WAKE_UP);
         if with_reload {
             libc::sigaddset(&raw mut set, libc::SIGHUP);
         }
@@ -46,6 +53,12 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
         let mut signal = 0;
         // SAFETY: `set` is initialised, and `signal` is valid for writes.
         while unsafe { libc::sigwait(&raw const set, &raw mut signal) } == 0 {
+            if signal == WAKE_UP {
+                if THREAD.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+                    return;
+                }
+                continue;
+            }
             let is_shutdown = matches!(signal, libc::SIGTERM | libc::SIGINT);
             IS_SHUTDOWN_REQUESTED.fetch_or(is_shutdown, Ordering::Relaxed);
             if sender.send(signal).is_err() {
@@ -53,10 +66,20 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
             }
         }
     };
+    let mut handle = THREAD.lock().unwrap_or_else(PoisonError::into_inner);
     let thread = std::thread::Builder::new().name("signals".into()).spawn(wait);
-    thread.map_err(|error| ExitError::machine(format!("cannot start the signal thread: {error}")))?;
+    *handle =
+        Some(thread.map_err(|error| ExitError::machine(format!("cannot start the signal thread: {error}")))?);
     *shared = Some(arrived.clone());
     Ok(arrived)
+}
+
+/// Ends the signal thread. Later signals stay pending, and [`shutdown_requested`] no longer changes.
+pub(super) fn stop_thread() {
+    let Some(thread) = THREAD.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+    // SAFETY: the thread has not been joined or detached, so its id is valid.
+    unsafe { libc::pthread_kill(thread.as_pthread_t(), WAKE_UP) };
+    let _ = thread.join();
 }
 
 /// Sets up signal handling, calls `begin`, and waits for SIGTERM or SIGINT. This is for programs that run no cores.

@@ -17,6 +17,7 @@ impl<S: Service> Core<S> {
     }
 
     fn deliver_event(&mut self, event: PendingEvent) {
+        self.cx.stall_heartbeats.begin_event(self.cx.now.at);
         let timed = event.event();
         let (service, cx) = (&mut self.service, &mut self.cx);
         match event {

@@ -1,0 +1,61 @@
+//! Restarts the program in place, by executing it again with the same process id, arguments and environment.
+//!
+//! The main thread does this, so the new program does not inherit the CPU affinity of a core. The handled signals stay
+//! blocked, so a signal that arrives during the restart stays pending until the new program can handle it.
+
+use super::fatal::ExitError;
+use super::signals;
+use std::fs;
+use std::os::fd::RawFd;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+/// This path refers to the running program even if its file has been replaced or removed.
+const PROGRAM: &str = "/proc/self/exe";
+const PROCESS_NAME: &str = "/proc/self/comm";
+
+pub(crate) struct Restarter {
+    /// The descriptors that were open before the cores started. Arguments such as `/dev/fd/3` may refer to them.
+    initial_descriptors: Vec<RawFd>,
+}
+
+impl Restarter {
+    /// Prepares for a later restart, and restores the process name after an earlier one.
+    pub(crate) fn new() -> Self {
+        restore_process_name();
+        Self { initial_descriptors: open_descriptors() }
+    }
+
+    /// Executes the program again. Returns `Ok` instead if a termination signal has arrived.
+    pub(crate) fn restart(&self) -> Result<(), ExitError> {
+        // The signal thread could otherwise consume a signal between the check and `exec`.
+        signals::stop_thread();
+        if signals::shutdown_requested() {
+            return Ok(());
+        }
+        for fd in open_descriptors().into_iter().filter(|fd| !self.initial_descriptors.contains(fd)) {
+            // SAFETY: `F_SETFD` only sets a flag, and fails harmlessly for a descriptor that has been closed.
+            unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
+        }
+        let mut arguments = std::env::args_os();
+        let error = Command::new(PROGRAM).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+        Err(ExitError::machine(format!("cannot restart by executing {PROGRAM}: {error}")))
+    }
+}
+
+fn open_descriptors() -> Vec<RawFd> {
+    let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
+/// The kernel names a process after the path that it executed, so `ps` would show a restarted program as `exe`.
+fn restore_process_name() {
+    if fs::read(PROCESS_NAME).is_ok_and(|name| name == b"exe\n")
+        && let Some(program) = std::env::args_os().next()
+        && let Some(name) = Path::new(&program).file_name()
+    {
+        let _ = fs::write(PROCESS_NAME, name.as_bytes());
+    }
+}
