@@ -17,7 +17,7 @@ use machine::{
     WORK_PENDING_MAX, Work,
 };
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// A serialized message in transit, with its attached blob.
 #[derive(Debug, Default)]
@@ -84,6 +84,7 @@ pub(crate) enum Request {
     Close(Option<Ends>, Vec<u8>),
     Abort(Option<Ends>),
     Fail(String),
+    Restart,
 }
 
 /// One end of a wire, which is a simulated connection.
@@ -102,6 +103,8 @@ pub(crate) struct Conn {
     pub(crate) race: Option<AddressRace>,
     /// The argument for `on_open`, until that event is delivered.
     pub(crate) how: Option<Opened>,
+    /// The address that the peer dialled, if the peer is a service.
+    pub(crate) local_address: Option<SocketAddr>,
     /// Whether `on_open` has been called.
     pub(crate) open: bool,
     /// Output written in this turn.
@@ -322,6 +325,10 @@ impl<M: Message> Context for SimContext<M> {
         })
     }
 
+    fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
+        self.conns.get(conn.0)?.local_address
+    }
+
     fn pause(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn.0)
             && !found.paused
@@ -477,5 +484,9 @@ impl<M: Message> Context for SimContext<M> {
 
     fn fail(&mut self, why: &str) {
         self.requests.push(Request::Fail(why.to_owned()));
+    }
+
+    fn restart(&mut self, _: &str) {
+        self.requests.push(Request::Restart);
     }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Log {
     /// The service has received `DiskFull` and must not append records.
     pub(crate) known_full: bool,
     pub(crate) failed: bool,
+    /// Whether a snapshot has been committed.
+    pub(crate) has_snapshot: bool,
     /// The position last reported as durable. It is ahead of `durable` if the last commit falsely reported success (see
     /// `lying`).
     claimed: LogPosition,
@@ -127,6 +129,7 @@ impl Log {
         while !self.lying && self.saving.front().is_some_and(|(upto, _)| *upto <= self.durable) {
             let (upto, parts) = self.saving.pop_front().expect("the loop condition checked the front");
             self.snapshot = parts;
+            self.has_snapshot = true;
             while self.records.front().is_some_and(|(position, _)| *position <= upto) {
                 self.records.pop_front();
             }
@@ -165,6 +168,7 @@ impl Log {
         let kept = Self {
             records,
             snapshot: self.snapshot,
+            has_snapshot: self.has_snapshot,
             durable: end,
             submitted: end,
             next: end,

@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod children;
+mod clock;
 mod context;
 mod counts;
 mod disk;

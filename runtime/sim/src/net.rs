@@ -16,7 +16,8 @@ pub(crate) enum Owner {
     Child(NodeId, ChildId, PipeKind),
     /// A service on this node closed the connection. Input is discarded, and the remaining output is still sent.
     Lingering(NodeId),
-    /// The end was `Lingering` and has now delivered all its output. Further input is answered with a reset.
+    /// The end was `Lingering` and has now delivered all its output, or its machine lost power. Further input is
+    /// answered with a reset.
     Closed,
     /// The end has no owner.
     Nobody,
@@ -94,6 +95,8 @@ pub(crate) fn move_front(from: &mut VecDeque<u8>, count: usize, into: &mut Vec<u
 #[derive(Debug)]
 pub(crate) struct Wire {
     pub(crate) ends: [Owner; 2],
+    /// The node at each end, if the connection is between services on different nodes.
+    pub(crate) nodes: Option<[NodeId; 2]>,
     pub(crate) flows: [Flow; 2],
     pub(crate) window: usize,
     /// The progress of the graceful close for each end. It is used only while that end is `Lingering`.
@@ -104,6 +107,7 @@ impl Wire {
     pub(crate) fn new(one: Owner, other: Owner, window: usize) -> Self {
         Self {
             ends: [one, other],
+            nodes: None,
             flows: [Flow::default(), Flow::default()],
             window,
             closing: [Closing::default(); 2],

@@ -9,7 +9,7 @@ use machine::Service;
 /// `RINGWISE_SEED` selects a single seed and `RINGWISE_SEEDS` selects a different range. See [`for_seeds`].
 #[must_use]
 pub fn seeds(count: u64) -> Runs {
-    Runs { count, setup: Setup::new(()).all_logs() }
+    Runs { count, setup: Setup::new(()).all_logs(), starts_nodes: true }
 }
 
 /// A builder for the simulations that a test runs in. Created by [`seeds()`].
@@ -17,6 +17,7 @@ pub fn seeds(count: u64) -> Runs {
 pub struct Runs {
     count: u64,
     setup: Setup<()>,
+    starts_nodes: bool,
 }
 
 impl Runs {
@@ -30,6 +31,12 @@ impl Runs {
     #[must_use]
     pub fn nodes(self, nodes: u16) -> Self {
         Self { setup: self.setup.nodes(nodes), ..self }
+    }
+
+    /// Leaves all nodes stopped at first, like [`Simulation::stopped`].
+    #[must_use]
+    pub fn stopped(self) -> Self {
+        Self { starts_nodes: false, ..self }
     }
 
     /// Sets the faults to inject.
@@ -54,7 +61,8 @@ impl Runs {
         S::Config: Clone,
     {
         for_seeds(self.count, |seed| {
-            let mut simulation = Simulation::new(seed, self.setup.clone().with_config(config.clone()));
+            let setup = self.setup.clone().with_config(config.clone());
+            let mut simulation = Simulation::create(seed, setup, self.starts_nodes);
             simulation.is_strict = false;
             test(&mut simulation);
         });

@@ -11,6 +11,7 @@ mod events;
 mod links;
 mod names;
 mod node_faults;
+mod node_settings;
 mod nodes;
 mod service_calls;
 mod storage;
@@ -21,6 +22,7 @@ mod work;
 pub use client::Listener;
 
 use crate::children::{Child, ScriptFor};
+use crate::clock::NodeClock;
 use crate::context::SimContext;
 use crate::counts::Counts;
 use crate::disk::Log;
@@ -67,6 +69,8 @@ pub struct Simulation<S: Service> {
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
+    /// The calls of `Context::fail`, or `None` if such a call fails the test.
+    failures: Option<Vec<(NodeId, String)>>,
     /// Whether the test fails when a service breaks a rule that the reactor does not enforce, such as `FANOUT_MAX`.
     pub(crate) is_strict: bool,
 }
@@ -99,14 +103,23 @@ struct Node<S: Service> {
     alive: bool,
     /// The number of times the node has started. Events scheduled in an earlier generation are ignored.
     generation: u64,
-    /// The offset of the node's monotonic clock from the simulation's clock. The clocks of two nodes are unrelated.
-    origin: Duration,
+    /// Whether the machine is without power, so that it answers no packets.
+    is_powered_off: bool,
+    /// The configuration for the next start, if it differs from that of the setup.
+    config: Option<S::Config>,
+    /// The number of cores for the next start.
+    core_count: u16,
+    clock: NodeClock,
     wall_shift_us: i64,
     cores: Vec<Core<S>>,
     listeners: Vec<Bound>,
     children: BTreeMap<ChildId, Child>,
     /// The logs that remain on disk while the node is down, by core.
     kept: Vec<Log>,
+    /// The logs that were written with earlier numbers of cores, oldest first.
+    earlier_logs: Vec<Log>,
+    /// The time that is added to every commit.
+    disk_delay: Duration,
     blobs: BTreeMap<BlobKey, Blob>,
     /// The time at which the last queued blob store request completes.
     blobs_busy_until: Instant,
@@ -159,6 +172,17 @@ impl<S: Service> Simulation<S> {
     /// messages, or when a service appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
+        Self::create(seed, setup, true)
+    }
+
+    /// Like [`new`](Self::new), but no node runs until the test starts it with [`restart`](Self::restart). Neither random
+    /// faults nor [`stop_faults`](Self::stop_faults) start a node for the first time.
+    #[must_use]
+    pub fn stopped(seed: u64, setup: Setup<S::Config>) -> Self {
+        Self::create(seed, setup, false)
+    }
+
+    pub(crate) fn create(seed: u64, setup: Setup<S::Config>, starts_nodes: bool) -> Self {
         assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");
         let mut simulation = Self {
             seed,
@@ -177,11 +201,15 @@ impl<S: Service> Simulation<S> {
             counts: Counts::new(),
             rngs: RandomStreams::new(seed),
             faults_stopped: false,
+            failures: None,
             is_strict: true,
             setup,
         };
         for node in 0..simulation.setup.nodes {
             simulation.add_node(NodeId(node));
+            if starts_nodes {
+                simulation.start(NodeId(node));
+            }
         }
         simulation.link_all();
         simulation.schedule_node_fault();
@@ -206,7 +234,7 @@ impl<S: Service> Simulation<S> {
         let of = &self.nodes[usize::from(node.0)];
         let micros = (WALL_AT_START + self.time.since(Instant::ZERO)).micros();
         let wall = WallTime::from_micros(micros.saturating_add_signed(of.wall_shift_us));
-        Now { at: self.time + of.origin, wall }
+        Now { at: of.clock.reading_at(self.time), wall }
     }
 
     /// Returns the random stream for generating the test's workload.

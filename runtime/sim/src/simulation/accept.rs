@@ -40,7 +40,7 @@ impl<S: Service> Simulation<S> {
             let context = &self.nodes[usize::from(node.0)].cores[core.index()].context;
             let waits =
                 context.conns.get(conn.0).is_some_and(|found| found.ends.is_none() && found.gone.is_none());
-            if !self.node(node).alive || !waits {
+            if !waits || self.node_at(at).is_some_and(|to| self.is_unreachable(from, to)) {
                 return;
             }
         }
@@ -49,9 +49,6 @@ impl<S: Service> Simulation<S> {
         }
         let window = self.rngs.network.between(WINDOW.0, WINDOW.1) as usize;
         if let Some((node, bound)) = self.listener(from, at) {
-            if matches!(caller, Owner::Service(..)) && node != from && self.links.is_cut(from, node) {
-                return;
-            }
             let Some((core, listener)) = self.least_loaded(node, bound) else { return self.refuse(caller) };
             let wire = self.wires.insert(Wire::new(caller, Owner::Nobody, window));
             let address = match caller {
@@ -60,8 +57,17 @@ impl<S: Service> Simulation<S> {
             };
             let how = Opened::Accepted { listener, from: address, identity: None };
             let conn = self.add_connection(node, core, Ends { wire, side: 1 }, how);
-            self.wires.get_mut(wire).expect("the wire was just inserted").ends[1] =
-                Owner::Service(node, core, conn);
+            let inserted = self.wires.get_mut(wire).expect("the wire was just inserted");
+            inserted.ends[1] = Owner::Service(node, core, conn);
+            if matches!(caller, Owner::Service(..)) {
+                inserted.nodes = (from != node).then_some([from, node]);
+                let accepted = self.core_mut(node, core).context.conn(conn).expect("it was just added");
+                accepted.local_address = match at {
+                    Address::Ip(at) => Some(*at),
+                    Address::Name(_, port) => Some(SocketAddr::new(net::ip_of(node), *port)),
+                    Address::Unix(_) => None,
+                };
+            }
             self.connected(caller, wire);
         } else if let Some(server) = self.servers.iter().position(|(address, _)| address == at) {
             let wire = self.wires.insert(Wire::new(caller, Owner::Nobody, window));
@@ -72,6 +78,23 @@ impl<S: Service> Simulation<S> {
         } else {
             self.refuse(caller);
         }
+    }
+
+    /// Returns the node that has this IP address or host name, unless a mock server is registered at the address.
+    fn node_at(&self, at: &Address) -> Option<NodeId> {
+        if self.servers.iter().any(|(address, _)| address == at) {
+            return None;
+        }
+        (0..self.setup.nodes).map(NodeId).find(|node| match at {
+            Address::Ip(at) => at.ip() == net::ip_of(*node),
+            Address::Name(host, _) => **host == net::name_of(*node),
+            Address::Unix(_) => false,
+        })
+    }
+
+    /// Returns whether a dial gets no answer. The handshake needs both directions of the link.
+    fn is_unreachable(&self, from: NodeId, to: NodeId) -> bool {
+        self.node(to).is_powered_off || self.links.is_cut(from, to)
     }
 
     /// Adds a connection to a core and schedules its `on_open`.

@@ -1,8 +1,7 @@
 //! Outgoing connections. As in the reactor, a dial to a host name makes one attempt for each of its addresses.
 
 use super::Simulation;
-use super::events::{Event, NodeEvent};
-use crate::net::Owner;
+use super::events::NodeEvent;
 use machine::address_race::AddressRace;
 use machine::{Address, ConnId, CoreId, Dial, DisconnectReason, Instant, NodeId, Service};
 use std::net::{IpAddr, SocketAddr};
@@ -19,7 +18,7 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn dial(&mut self, node: NodeId, core: CoreId, conn: ConnId, dial: Dial) {
-        let by = self.time + dial.by.since(self.now_on(node).at);
+        let by = self.node(node).clock.time_of(dial.by).max(self.time);
         let at = by.min(self.time + self.packet_delay());
         if dial.tls.is_some() {
             return self.schedule_on(node, at, NodeEvent::DialFails(core, conn, DisconnectReason::Untrusted));
@@ -55,7 +54,7 @@ impl<S: Service> Simulation<S> {
             let reason = reasons[self.rngs.faults.below(2) as usize];
             return self.schedule_on(node, at, NodeEvent::DialFails(core, conn, reason));
         }
-        self.schedule_event(at, Event::ConnectRequest(Owner::Service(node, core, conn), node, to));
+        self.schedule_on(node, at, NodeEvent::DialArrives(core, conn, to));
     }
 
     /// Advances a dial to a host name. Starts the next connection attempt if one is due, or ends the dial if the dial

@@ -18,7 +18,7 @@ pub(super) enum Event {
     Node(Generation, NodeEvent),
     /// The oldest in-flight packet arrives at this side of the wire.
     Arrive(Key, usize),
-    /// A connection request arrives at this address.
+    /// A client's connection request arrives at this address.
     ConnectRequest(Owner, NodeId, Address),
     /// It is time to check the progress of a graceful close on this side of the wire.
     CheckClosing(Key, usize),
@@ -51,6 +51,12 @@ pub(super) enum Event {
 pub(super) enum NodeEvent {
     /// A core takes its turn.
     Turn(CoreId),
+    /// The process ends because its service has called `fail` with this message.
+    Fails(String),
+    /// The process ends because its service has called `restart`.
+    Restarts,
+    /// The connection request of a dial arrives at this address.
+    DialArrives(CoreId, ConnId, Address),
     /// A dial fails.
     DialFails(CoreId, ConnId, DisconnectReason),
     /// A dial to a host name checks whether its next attempt is due or its deadline has passed.
@@ -108,7 +114,7 @@ impl<S: Service> Simulation<S> {
             Event::ServerAction(client, action) => self.apply_server_action(client, action),
             Event::NodeFault => self.inject_node_fault(),
             Event::Restart((node, generation)) => {
-                if !self.node(node).alive && self.node(node).generation == generation {
+                if !self.node(node).alive && self.node(node).generation == generation && generation > 0 {
                     self.restart(node);
                 }
             }
@@ -121,6 +127,11 @@ impl<S: Service> Simulation<S> {
                 if self.node(node).cores[core.index()].turn_at == Some(self.time) {
                     self.turn(node, core);
                 }
+            }
+            NodeEvent::Fails(why) => self.fail_on_request(node, why),
+            NodeEvent::Restarts => self.restart_on_request(node),
+            NodeEvent::DialArrives(core, conn, at) => {
+                self.connect_request(Owner::Service(node, core, conn), node, &at)
             }
             NodeEvent::DialFails(core, conn, why) => self.dial_fails(node, core, conn, why),
             NodeEvent::AdvanceRace(core, conn) => self.advance_race(node, core, conn),

@@ -51,7 +51,10 @@ impl<S: Service> Simulation<S> {
 
     pub(super) fn flush_links(&mut self, node: NodeId, core: CoreId) {
         for (to_node, to, parcel) in core::mem::take(&mut self.core_mut(node, core).context.sends) {
-            assert!(to_node.0 < self.setup.nodes && to.0 < self.setup.cores, "sent to {to_node:?} {to:?}");
+            assert!(
+                to_node.0 < self.setup.nodes && to.0 < self.node(to_node).core_count,
+                "sent to {to_node:?} {to:?}"
+            );
             let at = self.time + self.packet_delay();
             let direction = self.links.direction(node, to_node);
             if !direction.up || direction.dead {
@@ -114,7 +117,8 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Blocks all traffic from `from` to `to`, and also in the opposite direction if `both` is set. Both nodes see the
-    /// link go down within a few seconds.
+    /// link go down within a few seconds. Connections between their services stay open but deliver nothing until
+    /// the link is repaired, and dials time out.
     pub fn cut_link(&mut self, from: NodeId, to: NodeId, both: bool) {
         let what = if both { "link cut" } else { "link cut one way" };
         self.note(None, what, u64::from(from.0), u64::from(to.0));

@@ -3,11 +3,12 @@
 use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
+use crate::net::{ip_of, name_of};
 use machine::{CoreId, NodeId, Service, Ticket, distinct_addresses};
 use std::net::IpAddr;
 
 impl<S: Service> Simulation<S> {
-    /// Sets the addresses of a host name for lookups and dials. By default, a name has no addresses and fails to resolve.
+    /// Sets the addresses of a host name for lookups and dials. By default, only the names of nodes resolve.
     pub fn set_addresses(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.names.insert(host.into(), distinct_addresses(addresses));
     }
@@ -25,7 +26,10 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn resolved(&mut self, node: NodeId, core: CoreId, ticket: Ticket, host: &str) {
-        let found = self.addresses_of(host);
+        let mut found = self.addresses_of(host);
+        if found.is_empty() {
+            found.extend((0..self.setup.nodes).map(NodeId).filter(|node| name_of(*node) == host).map(ip_of));
+        }
         let found = if found.is_empty() { Err("name or service not known".into()) } else { Ok(found) };
         self.core_mut(node, core).context.reports.push_back(CoreReport::Resolved(ticket, found));
         self.wake_soon(node, core);

@@ -95,17 +95,18 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Stops injecting faults, repairs all links, restarts the nodes that are down and frees full disks.
+    /// Stops injecting faults, repairs all links, restarts the nodes that are down and repairs full and slow disks.
     /// [`BrokenGuarantees`](crate::BrokenGuarantees) stay in effect.
     pub fn stop_faults(&mut self) {
         self.note(None, "calm", 0, 0);
         self.faults_stopped = true;
         for node in (0..self.setup.nodes).map(NodeId) {
             self.node_mut(node).disk_full = false;
+            self.node_mut(node).disk_delay = Duration::ZERO;
             for other in (node.0 + 1..self.setup.nodes).map(NodeId) {
                 self.heal_link(node, other);
             }
-            if !self.node(node).alive {
+            if !self.node(node).alive && self.node(node).generation > 0 {
                 self.restart(node);
             }
         }

@@ -3,6 +3,7 @@
 
 use super::events::{Event, NodeEvent};
 use super::{Core, Lane, Node, Simulation, ThreadPool};
+use crate::clock::NodeClock;
 use crate::context::{CoreReport, SimContext};
 use crate::disk::Log;
 use crate::net::Owner;
@@ -13,10 +14,11 @@ use std::collections::BTreeMap;
 
 /// The largest offset between the monotonic clocks of two nodes.
 const ORIGINS_APART: Duration = Duration::from_secs(3600);
+/// How long a node is down after `Context::restart`.
+const RESTART_DELAY: Duration = Duration::from_millis(50);
 
 impl<S: Service> Simulation<S> {
     pub(super) fn add_node(&mut self, node: NodeId) {
-        let cores = usize::from(self.setup.cores);
         // The first node uses the simulation's clock, so that single-node tests need no conversion.
         let origin = match node.0 {
             0 => Duration::ZERO,
@@ -25,12 +27,17 @@ impl<S: Service> Simulation<S> {
         self.nodes.push(Node {
             alive: false,
             generation: 0,
-            origin,
+            is_powered_off: false,
+            config: None,
+            core_count: self.setup.cores,
+            clock: NodeClock::new(origin),
             wall_shift_us: 0,
             cores: Vec::new(),
             listeners: Vec::new(),
             children: BTreeMap::new(),
-            kept: (0..cores).map(|_| Log::default()).collect(),
+            kept: Vec::new(),
+            earlier_logs: Vec::new(),
+            disk_delay: Duration::ZERO,
             blobs: BTreeMap::new(),
             blobs_busy_until: Instant::ZERO,
             disk_full: false,
@@ -38,19 +45,19 @@ impl<S: Service> Simulation<S> {
             drain_by: Instant::ZERO,
             pids: 100,
             lanes: Vec::new(),
-            children_spawned: vec![0; cores],
+            children_spawned: Vec::new(),
             pool: ThreadPool::default(),
         });
-        self.start(node);
     }
 
     /// Starts a node: creates each shard, replays its log and calls `on_ready`.
-    fn start(&mut self, node: NodeId) {
+    pub(super) fn start(&mut self, node: NodeId) {
         let generation = self.node(node).generation + 1;
-        let kept = core::mem::take(&mut self.node_mut(node).kept);
+        let core_count = self.node(node).core_count;
+        let kept = self.node_mut(node).take_logs();
         let mut cores = Vec::new();
         for number in 0..kept.len() {
-            let shard_info = ShardInfo { node, core: CoreId(number as u16), cores: self.setup.cores };
+            let shard_info = ShardInfo { node, core: CoreId(number as u16), cores: core_count };
             let name = u64::from(node.0) << 40 | generation << 16 | number as u64;
             let seed = self.rngs.seed.derive("shard", name);
             let mut context = SimContext::new(
@@ -60,7 +67,9 @@ impl<S: Service> Simulation<S> {
                 self.node(node).children_spawned[number],
             );
             context.begin(self.now_on(node));
-            let mut shard = S::start(&self.setup.config, &mut context);
+            let found = self.node(node);
+            let mut shard = S::start(found.config.as_ref().unwrap_or(&self.setup.config), &mut context);
+            found.earlier_logs.iter().for_each(|log| log.replay(|recovered| shard.on_recover(recovered)));
             if self.setup.all_logs {
                 let others = kept.iter().enumerate().filter(|(other, _)| *other != number);
                 others.for_each(|(_, log)| log.replay(|recovered| shard.on_recover(recovered)));
@@ -79,6 +88,7 @@ impl<S: Service> Simulation<S> {
         let found = self.node_mut(node);
         found.generation = generation;
         found.alive = true;
+        found.is_powered_off = false;
         found.cores = cores;
         found.lanes = lanes;
         found.listeners.clear();
@@ -100,13 +110,15 @@ impl<S: Service> Simulation<S> {
         self.setup.nodes
     }
 
-    /// Returns the number of cores on each node.
+    /// Returns the number of cores on each node, unless [`set_cores`](Self::set_cores) has changed it.
     #[must_use]
     pub fn cores(&self) -> u16 {
         self.setup.cores
     }
 
     /// Cuts the node's power. Writes that are not yet durable may be torn or lost.
+    ///
+    /// The connections of other nodes to this node become silent. Each is reset when its data reaches the restarted node.
     pub fn power_cut(&mut self, node: NodeId) {
         self.down(node, true);
     }
@@ -134,7 +146,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Restarts a node that is down, using the data on its disk.
+    /// Starts a node that is down, using the data on its disk.
     ///
     /// # Panics
     /// If the node is running.
@@ -156,7 +168,34 @@ impl<S: Service> Simulation<S> {
         self.note(None, "disk wiped", u64::from(node.0), 0);
         let found = self.node_mut(node);
         found.kept.fill_with(Log::default);
+        found.earlier_logs.clear();
         found.blobs.clear();
+    }
+
+    /// From now on, `Context::fail` kills only the calling node instead of failing the test.
+    pub fn allow_failures(&mut self) {
+        self.failures.get_or_insert_default();
+    }
+
+    /// Returns the nodes that have called `Context::fail` since [`allow_failures`](Self::allow_failures), with their messages.
+    #[must_use]
+    pub fn failures(&self) -> &[(NodeId, String)] {
+        self.failures.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn fail_on_request(&mut self, node: NodeId, why: String) {
+        self.failures.get_or_insert_default().push((node, why));
+        self.kill(node);
+    }
+
+    /// Kills the node, and starts it again unless it was shutting down.
+    pub(super) fn restart_on_request(&mut self, node: NodeId) {
+        self.note(None, "restart requested", u64::from(node.0), 0);
+        self.kill(node);
+        if !self.node(node).cores.iter().any(|core| core.context.draining) {
+            return self.plan_restart(node, RESTART_DELAY);
+        }
+        self.node_mut(node).cores.iter_mut().for_each(|core| core.context.drained = true);
     }
 
     fn down(&mut self, node: NodeId, power: bool) {
@@ -166,6 +205,7 @@ impl<S: Service> Simulation<S> {
         self.note(None, if power { "power cut" } else { "kill" }, u64::from(node.0), 0);
         let found = self.node_mut(node);
         found.alive = false;
+        found.is_powered_off = power;
         found.children.clear();
         found.pool = ThreadPool::default();
         found.listeners.clear();
@@ -210,6 +250,13 @@ impl<S: Service> Simulation<S> {
         match (power, is_over) {
             (false, true) => wire.ends[side] = Owner::Closed,
             (false, false) => self.abort_end(key, side, DisconnectReason::Reset),
+            (true, _) if wire.nodes.is_some() => {
+                wire.ends[side] = Owner::Closed;
+                wire.flows[side].waiting.clear();
+                wire.flows[side].fin_sent = true;
+                wire.flows[1 - side].arrived.clear();
+                self.pump(key, 1 - side);
+            }
             (true, _) => self.abort_end(key, side, DisconnectReason::TimedOut),
         }
     }
@@ -222,7 +269,7 @@ impl<S: Service> Simulation<S> {
     /// Starts a graceful shutdown of every core of a node. After `span`, the node no longer waits for its clients.
     pub fn drain_within(&mut self, node: NodeId, span: Duration) {
         self.node_mut(node).drain_by = self.time + span;
-        let by = self.now_on(node).at + span;
+        let by = self.node(node).clock.reading_at(self.time + span);
         for core in self.core_ids(node) {
             let context = &mut self.core_mut(node, core).context;
             context.draining = true;
@@ -246,10 +293,12 @@ impl<S: Service> Simulation<S> {
         ends.any(|(end, flow)| *end == Owner::Lingering(node) && !flow.progress(0).is_delivered)
     }
 
-    /// Reloads every core of every node with a new configuration. Nodes that start later use it too.
+    /// Reloads every core of every node with a new configuration. Nodes that start later use it too, even
+    /// those that had their own configuration.
     pub fn reload(&mut self, config: S::Config) {
         self.setup.config = config;
         for node in (0..self.setup.nodes).map(NodeId) {
+            self.node_mut(node).config = None;
             for core in self.core_ids(node) {
                 self.core_mut(node, core).context.reports.push_back(CoreReport::Reload);
                 if self.node(node).alive {
@@ -280,5 +329,21 @@ impl<S: Service> Simulation<S> {
     pub(super) fn plan_restart(&mut self, node: NodeId, after: Duration) {
         let generation = self.node(node).generation;
         self.schedule_event(self.time + after, Event::Restart((node, generation)));
+    }
+}
+
+impl<S: Service> Node<S> {
+    /// Returns the log of each core for the next start. The logs are new if the number of cores has changed.
+    fn take_logs(&mut self) -> Vec<Log> {
+        let cores = usize::from(self.core_count);
+        if self.kept.iter().all(|log| log.has_snapshot) {
+            self.earlier_logs.clear();
+        }
+        if self.kept.len() != cores {
+            self.earlier_logs.append(&mut self.kept);
+            self.kept.resize_with(cores, Log::default);
+            self.children_spawned.resize(cores, 0);
+        }
+        core::mem::take(&mut self.kept)
     }
 }

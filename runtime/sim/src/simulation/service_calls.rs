@@ -95,6 +95,11 @@ impl<S: Service> Simulation<S> {
                     self.abort_end(wire, side, DisconnectReason::Reset);
                 }
             }
+            // The node ends after the current turn, as in the reactor.
+            Request::Restart => self.schedule_on(node, self.time, NodeEvent::Restarts),
+            Request::Fail(why) if self.failures.is_some() => {
+                self.schedule_on(node, self.time, NodeEvent::Fails(why))
+            }
             Request::Fail(why) => panic!("{core:?} of {node:?} failed: {why}"),
         }
     }

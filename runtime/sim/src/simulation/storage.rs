@@ -32,6 +32,7 @@ impl<S: Service> Simulation<S> {
             return;
         }
         let mut duration = Duration::from_nanos(self.rngs.disk.between(COMMIT.0, COMMIT.1));
+        duration += self.node(node).disk_delay;
         if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
             duration += self.random_duration(self.setup.faults.slow_disk_max);
         }
@@ -81,6 +82,12 @@ impl<S: Service> Simulation<S> {
         self.note(None, "disk freed", u64::from(node.0), 0);
         self.node_mut(node).disk_full = false;
         self.node_mut(node).full_until = self.time;
+    }
+
+    /// Adds `delay` to every commit of the node's logs that begins from now on. A delay of zero restores the normal speed.
+    pub fn set_disk_delay(&mut self, node: NodeId, delay: Duration) {
+        self.note(None, "disk delay", u64::from(node.0), machine::time::nanos(delay));
+        self.node_mut(node).disk_delay = delay;
     }
 
     /// Makes the node's disk fail. Nothing more is stored until the node restarts.

@@ -138,15 +138,12 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Returns whether traffic towards this side of the wire is blocked by a cut link.
+    /// Returns whether traffic towards this side of the wire is blocked by a cut link or a power cut.
     fn is_cut_off(&self, key: Key, side: usize) -> bool {
-        let Some(wire) = self.wires.get(key) else { return false };
-        match (wire.ends[1 - side], wire.ends[side]) {
-            (Owner::Service(from, ..), Owner::Service(to, ..)) => {
-                self.links.directions.get(&(from, to)).is_some_and(|direction| direction.cut)
-            }
-            _ => false,
-        }
+        let Some(nodes) = self.wires.get(key).and_then(|wire| wire.nodes) else { return false };
+        let (from, to) = (nodes[1 - side], nodes[side]);
+        self.node(to).is_powered_off
+            || self.links.directions.get(&(from, to)).is_some_and(|direction| direction.cut)
     }
 
     /// Notifies the owner of an end that the connection has ended.

@@ -175,7 +175,7 @@ impl<S: Service> Simulation<S> {
                 self.wake(node, to, at);
                 continue;
             }
-            let cores = self.setup.cores;
+            let cores = self.node(node).cores.len() as u16;
             let lane = &mut self.node_mut(node).lanes[usize::from(core.0 * cores + to.0)];
             lane.last_at = lane.last_at.max(at);
             lane.in_flight.push_back(batch);
@@ -185,7 +185,7 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn lane_arrives(&mut self, node: NodeId, from: CoreId, to: CoreId) {
-        let cores = self.setup.cores;
+        let cores = self.node(node).cores.len() as u16;
         let lane = &mut self.node_mut(node).lanes[usize::from(from.0 * cores + to.0)];
         let Some(batch) = lane.in_flight.pop_front() else { return };
         self.core_mut(node, to).context.inbox[from.index()].extend(batch);
@@ -223,8 +223,7 @@ impl<S: Service> Simulation<S> {
         }
         if let Some(earliest) = earliest {
             let late = self.rngs.schedule.between(0, 100_000);
-            let due =
-                machine::Instant::ZERO + earliest.since(machine::Instant::ZERO + self.node(node).origin);
+            let due = self.node(node).clock.time_of(earliest);
             self.wake(node, core, due + core::time::Duration::from_nanos(late));
         }
     }

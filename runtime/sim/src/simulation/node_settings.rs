@@ -1,0 +1,53 @@
+//! Settings in which the nodes of a simulation may differ: the configuration, the number of cores and the clock rate.
+
+use super::Simulation;
+use machine::{NodeId, Service};
+use std::net::IpAddr;
+
+/// The largest drift of a monotonic clock, in parts per million.
+const DRIFT_MAX: u32 = 100_000;
+
+impl<S: Service> Simulation<S> {
+    /// Sets the configuration with which this node starts from now on. A running node is not reloaded.
+    pub fn set_config(&mut self, node: NodeId, config: S::Config) {
+        self.node_mut(node).config = Some(config);
+    }
+
+    /// Sets the number of cores with which this node starts from now on. As in the reactor, every core recovers the logs
+    /// that were written with an earlier number of cores, until all cores have committed a snapshot.
+    ///
+    /// # Panics
+    /// If `cores` is 0, or if the node has run with another number of cores and [`all_logs`](crate::Setup::all_logs) is off.
+    pub fn set_cores(&mut self, node: NodeId, cores: u16) {
+        assert!(cores > 0, "a node needs at least one core");
+        let found = self.node(node);
+        let can_recover = self.setup.all_logs || found.generation == 0 || found.core_count == cores;
+        assert!(can_recover, "the number of cores can change only with `Setup::all_logs`");
+        self.node_mut(node).core_count = cores;
+    }
+
+    /// Makes the node's monotonic clock run fast (positive) or slow (negative) from now on. Its wall clock is not affected.
+    ///
+    /// # Panics
+    /// If the drift exceeds 100,000 parts per million (10%).
+    pub fn set_clock_drift(&mut self, node: NodeId, parts_per_million: i32) {
+        assert!(
+            parts_per_million.unsigned_abs() <= DRIFT_MAX,
+            "a clock may drift by at most {DRIFT_MAX} ppm"
+        );
+        self.note(None, "clock drift", u64::from(node.0), parts_per_million as u64);
+        let now = self.time;
+        self.node_mut(node).clock.set_drift(now, parts_per_million);
+        // Each core schedules its next timer again at the end of a turn.
+        for core in self.core_ids(node) {
+            self.wake_soon(node, core);
+        }
+    }
+
+    /// Returns the IP address at which other nodes reach this node. They can also use the host names `node0`, `node1`
+    /// and so on.
+    #[must_use]
+    pub fn ip_address(&self, node: NodeId) -> IpAddr {
+        crate::net::ip_of(node)
+    }
+}
