@@ -8,9 +8,11 @@ mod dialler;
 mod head_filter;
 mod http;
 mod key_scan;
+mod list_append;
 mod message;
 mod protocol;
 mod request;
 mod service;
 
+pub(crate) use list_append::record_transactions;
 pub(crate) use service::Client;

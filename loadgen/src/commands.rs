@@ -1,6 +1,7 @@
 //! The subcommands, one module each.
 
 mod agents;
+mod append;
 mod check;
 mod doctor;
 mod local_run;
@@ -10,7 +11,7 @@ mod scenario;
 mod sweep;
 
 use crate::options::{Cli, Command};
-use crate::plan::RunPlan;
+use crate::plan::{AppendPlan, RunPlan};
 use crate::report::{compare, write_page};
 use reactor::ExitError;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -28,6 +29,7 @@ pub(crate) fn execute(cli: Cli) -> Result<u8, ExitError> {
         Command::Sweep(args) => sweep::sweep(&args, random_seed()),
         Command::Compare(args) => compare(&args),
         Command::Agent(args) => agents::serve(&args),
+        Command::Append(args) => append::append(&AppendPlan::new(*args, random_seed())?),
         Command::Check { file } => check::check(&file),
         Command::Report { folder } => {
             write_page(&folder).map_err(|why| ExitError::misuse(format!("{}: {why}", folder.display())))?;

@@ -11,6 +11,7 @@ mod history;
 mod history_file;
 mod latencies;
 mod linearizability;
+mod list_append;
 mod lost_writes;
 mod percentiles;
 mod server_counters;
@@ -27,6 +28,10 @@ pub(crate) use history::{EntryKind, History, HistoryEntry, NO_VALUE};
 pub(crate) use history_file::{read_history, write_history};
 pub(crate) use latencies::RequestTimes;
 pub(crate) use linearizability::violations;
+pub(crate) use list_append::{
+    Findings, Outage, Outcome, Recording, TRANSACTIONS_HEAD, Transaction, check_transactions, outages,
+    read_transactions, write_transactions,
+};
 pub(crate) use lost_writes::WriteCounts;
 pub(crate) use percentiles::{Percentiles, histogram};
 pub(crate) use server_counters::{CounterComparison, CounterReading};

@@ -1,5 +1,6 @@
 //! Parses the command line, including its units and lists, and scenario files.
 
+mod append_args;
 mod arguments;
 mod cli;
 mod fail_if;
@@ -11,6 +12,7 @@ pub(crate) mod text_file;
 mod units;
 mod value_sizes;
 
+pub(crate) use append_args::AppendArgs;
 pub(crate) use arguments::{parse_run, shell_quoted, take_option};
 pub(crate) use cli::{
     AgentArgs, Arrival, Cli, Command, CompareArgs, DoctorArgs, EventSource, RunArgs, ScenarioArgs, SeriesArgs,

@@ -1,5 +1,6 @@
 //! Presents the results of a run: the verdict, tables, result files, the HTML page, and the comparison of two results.
 
+mod append_report;
 mod comparison;
 mod histogram_files;
 mod html_page;
@@ -14,6 +15,7 @@ mod svg_chart;
 mod text_table;
 mod verdict;
 
+pub(crate) use append_report::{AppendReport, AppendVerdict, findings_text};
 pub(crate) use comparison::compare;
 pub(crate) use html_page::write_page;
 pub(crate) use progress::{Progress, UPDATE_INTERVAL, warn};

@@ -1,8 +1,12 @@
-//! `loadgen check`: checks whether a history is linearizable.
+//! `loadgen check`: checks whether a history of `run` is linearizable, or one of `append` is strictly serializable.
 
-use crate::measurement::{read_history, violations};
+use crate::measurement::{
+    Findings, TRANSACTIONS_HEAD, check_transactions, read_history, read_transactions, violations,
+};
 use crate::options::format_count;
 use crate::options::text_file::decode_text;
+use crate::plan::STATUS_UNREACHABLE;
+use crate::report::{AppendVerdict, findings_text};
 use reactor::ExitError;
 use std::path::Path;
 
@@ -14,7 +18,13 @@ pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
     // A history can be much larger than the files that `read_text` accepts.
     let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
-    let entries = decode_text(bytes).and_then(|text| read_history(text.as_bytes())).map_err(wrong)?;
+    let text = decode_text(bytes).map_err(wrong)?;
+    if text.starts_with(TRANSACTIONS_HEAD) {
+        let findings = check_transactions(&read_transactions(&text).map_err(wrong)?);
+        println!("{}", findings_text(&findings));
+        return Ok(status_of(&findings));
+    }
+    let entries = read_history(text.as_bytes()).map_err(wrong)?;
     if entries.is_empty() {
         return Err(wrong("the history has no operations".to_owned()));
     }
@@ -30,6 +40,15 @@ pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
         keys => println!("\nNOT LINEARIZABLE: {} keys", format_count(keys as u64)),
     }
     Ok(if found.is_empty() { 0 } else { STATUS_VIOLATED })
+}
+
+/// Returns the exit status for a list-append history.
+pub(super) fn status_of(findings: &Findings) -> u8 {
+    match AppendVerdict::of(findings) {
+        AppendVerdict::StrictlySerializable => 0,
+        AppendVerdict::NotStrictlySerializable => STATUS_VIOLATED,
+        AppendVerdict::Incomplete => STATUS_UNREACHABLE,
+    }
 }
 
 #[cfg(test)]

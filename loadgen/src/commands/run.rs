@@ -49,10 +49,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     if let Some(folder) = &args.out {
         std::fs::create_dir_all(folder).map_err(cannot_write("--out", folder))?;
     }
-    if let Some(file) = &args.history {
-        // Do not truncate, so that an existing history is kept until the new one is written.
-        File::options().create(true).append(true).open(file).map_err(cannot_write("--history", file))?;
-    }
+    args.history.as_deref().map_or(Ok(()), check_history_writable)?;
     let listener = match args.events {
         Some(EventSource::Udp(address)) => Some(listen_for_events(address, warn)?),
         Some(EventSource::File(_)) | None => None,
@@ -116,7 +113,12 @@ pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     write_results(report, folder).map_err(cannot_write("--out", folder))
 }
 
-fn cannot_write(option: &str, path: &Path) -> impl Fn(std::io::Error) -> ExitError {
+/// Creates the file if necessary. An existing history is kept until the new one is written.
+pub(super) fn check_history_writable(file: &Path) -> Result<(), ExitError> {
+    File::options().create(true).append(true).open(file).map(drop).map_err(cannot_write("--history", file))
+}
+
+pub(super) fn cannot_write(option: &str, path: &Path) -> impl Fn(std::io::Error) -> ExitError {
     move |error| ExitError::misuse(format!("{option} {} cannot be written: {error}", path.display()))
 }
 

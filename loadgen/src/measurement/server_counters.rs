@@ -59,7 +59,10 @@ impl CounterReading {
                     Some(counted) => requests += counted,
                     None => return Ok(None),
                 },
-                Err(why) if why.kind() == io::ErrorKind::InvalidData && !load.login.commands().is_empty() => {
+                Err(why)
+                    if matches!(why.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+                        && !load.login.commands().is_empty() =>
+                {
                     return Err(format!("{target} rejected the login: {why}"));
                 }
                 Err(why) if matches!(why.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {

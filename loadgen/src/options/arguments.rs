@@ -44,7 +44,7 @@ impl RunArgs {
 }
 
 /// Hides the password of a URL or the value of an `Authorization` header, because reports end up in public logs.
-fn redacted(argument: &str) -> String {
+pub(super) fn redacted(argument: &str) -> String {
     const HEADER: &str = "authorization:";
     if let Some(at) = argument.to_ascii_lowercase().find(HEADER) {
         return format!("{} ***", &argument[..at + HEADER.len()]);

@@ -1,5 +1,6 @@
 //! The command line.
 
+use super::append_args::AppendArgs;
 use super::fail_if::{self, FailIf};
 use super::http_args::HttpArgs;
 use super::key_choice::{self, KeyChoice};
@@ -18,7 +19,7 @@ type List<T> = Vec<T>;
 ///
 /// Exit status: 0 success, 1 the target cannot be reached, 2 usage error, 3 this machine cannot generate the load, 4 the
 /// agent's port is in use, 6 the result is invalid and --strict was given, 7 a scenario did not end as expected, 8 the
-/// second result is slower, 9 saturate did not find the server's limit, 10 a history is not linearizable, 11 a --fail-if
+/// second result is slower, 9 saturate did not find the server's limit, 10 a history has an anomaly, 11 a --fail-if
 /// condition is true, 101 a bug.
 #[derive(Parser, Debug)]
 #[command(name = "loadgen", version = env!("RINGWISE_VERSION"), max_term_width = 100)]
@@ -42,7 +43,11 @@ pub(crate) enum Command {
     Compare(CompareArgs),
     /// Generate load for runs on other machines that list this agent in --agents, one run at a time.
     Agent(AgentArgs),
-    /// Check that a history is linearizable, and exit with status 10 if it is not.
+    /// Run list-append transactions on Redis servers through failovers. Report outages and lost writes, and exit with
+    /// status 10 if the history is not strictly serializable.
+    Append(Box<AppendArgs>),
+    /// Check that a history of `run` is linearizable, or that one of `append` is strictly serializable, and exit with
+    /// status 10 if it is not.
     Check {
         /// A file written by --history.
         file: PathBuf,

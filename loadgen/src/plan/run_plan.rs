@@ -1,12 +1,11 @@
 //! The plan of a run: the load, the cores that generate it, and the output options.
 
-use super::addresses::resolve;
 use super::cluster_map::ClusterMap;
 use super::http_targets::http_request;
 use super::limits::check_limits;
 use super::load::Load;
 use super::login::Login;
-use super::target::{Protocol, STATUS_UNREACHABLE, Scheme, Target};
+use super::target::{Protocol, Scheme, Target};
 use super::values::VERSIONED_VALUE_MIN;
 use crate::options::{OperationMix, RunArgs};
 use reactor::ExitError;
@@ -40,13 +39,7 @@ impl RunPlan {
         check_limits(&args)?;
         let login = if scheme.is_http() { Login::default() } else { login(&target)? };
         let sources = args.source.clone().unwrap_or_default();
-        let resolved = target.addresses.iter().map(|address| {
-            resolve(address, sources.first().copied(), args.timeout).map_err(|why| ExitError {
-                status: STATUS_UNREACHABLE,
-                sentence: format!("{address} cannot be reached: {why}"),
-            })
-        });
-        let mut targets = resolved.collect::<Result<Vec<_>, _>>()?;
+        let mut targets = target.resolve(sources.first().copied(), args.timeout)?;
         let (mut slot_owners, mut node_names) = (None, BTreeMap::new());
         let protocol = match scheme {
             Scheme::Resp => Protocol::Resp,
@@ -118,7 +111,7 @@ impl RunPlan {
     }
 }
 
-fn login(target: &Target<'_>) -> Result<Login, ExitError> {
+pub(super) fn login(target: &Target<'_>) -> Result<Login, ExitError> {
     let credentials = target.credentials.as_ref().map(|(user, password)| (&user[..], &password[..]));
     match (target.scheme, credentials) {
         (Scheme::Frame, Some(_)) => Err(ExitError::misuse("frame:// does not support passwords")),

@@ -1,7 +1,7 @@
-//! Sends a single command to a RESP server on a separate blocking connection, before or after a run.
+//! A blocking connection to a RESP server, for single commands before or after a run and for `loadgen append`.
 
 use super::login::Login;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 use wire::Outcome;
@@ -9,8 +9,73 @@ use wire::resp::{Replies, Reply, ReplyLimits, write_request};
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// Logs in, sends `command`, and returns the result of calling `read` on the reply. If the login is refused, the error
-/// contains the server's message.
+/// After any error, the connection must be dropped, because later replies could belong to earlier requests.
+#[derive(Debug)]
+pub(crate) struct BlockingConnection {
+    stream: TcpStream,
+    received: Vec<u8>,
+}
+
+impl BlockingConnection {
+    /// Connects and logs in. `timeout` bounds the connect and each later read or write. If the login is refused, the
+    /// error contains the server's message.
+    pub(crate) fn open(server: SocketAddr, login: &Login, timeout: Duration) -> io::Result<Self> {
+        let stream = TcpStream::connect_timeout(&server, timeout)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        let mut connection = Self { stream, received: Vec::new() };
+        for command in login.commands() {
+            connection.send(command)?;
+            connection.receive(|reply| match reply {
+                Reply::Error(why) => Err(invalid(&String::from_utf8_lossy(why))),
+                _ => Ok(()),
+            })??;
+        }
+        Ok(connection)
+    }
+
+    pub(crate) fn send(&mut self, requests: &[u8]) -> io::Result<()> {
+        self.stream.write_all(requests)
+    }
+
+    /// Waits for the next reply and returns the result of calling `read` on it. A malformed or oversized reply is an
+    /// error of the kind `InvalidData`.
+    pub(crate) fn receive<T>(&mut self, read: impl FnOnce(Reply<'_>) -> T) -> io::Result<T> {
+        let mut replies = Replies::new(ReplyLimits::default());
+        let mut chunk = [0; 4096];
+        while self.received.len() < REPLY_BYTES_MAX {
+            match replies.next(&self.received) {
+                Outcome::Done { value, used } => {
+                    let result = read(value);
+                    self.received.drain(..used);
+                    return Ok(result);
+                }
+                Outcome::Partial { .. } => {}
+                Outcome::Fault(_) => return Err(invalid("the reply is not valid RESP")),
+            }
+            match self.stream.read(&mut chunk) {
+                Ok(0) => {
+                    return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection"));
+                }
+                Ok(count) => self.received.extend_from_slice(&chunk[..count]),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(invalid("the reply is too large"))
+    }
+
+    /// Sends `command` and returns the result of calling `read` on its reply.
+    pub(crate) fn query<T>(&mut self, command: &[&[u8]], read: impl FnOnce(Reply<'_>) -> T) -> io::Result<T> {
+        let mut request = Vec::new();
+        write_request(&mut request, command);
+        self.send(&request)?;
+        self.receive(read)
+    }
+}
+
+/// Sends `command` on a new connection, and returns the result of calling `read` on the reply.
 pub(crate) fn query_server<T>(
     server: SocketAddr,
     login: &Login,
@@ -18,35 +83,9 @@ pub(crate) fn query_server<T>(
     command: &[&[u8]],
     read: impl FnOnce(Reply<'_>) -> T,
 ) -> io::Result<T> {
-    let mut stream = TcpStream::connect_timeout(&server, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    let mut request = login.commands().concat();
-    write_request(&mut request, command);
-    stream.write_all(&request)?;
-    let mut replies = Replies::new(ReplyLimits::default());
-    let mut received = Vec::new();
-    let mut chunk = [0; 16 * 1024];
-    let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
-    let mut logins = login.commands().len();
-    while received.len() < REPLY_BYTES_MAX {
-        match replies.next(&received) {
-            Outcome::Done { value: Reply::Error(why), .. } if logins > 0 => {
-                return Err(invalid(&String::from_utf8_lossy(why)));
-            }
-            Outcome::Done { used, .. } if logins > 0 => {
-                logins -= 1;
-                received.drain(..used);
-                continue;
-            }
-            Outcome::Done { value, .. } => return Ok(read(value)),
-            Outcome::Partial { .. } => {}
-            Outcome::Fault(_) => return Err(invalid("the reply is not valid RESP")),
-        }
-        let count = stream.read(&mut chunk)?;
-        if count == 0 {
-            return Err(invalid("the server closed the connection"));
-        }
-        received.extend_from_slice(&chunk[..count]);
-    }
-    Err(invalid("the reply is too large"))
+    BlockingConnection::open(server, login, timeout)?.query(command, read)
+}
+
+fn invalid(why: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, why)
 }

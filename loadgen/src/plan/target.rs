@@ -1,11 +1,13 @@
 //! Parses the target: a scheme, an optional user and password, one or more addresses, and a path.
 
+use super::addresses::resolve;
 use super::http_request::HttpRequest;
 use super::http_url::parse_authority;
 use reactor::ExitError;
 use std::borrow::Cow;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use wire::http::decode;
 
 pub(crate) const STATUS_UNREACHABLE: u8 = 1;
@@ -99,6 +101,21 @@ impl<'a> Target<'a> {
             hosts.split(',').map(|host| with_port(host, scheme.default_port()).map(to_ascii)).collect();
         let Some(addresses) = addresses else { return wrong(EXAMPLES) };
         Ok(Self { scheme, credentials, addresses, path })
+    }
+
+    /// Returns one socket address for each address of the target, as chosen by [`resolve`].
+    pub(super) fn resolve(
+        &self,
+        preferred: Option<IpAddr>,
+        timeout: Duration,
+    ) -> Result<Vec<SocketAddr>, ExitError> {
+        let resolved = self.addresses.iter().map(|address| {
+            resolve(address, preferred, timeout).map_err(|why| ExitError {
+                status: STATUS_UNREACHABLE,
+                sentence: format!("{address} cannot be reached: {why}"),
+            })
+        });
+        resolved.collect()
     }
 
     /// Returns the database number in the path of a RESP target.

@@ -1,0 +1,110 @@
+//! The graph of the order that transactions must have, and its strongly connected components.
+//!
+//! An edge from every transaction to all transactions that began after it returned would need quadratic space. Instead,
+//! each return time is an extra node, and these nodes form a chain. A transaction points to its return time, and the last
+//! return time before its call points to the transaction.
+
+use super::transaction::Transaction;
+
+/// The reason why one node must come before another. The number is a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dependency {
+    /// The second transaction appended after the first.
+    WriteWrite(u32),
+    /// The second transaction read an append of the first.
+    WriteRead(u32),
+    /// The first transaction's read lacks an append of the second.
+    ReadWrite(u32),
+    /// One or both of the nodes are return times.
+    RealTime,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Edge {
+    pub(super) from: u32,
+    pub(super) to: u32,
+    pub(super) dependency: Dependency,
+}
+
+/// The first nodes are the transactions, with their indexes in the history. The other nodes are return times.
+pub(super) struct Graph {
+    /// The edges, sorted by `from`.
+    edges: Vec<Edge>,
+    /// The index of each node's first edge, followed by the number of edges.
+    starts: Vec<usize>,
+}
+
+impl Graph {
+    /// Builds the graph from the dependencies in `edges` and the real-time order of `history`.
+    pub(super) fn new(history: &[Transaction], mut edges: Vec<Edge>) -> Self {
+        let acknowledged = (0..).zip(history).filter(|(_, transaction)| transaction.is_acknowledged());
+        let mut returns: Vec<(u64, u32)> =
+            acknowledged.map(|(index, transaction)| (transaction.returned, index)).collect();
+        returns.sort_unstable();
+        let time_node = |rank: usize| (history.len() + rank) as u32;
+        let mut add = |from, to| edges.push(Edge { from, to, dependency: Dependency::RealTime });
+        for (rank, &(_, index)) in returns.iter().enumerate() {
+            add(index, time_node(rank));
+            if rank > 0 {
+                add(time_node(rank - 1), time_node(rank));
+            }
+        }
+        for (index, transaction) in (0..).zip(history) {
+            let earlier = returns.partition_point(|(returned, _)| *returned < transaction.called);
+            if earlier > 0 {
+                add(time_node(earlier - 1), index);
+            }
+        }
+        edges.sort_unstable_by_key(|edge| edge.from);
+        let mut starts = vec![0; history.len() + returns.len() + 1];
+        edges.iter().for_each(|edge| starts[edge.from as usize + 1] += 1);
+        (1..starts.len()).for_each(|node| starts[node] += starts[node - 1]);
+        Self { edges, starts }
+    }
+
+    pub(super) fn edges_from(&self, node: u32) -> &[Edge] {
+        &self.edges[self.starts[node as usize]..self.starts[node as usize + 1]]
+    }
+
+    /// Returns the strongly connected components that have more than one node, each sorted. This is Tarjan's algorithm
+    /// with an explicit stack, because a path can have millions of nodes.
+    pub(super) fn cyclic_components(&self) -> Vec<Vec<u32>> {
+        const UNVISITED: u32 = 0;
+        const FINISHED: u32 = u32::MAX;
+        // For a node in `open`, this is the lowest position in `open`, counted from 1, that it is known to reach.
+        let mut lowest = vec![UNVISITED; self.starts.len() - 1];
+        let (mut open, mut path, mut components) = (Vec::new(), Vec::new(), Vec::new());
+        for root in 0..lowest.len() as u32 {
+            let mut entering = (lowest[root as usize] == UNVISITED).then_some(root);
+            loop {
+                if let Some(node) = entering.take() {
+                    open.push(node);
+                    lowest[node as usize] = open.len() as u32;
+                    path.push((node, open.len() as u32, self.edges_from(node)));
+                }
+                let Some((node, position, remaining)) = path.last_mut() else { break };
+                match remaining.first() {
+                    // The edge stays in `remaining`, so that the next arm handles it after the visit.
+                    Some(edge) if lowest[edge.to as usize] == UNVISITED => entering = Some(edge.to),
+                    Some(edge) => {
+                        lowest[*node as usize] = lowest[*node as usize].min(lowest[edge.to as usize]);
+                        *remaining = &remaining[1..];
+                    }
+                    None => {
+                        if lowest[*node as usize] == *position {
+                            let members = open.drain(*position as usize - 1..);
+                            members.as_slice().iter().for_each(|member| lowest[*member as usize] = FINISHED);
+                            if members.len() > 1 {
+                                components.push(members.collect::<Vec<_>>());
+                            }
+                        }
+                        path.pop();
+                    }
+                }
+            }
+        }
+        components.iter_mut().for_each(|component| component.sort_unstable());
+        components.sort_unstable();
+        components
+    }
+}

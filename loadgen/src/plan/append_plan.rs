@@ -1,0 +1,68 @@
+//! The validated plan of `loadgen append`.
+
+use super::login::Login;
+use super::run_plan::login;
+use super::target::{Scheme, Target};
+use crate::options::{AppendArgs, format_count};
+use reactor::ExitError;
+use std::net::SocketAddr;
+
+/// Each connection has its own thread.
+const CONNECTIONS_MAX: u64 = 1000;
+/// Together with [`COMMANDS_MAX`], this keeps the numbers of keys and of graph nodes within 32 bits.
+const TRANSACTIONS_MAX: u64 = 100_000_000;
+const COMMANDS_MAX: u64 = 32;
+const ACTIVE_KEYS_MAX: u64 = 100_000;
+/// Every read returns and records a whole list, so long lists make the history large.
+const APPENDS_PER_KEY_MAX: u64 = 10_000;
+
+#[derive(Debug)]
+pub(crate) struct AppendPlan {
+    /// The addresses of the servers, or of the Sentinels. There is at least one.
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) login: Login,
+    pub(crate) sentinel_login: Login,
+    /// The start of every key's name. It differs between runs, even with the same seed, so that all lists start empty.
+    pub(crate) key_prefix: String,
+    pub(crate) seed: u64,
+    pub(crate) args: AppendArgs,
+}
+
+impl AppendPlan {
+    /// Validates the arguments and resolves the addresses. `random_seed` is used if `--seed` is not given.
+    pub(crate) fn new(args: AppendArgs, random_seed: u64) -> Result<Self, ExitError> {
+        let target = Target::parse(&args.target)?;
+        if target.scheme != Scheme::Resp {
+            return Err(ExitError::misuse("append needs a redis:// or resp:// target"));
+        }
+        check_limits(&args)?;
+        let sentinel_credentials =
+            args.sentinel_password.as_ref().map(|password| (&b""[..], password.as_bytes()));
+        Ok(Self {
+            addresses: target.resolve(None, args.timeout)?,
+            login: login(&target)?,
+            sentinel_login: Login::new(sentinel_credentials, None),
+            key_prefix: format!("loadgen:{random_seed:x}:"),
+            seed: args.seed.unwrap_or(random_seed),
+            args,
+        })
+    }
+}
+
+fn check_limits(args: &AppendArgs) -> Result<(), ExitError> {
+    for (option, value, max) in [
+        ("--connections", args.connections, CONNECTIONS_MAX),
+        ("--requests", args.requests, TRANSACTIONS_MAX),
+        ("--keys", args.keys, ACTIVE_KEYS_MAX),
+        ("--appends-per-key", args.appends_per_key, APPENDS_PER_KEY_MAX),
+        ("--commands", args.commands, COMMANDS_MAX),
+    ] {
+        if !(1..=max).contains(&value) {
+            return Err(ExitError::misuse(format!("{option} must be between 1 and {}", format_count(max))));
+        }
+    }
+    if args.timeout.is_zero() {
+        return Err(ExitError::misuse("--timeout must be longer than 0s"));
+    }
+    Ok(())
+}
