@@ -7,85 +7,115 @@ use super::entry::{Object, Value, View};
 use super::relocation::Relocator;
 use super::room::{make_room, size_class_bytes};
 use super::size_classes::{Footprint, SizeClasses};
+use core::ops::Range;
 use machine::Blob;
 use machine::blob::BLOB_MIN;
 
-/// The memory overhead of a blob: one allocation for its reference count and vector, and one for [`Shared`].
-const BLOB_OVERHEAD: usize = 48 + size_class_bytes(size_of::<Shared>());
+/// The memory overhead of a blob: one allocation for its reference count and vector, and one for the [`Blob`] itself.
+const BLOB_OVERHEAD: usize = 48 + size_class_bytes(size_of::<Blob>());
+
+/// The first byte of [`Large::Bytes`] if the key has this many bytes or more. The length follows as a `u32`.
+const LONG_KEY: u8 = u8::MAX;
 
 /// The large entries of one segment.
 #[derive(Debug, Default)]
 pub(super) struct LargeEntries {
-    places: Vec<Option<Large>>,
+    /// The entries by index. A free index has a [vacant](Large::is_vacant) entry, because an `Option` would be larger.
+    places: Vec<Large>,
     /// The memory allocated by the entries in bytes, excluding `places` itself.
     bytes: usize,
 }
 
 #[derive(Debug)]
 pub(super) enum Large {
-    /// The key followed by the value.
-    Bytes {
-        key_len: u32,
-        bytes: Box<[u8]>,
-    },
-    /// A value that is shared instead of copied.
-    Blob(Box<Shared>),
-    Object(Box<Structured>),
+    /// The length of the key (see [`LONG_KEY`]), the key and the value.
+    Bytes(Box<[u8]>),
+    Indirect(Box<Indirect>),
 }
 
-/// An object with its key.
+const _: () = assert!(size_of::<Large>() == 2 * size_of::<usize>(), "each large entry pays for this size");
+
+/// A key whose value has allocations of its own.
 #[derive(Debug)]
-pub(super) struct Structured {
+pub(super) struct Indirect {
     key: Box<[u8]>,
-    value: Box<dyn Object>,
+    value: IndirectValue,
 }
 
-/// A blob with its key. It is boxed to keep [`Large`] small, and the extra allocation is negligible next to the blob.
 #[derive(Debug)]
-pub(super) struct Shared {
-    key: Box<[u8]>,
-    value: Blob,
+enum IndirectValue {
+    /// A value that is shared instead of copied. The box keeps objects small, and its cost is negligible next to the blob.
+    Blob(Box<Blob>),
+    Object(Box<dyn Object>),
+}
+
+/// Returns the position of the key in [`Large::Bytes`]. The value follows it.
+#[inline]
+fn key_range(bytes: &[u8]) -> Range<usize> {
+    match *bytes {
+        [LONG_KEY, a, b, c, d, ..] => 5..5 + u32::from_le_bytes([a, b, c, d]) as usize,
+        _ => 1..1 + usize::from(bytes[0]),
+    }
 }
 
 impl Large {
     pub(super) fn new(key: &[u8], body: Body<'_>) -> Self {
         let value = match body {
-            Body::Bytes(value) => value,
-            Body::Object(value) => return Self::Object(Box::new(Structured { key: key.into(), value })),
+            Body::Bytes(value) if value.as_bytes().len() < BLOB_MIN => {
+                return Self::joined(key, value.as_bytes());
+            }
+            Body::Bytes(Value::Bytes(bytes)) => IndirectValue::Blob(Box::new(bytes.to_vec().into())),
+            Body::Bytes(Value::Blob(blob)) => IndirectValue::Blob(Box::new(blob)),
+            Body::Object(object) => IndirectValue::Object(object),
         };
-        if value.as_bytes().len() >= BLOB_MIN {
-            let value = match value {
-                Value::Blob(blob) => blob,
-                Value::Bytes(bytes) => Blob::from(bytes.to_vec()),
-            };
-            return Self::Blob(Box::new(Shared { key: key.into(), value }));
-        }
-        let key_len = u32::try_from(key.len()).expect("keys are shorter than 4 GiB");
-        Self::Bytes { key_len, bytes: [key, value.as_bytes()].concat().into() }
+        Self::Indirect(Box::new(Indirect { key: key.into(), value }))
+    }
+
+    fn joined(key: &[u8], value: &[u8]) -> Self {
+        let [a, b, c, d] = u32::try_from(key.len()).expect("keys are shorter than 4 GiB").to_le_bytes();
+        let length: &[u8] = if key.len() < LONG_KEY.into() { &[a] } else { &[LONG_KEY, a, b, c, d] };
+        Self::Bytes([length, key, value].concat().into())
+    }
+
+    fn vacant() -> Self {
+        Self::Bytes(Box::default())
+    }
+
+    /// Whether this is the placeholder for a free index.
+    fn is_vacant(&self) -> bool {
+        matches!(self, Self::Bytes(bytes) if bytes.is_empty())
     }
 
     pub(super) fn key(&self) -> &[u8] {
         match self {
-            Self::Bytes { key_len, bytes } => &bytes[..*key_len as usize],
-            Self::Blob(shared) => &shared.key,
-            Self::Object(object) => &object.key,
+            Self::Bytes(bytes) => &bytes[key_range(bytes)],
+            Self::Indirect(entry) => &entry.key,
         }
     }
 
     pub(super) fn value(&self) -> View<'_> {
         match self {
-            Self::Bytes { key_len, bytes } => View::Bytes(&bytes[*key_len as usize..]),
-            Self::Blob(shared) => View::Blob(&shared.value),
-            Self::Object(_) => View::Bytes(&[]),
+            Self::Bytes(bytes) => View::Bytes(&bytes[key_range(bytes).end..]),
+            Self::Indirect(entry) => match &entry.value {
+                IndirectValue::Blob(blob) => View::Blob(blob),
+                IndirectValue::Object(_) => View::Bytes(&[]),
+            },
         }
     }
 
     pub(super) fn object(&self) -> Option<&dyn Object> {
-        if let Self::Object(object) = self { Some(&*object.value) } else { None }
+        let Self::Indirect(entry) = self else { return None };
+        if let IndirectValue::Object(object) = &entry.value { Some(&**object) } else { None }
+    }
+
+    fn object_mut(&mut self) -> Option<&mut dyn Object> {
+        let Self::Indirect(entry) = self else { return None };
+        if let IndirectValue::Object(object) = &mut entry.value { Some(&mut **object) } else { None }
     }
 
     pub(super) fn into_object(self) -> Option<Box<dyn Object>> {
-        if let Self::Object(object) = self { Some(object.value) } else { None }
+        let Self::Indirect(entry) = self else { return None };
+        if let IndirectValue::Object(object) = entry.value { Some(object) } else { None }
     }
 
     /// Returns the key and, if the value is an object, the object.
@@ -95,58 +125,57 @@ impl Large {
 
     /// Returns the mutable bytes of the value, or `None` for a blob or an object.
     pub(super) fn value_mut(&mut self) -> Option<&mut [u8]> {
-        match self {
-            Self::Bytes { key_len, bytes } => Some(&mut bytes[*key_len as usize..]),
-            Self::Blob(_) | Self::Object(_) => None,
-        }
+        let Self::Bytes(bytes) = self else { return None };
+        let start = key_range(bytes).end;
+        Some(&mut bytes[start..])
     }
 
     /// Relocates the entry's heap blocks. If an object was only partly relocated, returns the position at which to
     /// continue.
     pub(super) fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
         match self {
-            Self::Bytes { bytes, .. } => relocator.boxed(bytes),
-            Self::Blob(shared) => {
-                let bytes = shared.value.len();
-                let address = |blob: &Blob| blob.as_ptr().addr();
-                relocator.relocate(&mut shared.value, bytes, address, |blob| blob.to_vec().into());
-            }
-            Self::Object(object) => return object.value.relocate(from, relocator),
+            Self::Bytes(bytes) if bytes.is_empty() => {}
+            Self::Bytes(bytes) => relocator.boxed(bytes),
+            Self::Indirect(entry) => match &mut entry.value {
+                IndirectValue::Blob(blob) => {
+                    let bytes = blob.len();
+                    let address = |blob: &Blob| blob.as_ptr().addr();
+                    relocator.relocate(&mut **blob, bytes, address, |blob| blob.to_vec().into());
+                }
+                IndirectValue::Object(object) => return object.relocate(from, relocator),
+            },
         }
         None
     }
 
     #[inline]
     pub(super) fn footprint(&self) -> Footprint {
-        let block = match self {
-            Self::Bytes { bytes, .. } => bytes.len(),
-            Self::Blob(shared) => shared.value.len(),
-            Self::Object(object) => object.value.block_bytes(),
+        let entry = match self {
+            Self::Bytes(bytes) => {
+                return Footprint { block: bytes.len(), bytes: size_class_bytes(bytes.len()) };
+            }
+            Self::Indirect(entry) => entry,
         };
-        Footprint { block, bytes: self.cost() }
+        let (block, value_bytes) = match &entry.value {
+            IndirectValue::Blob(blob) => (blob.len(), size_class_bytes(blob.len()) + BLOB_OVERHEAD),
+            IndirectValue::Object(object) => (object.block_bytes(), object.bytes()),
+        };
+        Footprint { block, bytes: size_of::<Indirect>() + size_class_bytes(entry.key.len()) + value_bytes }
     }
 
     /// Returns the allocated memory in bytes.
     pub(super) fn cost(&self) -> usize {
-        match self {
-            Self::Bytes { bytes, .. } => size_class_bytes(bytes.len()),
-            Self::Blob(shared) => {
-                size_class_bytes(shared.key.len()) + size_class_bytes(shared.value.len()) + BLOB_OVERHEAD
-            }
-            Self::Object(object) => {
-                size_class_bytes(object.key.len()) + size_of::<Structured>() + object.value.bytes()
-            }
-        }
+        self.footprint().bytes
     }
 }
 
 impl LargeEntries {
     pub(super) fn get(&self, place: usize) -> &Large {
-        self.places[place].as_ref().expect("a record refers to an occupied index")
+        &self.places[place]
     }
 
     pub(super) fn get_mut(&mut self, place: usize) -> &mut Large {
-        self.places[place].as_mut().expect("a record refers to an occupied index")
+        &mut self.places[place]
     }
 
     /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.
@@ -159,8 +188,7 @@ impl LargeEntries {
     ) -> Option<R> {
         let large = self.get_mut(place);
         let before = large.footprint();
-        let Large::Object(object) = large else { return None };
-        let result = edit(&mut *object.value);
+        let result = edit(large.object_mut()?);
         let after = large.footprint();
         sizes.remove(before);
         sizes.add(after);
@@ -170,10 +198,10 @@ impl LargeEntries {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Large> {
-        self.places.iter().flatten()
+        self.places.iter().filter(|large| !large.is_vacant())
     }
 
-    pub(super) fn places_from(&mut self, place: usize) -> &mut [Option<Large>] {
+    pub(super) fn places_from(&mut self, place: usize) -> &mut [Large] {
         self.places.get_mut(place..).unwrap_or_default()
     }
 
@@ -184,23 +212,24 @@ impl LargeEntries {
     /// Stores an entry and returns its index.
     pub(super) fn put(&mut self, large: Large) -> usize {
         self.bytes += large.cost();
-        let place = match self.places.iter().position(Option::is_none) {
+        let place = match self.places.iter().position(Large::is_vacant) {
             Some(place) => place,
             None => {
                 make_room(&mut self.places);
-                self.places.push(None);
+                self.places.push(Large::vacant());
                 self.places.len() - 1
             }
         };
-        self.places[place] = Some(large);
+        self.places[place] = large;
         place
     }
 
     /// Removes and returns the entry at an index.
     pub(super) fn take(&mut self, place: usize) -> Large {
-        let large = self.places[place].take().expect("a record refers to an occupied index");
+        let large = core::mem::replace(&mut self.places[place], Large::vacant());
+        assert!(!large.is_vacant(), "a record refers to an occupied index");
         self.bytes -= large.cost();
-        while self.places.last().is_some_and(Option::is_none) {
+        while self.places.last().is_some_and(Large::is_vacant) {
             self.places.pop();
         }
         large
@@ -212,13 +241,29 @@ impl LargeEntries {
 
     /// Returns the allocated memory in bytes.
     pub(super) fn allocated(&self) -> usize {
-        size_of::<Self>() + self.places.capacity() * size_of::<Option<Large>>() + self.bytes
+        size_of::<Self>() + self.places.capacity() * size_of::<Large>() + self.bytes
     }
 
     /// Recomputes [`allocated`](Self::allocated) from the entries.
     #[cfg(test)]
     pub(super) fn recounted(&self) -> usize {
         let costs: usize = self.iter().map(Large::cost).sum();
-        size_of::<Self>() + self.places.capacity() * size_of::<Option<Large>>() + costs
+        size_of::<Self>() + self.places.capacity() * size_of::<Large>() + costs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_short_and_long_lengths_are_separated_from_their_values() {
+        for length in [0, 1, 254, 255, 256, 70_000] {
+            let key = vec![LONG_KEY; length];
+            let mut large = Large::new(&key, Body::Bytes(Value::Bytes(b"value")));
+            assert_eq!(large.key(), key);
+            assert!(matches!(large.value(), View::Bytes(b"value")));
+            assert_eq!(large.value_mut().as_deref(), Some(&b"value"[..]));
+        }
     }
 }

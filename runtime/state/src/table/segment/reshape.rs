@@ -65,8 +65,8 @@ impl Segment {
             self.large_entries.iter_mut().for_each(|large_entries| large_entries.relocate_places(relocator));
         }
         let Some(large_entries) = &mut self.large_entries else { return true };
-        for place in large_entries.places_from(cursor.place) {
-            if let Some(part) = place.as_mut().and_then(|large| large.relocate(cursor.part, relocator)) {
+        for large in large_entries.places_from(cursor.place) {
+            if let Some(part) = large.relocate(cursor.part, relocator) {
                 cursor.part = part;
                 return false;
             }
