@@ -1,9 +1,8 @@
 //! The sizes of a collection's heap blocks. Compaction watches the typical block size to detect that a collection has moved to another size
 //! class.
 
-/// The bytes that the allocation of an `Arc` needs besides its contents: two reference counts, and room for alignment. mimalloc adds up to
-/// seven bytes to most requests with an alignment of eight, so an `Arc` that fills a size class exactly gets a block of the next class.
-pub(super) const ARC_OVERHEAD: usize = 2 * size_of::<usize>() + align_of::<usize>();
+/// The bytes that the allocation of an `Arc` needs besides its contents: two reference counts.
+pub(super) const ARC_OVERHEAD: usize = 2 * size_of::<usize>();
 
 /// The mean size of some blocks, in bytes. It ignores changes of less than a quarter, because a mean that hovers between two size
 /// classes would start one pass of compaction after another.

@@ -1,9 +1,14 @@
-//! The global allocator for programs that must return freed memory to the operating system quickly.
+//! The global allocator for programs that must use little memory, and return freed memory to the operating system quickly.
 
-use std::ffi::{c_int, c_long};
+use mimalloc::MiMalloc;
+use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long, c_void};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Unpadded = Unpadded;
+
+/// Every block of mimalloc has at least this alignment.
+const BLOCK_ALIGNMENT: usize = align_of::<usize>();
 
 /// The number of the mimalloc option that sets how long free pages are kept before they are returned to the operating system.
 /// See `mi_option_t` in mimalloc.h.
@@ -11,6 +16,53 @@ const PURGE_DELAY: c_int = 15;
 
 unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
+    safe fn mi_malloc(size: usize) -> *mut c_void;
+    safe fn mi_zalloc(size: usize) -> *mut c_void;
+    fn mi_realloc(block: *mut c_void, size: usize) -> *mut c_void;
+}
+
+/// Allocates with mimalloc, and requests an alignment only if it exceeds [`BLOCK_ALIGNMENT`].
+///
+/// [`MiMalloc`] passes the alignment with every request, and mimalloc then often adds the alignment minus one to the size. A request that
+/// fills a size class exactly would get a block of the next class, which is up to a quarter larger.
+struct Unpadded;
+
+// SAFETY: every block comes from mimalloc, with at least the requested size and alignment. mimalloc frees and resizes a block in the same
+// way whichever of its functions has allocated it, and none of them unwinds.
+unsafe impl GlobalAlloc for Unpadded {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGNMENT {
+            return mi_malloc(layout.size()).cast();
+        }
+        // SAFETY: the caller has the same obligations.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGNMENT {
+            return mi_zalloc(layout.size()).cast();
+        }
+        // SAFETY: the caller has the same obligations.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller passes a live block of this allocator, and thus of mimalloc.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGNMENT {
+            // SAFETY: the caller passes a live block of this allocator, and thus of mimalloc.
+            return unsafe { mi_realloc(block.cast(), size).cast() };
+        }
+        // SAFETY: the caller has the same obligations.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
 }
 
 /// Sets the time after which free pages are returned to the operating system. The environment variable `MIMALLOC_PURGE_DELAY`
@@ -18,4 +70,36 @@ unsafe extern "C" {
 pub(crate) fn set_purge_delay_ms(delay_ms: c_long) {
     // SAFETY: this is the allocator's own function. It checks the option's number, and no other thread reads options yet.
     unsafe { mi_option_set_default(PURGE_DELAY, delay_ms) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    unsafe extern "C" {
+        fn mi_usable_size(block: *const c_void) -> usize;
+    }
+
+    #[test]
+    fn a_request_that_fills_a_size_class_gets_a_block_of_that_class() {
+        for bytes in [48, 192, 1280, 3072] {
+            for words in [Vec::<u64>::with_capacity(bytes / 8), vec![0; bytes / 8]] {
+                // SAFETY: the vector owns a live block of mimalloc.
+                assert_eq!(unsafe { mi_usable_size(words.as_ptr().cast()) }, bytes);
+            }
+        }
+    }
+
+    #[test]
+    fn a_large_alignment_is_kept_when_a_block_grows() {
+        #[repr(align(256))]
+        struct Aligned(u8);
+        let mut items = Vec::new();
+        for number in 0..100 {
+            items.reserve_exact(1);
+            items.push(Aligned(number));
+            assert_eq!(core::hint::black_box(items.as_ptr()).addr() % 256, 0);
+        }
+        assert!(items.iter().map(|item| item.0).eq(0..100));
+    }
 }
