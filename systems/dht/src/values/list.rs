@@ -3,7 +3,7 @@
 //! A chunk holds the bodies of its [`Element`]s, with a one-byte *link* between neighbours and at both ends. A link is the XOR of the marks
 //! on its two sides, and the mark beyond an end is 0. One byte for each element thus suffices to read a chunk from either end.
 
-use crate::values::block_size::{BlockSize, size_class};
+use crate::values::block_size::{ARC_OVERHEAD, BlockSize, size_class};
 use crate::values::element::Element;
 use crate::values::{Collection, Type};
 use state::table::{Object, Relocator};
@@ -23,7 +23,7 @@ const GROWING_CHUNKS_MAX: usize = 8;
 /// more than another chunk costs.
 const GROWING_BYTES_MAX: usize = 2048;
 /// The bytes that a chunk costs besides its buffer.
-const CHUNK_OVERHEAD: usize = 72;
+const CHUNK_OVERHEAD: usize = size_of::<Arc<Chunk>>() + ARC_OVERHEAD + size_of::<Chunk>();
 
 const VALID: &str = "a stored element is valid";
 
@@ -77,8 +77,8 @@ impl DoubleEndedIterator for Elements<'_> {
 #[derive(Clone, Debug, Default)]
 struct Chunk {
     buffer: Box<[u8]>,
-    start: usize,
-    end: usize,
+    start: u32,
+    end: u32,
     len: usize,
 }
 
@@ -91,13 +91,13 @@ fn encoded_length(element: Element<'_>) -> usize {
 impl Chunk {
     #[inline]
     fn elements(&self) -> Elements<'_> {
-        Elements::new(&self.buffer[self.start..self.end])
+        Elements::new(&self.buffer[self.start as usize..self.end as usize])
     }
 
     /// The used bytes. They include the first link, even if the chunk has no buffer yet.
     #[inline]
     fn size(&self) -> usize {
-        (self.end - self.start).max(1)
+        (self.end - self.start).max(1) as usize
     }
 
     fn cost(&self) -> usize {
@@ -112,18 +112,21 @@ impl Chunk {
     #[inline]
     fn push(&mut self, end: End, element: Element<'_>) {
         let length = encoded_length(element);
-        let free = if end == End::Front { self.start } else { self.buffer.len() - self.end };
+        let free =
+            if end == End::Front { self.start as usize } else { self.buffer.len() - self.end as usize };
         if free < length {
             self.make_room(end, length);
         }
         let (body, inner_link, outer_link) = match end {
             End::Front => {
-                self.start -= length;
-                (self.start + 1, self.start + length, self.start)
+                self.start -= length as u32;
+                let start = self.start as usize;
+                (start + 1, start + length, start)
             }
             End::Back => {
-                self.end += length;
-                (self.end - length, self.end - length - 1, self.end - 1)
+                let old_end = self.end as usize;
+                self.end += length as u32;
+                (old_end, old_end - 1, old_end + length - 1)
             }
         };
         let (mark, body_length) = element.measure();
@@ -146,12 +149,13 @@ impl Chunk {
 
     /// Moves the elements to a new buffer whose free bytes are at `end`.
     fn resize(&mut self, end: End, capacity: usize) {
+        assert!(u32::try_from(capacity).is_ok(), "an element is shorter than 4 GiB");
         let used = self.size();
         let start = if end == End::Front { capacity - used } else { 0 };
         let mut buffer = vec![0; capacity].into_boxed_slice();
         let bytes = self.elements().bytes;
         buffer[start..start + bytes.len()].copy_from_slice(bytes);
-        *self = Self { buffer, start, end: start + used, len: self.len };
+        *self = Self { buffer, start: start as u32, end: (start + used) as u32, len: self.len };
     }
 
     fn remove(&mut self, end: End, count: usize) {
@@ -159,13 +163,13 @@ impl Chunk {
         if end == End::Front {
             elements.nth(count - 1).expect(VALID);
             let Elements { bytes, before, .. } = elements;
-            self.start = self.end - bytes.len();
-            self.buffer[self.start] ^= before;
+            self.start = self.end - bytes.len() as u32;
+            self.buffer[self.start as usize] ^= before;
         } else {
             elements.nth_back(count - 1).expect(VALID);
             let Elements { bytes, after, .. } = elements;
-            self.end = self.start + bytes.len();
-            self.buffer[self.end - 1] ^= after;
+            self.end = self.start + bytes.len() as u32;
+            self.buffer[self.end as usize - 1] ^= after;
         }
         self.len -= count;
     }
@@ -305,6 +309,7 @@ impl List {
             left -= chunk.len;
             self.bytes -= chunk.cost();
             chunks.remove(number);
+            shrink_if_sparse(chunks);
         }
     }
 
@@ -353,6 +358,7 @@ impl List {
             [number] => _ = chunks.remove(number),
             _ => chunks.retain(|chunk| chunk.len > 0),
         }
+        shrink_if_sparse(chunks);
         self.len -= count_max - left;
         count_max - left
     }
@@ -398,6 +404,14 @@ impl List {
     }
 }
 
+/// Frees the spare capacity of a queue that has lost most of its chunks, because the size of a list does not include that capacity.
+fn shrink_if_sparse(chunks: &mut VecDeque<Arc<Chunk>>) {
+    let needed = chunks.len().max(GROWING_CHUNKS_MAX);
+    if chunks.capacity() > 4 * needed {
+        chunks.shrink_to(2 * needed);
+    }
+}
+
 impl Collection for List {
     const TYPE: Type = Type::List;
 
@@ -408,8 +422,12 @@ impl Collection for List {
     }
 
     fn unpack(bytes: &[u8]) -> Self {
-        let chunk =
-            Chunk { buffer: bytes.into(), start: 0, end: bytes.len(), len: Elements::new(bytes).count() };
+        let chunk = Chunk {
+            buffer: bytes.into(),
+            start: 0,
+            end: bytes.len() as u32,
+            len: Elements::new(bytes).count(),
+        };
         Self {
             len: chunk.len,
             bytes: chunk.cost(),

@@ -80,3 +80,18 @@ fn long_elements_cost_little_more_than_their_bytes() {
         assert!(list.bytes < 100 * length * 11 / 10, "{} bytes for elements of {length}", list.bytes);
     }
 }
+
+#[test]
+fn a_list_that_has_shrunk_frees_its_queue_of_chunks() {
+    let element = [b'a'; CHUNK_BYTES_MAX];
+    let [mut trimmed, mut filtered] = [(); 2].map(|()| {
+        let mut list = List::default();
+        (0..500).for_each(|_| list.push(End::Back, &element));
+        list
+    });
+    trimmed.trim(End::Front, 498);
+    filtered.remove_equal(End::Front, 498, &element);
+    for list in [trimmed, filtered] {
+        assert!(list.chunks.capacity() <= 4 * GROWING_CHUNKS_MAX, "{} places", list.chunks.capacity());
+    }
+}
