@@ -119,6 +119,13 @@ fn a_long_member_is_stored_once() {
 }
 
 #[test]
+fn an_empty_range_after_the_last_rank_removes_nothing() {
+    let mut set = ascending(500, 10);
+    set.remove_range(500..500);
+    assert_eq!(set.as_ref().len(), 500);
+}
+
+#[test]
 fn the_tree_shrinks_when_most_elements_are_removed() {
     let mut set = ascending(20_000, 10);
     (0..200).for_each(|kept| set.remove_range(kept + 1..kept + 100));

@@ -368,6 +368,9 @@ impl Tree {
             *self = Self::default();
             return;
         }
+        if ranks.is_empty() {
+            return;
+        }
         self.root.remove(ranks, &mut self.bytes);
         while let Node::Branch(children) = &self.root.node
             && let [only] = &children[..]
