@@ -4,6 +4,7 @@
 //! A large collection is an object made of copy-on-write chunks, so a copy for a snapshot or for another core is cheap.
 
 mod block_size;
+mod byte_lanes;
 pub(crate) mod element;
 mod field;
 mod field_segment;
@@ -14,6 +15,7 @@ mod hash_ranges;
 pub(crate) mod hyperloglog;
 pub(crate) mod list;
 pub(crate) mod long_double;
+mod long_records;
 pub(crate) mod set;
 pub(crate) mod set_algebra;
 mod signed;

@@ -1,17 +1,18 @@
 //! The encoding of one field of a hash, which is called a *record*.
 //!
 //! ```text
-//! 1 byte    the flags `HAS_EXPIRY` and `IS_INTEGER`, and the length of the name up to `LONG_NAME`
+//! 1 byte    the head: the flags `HAS_EXPIRY` and `IS_INTEGER`, and the length of the name up to `LONG_NAME`
 //! 8 bytes   the expiry, if there is one
 //! varint    the rest of the name's length, if the name is long
 //! name
 //! value     text or a signed integer
 //! ```
 //!
-//! The value extends to the end of the record, so the owner of a record must store its length.
+//! The bytes after the head are the *body*. The value extends to the end of the record, so the owner of a record must store its length.
 
 use crate::values::element::Element;
 use crate::values::{signed, varint};
+use std::sync::Arc;
 
 const HAS_EXPIRY: u8 = 0x80;
 const IS_INTEGER: u8 = 0x40;
@@ -39,8 +40,13 @@ impl<'a> Field<'a> {
 
     #[inline]
     pub(super) fn from_record(record: &'a [u8]) -> Self {
-        let (name, value, expiry) = split(record);
-        let is_integer = record[0] & IS_INTEGER != 0;
+        Self::from_body(record[0], &record[1..])
+    }
+
+    #[inline]
+    pub(super) fn from_body(head: u8, body: &'a [u8]) -> Self {
+        let (name, value, expiry) = split(head, body);
+        let is_integer = head & IS_INTEGER != 0;
         let value = if is_integer { Element::Integer(signed::read(value)) } else { Element::Text(value) };
         Self { name, value, expiry }
     }
@@ -48,7 +54,14 @@ impl<'a> Field<'a> {
     /// Returns the name in a record without decoding the value.
     #[inline]
     pub(super) fn name_in(record: &[u8]) -> &[u8] {
-        split(record).0
+        split(record[0], &record[1..]).0
+    }
+
+    /// Returns the first byte of the record. The body is not empty unless this byte is 0.
+    #[inline]
+    pub(super) fn head(&self) -> u8 {
+        let kind = if matches!(self.value, Element::Integer(_)) { IS_INTEGER } else { 0 };
+        self.expiry.map_or(0, |_| HAS_EXPIRY) | kind | self.name.len().min(LONG_NAME) as u8
     }
 
     #[inline]
@@ -64,11 +77,15 @@ impl<'a> Field<'a> {
     /// Fills `record`, which has [`record_length`](Self::record_length) bytes.
     #[inline]
     pub(super) fn write_record(&self, record: &mut [u8]) {
-        let (head, mut rest) = record.split_first_mut().expect(VALID);
+        record[0] = self.head();
+        self.write_body(&mut record[1..]);
+    }
+
+    /// Fills the bytes of the record that follow its head.
+    #[inline]
+    pub(super) fn write_body(&self, mut rest: &mut [u8]) {
         let mut append = |part: &[u8]| rest.split_off_mut(..part.len()).expect(VALID).copy_from_slice(part);
-        *head = self.name.len().min(LONG_NAME) as u8;
         if let Some(expiry) = self.expiry {
-            *head |= HAS_EXPIRY;
             append(&expiry.to_le_bytes());
         }
         if let Some(more) = self.name.len().checked_sub(LONG_NAME) {
@@ -78,16 +95,13 @@ impl<'a> Field<'a> {
         append(self.name);
         match self.value {
             Element::Text(text) => rest.copy_from_slice(text),
-            Element::Integer(number) => {
-                *head |= IS_INTEGER;
-                signed::write(number, rest);
-            }
+            Element::Integer(number) => signed::write(number, rest),
         }
     }
 
-    /// Replaces the expiry in a record that has one.
-    pub(super) fn overwrite_expiry(record: &mut [u8], expiry: u64) {
-        record[1..][..EXPIRY_BYTES].copy_from_slice(&expiry.to_le_bytes());
+    /// Replaces the expiry in the body of a record that has one.
+    pub(super) fn overwrite_expiry(body: &mut [u8], expiry: u64) {
+        body[..EXPIRY_BYTES].copy_from_slice(&expiry.to_le_bytes());
     }
 
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {
@@ -95,10 +109,26 @@ impl<'a> Field<'a> {
     }
 }
 
+/// A stored field with eight bits of its name's hash, in the form in which it moves between the segments of a large collection.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Record<'a> {
+    Inline { tag: u8, head: u8, body: &'a [u8] },
+    Long(u8, &'a Arc<[u8]>),
+}
+
+impl<'a> Record<'a> {
+    #[inline]
+    pub(super) fn field(self) -> Field<'a> {
+        match self {
+            Self::Inline { head, body, .. } => Field::from_body(head, body),
+            Self::Long(_, record) => Field::from_record(record),
+        }
+    }
+}
+
 /// Returns the name, the encoded value and the expiry in a record.
 #[inline(always)]
-fn split(record: &[u8]) -> (&[u8], &[u8], Option<u64>) {
-    let (&head, mut rest) = record.split_first().expect(VALID);
+fn split(head: u8, mut rest: &[u8]) -> (&[u8], &[u8], Option<u64>) {
     let expiry = (head & HAS_EXPIRY != 0).then(|| {
         let (expiry, after) = rest.split_first_chunk().expect(VALID);
         rest = after;

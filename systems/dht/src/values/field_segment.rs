@@ -7,9 +7,14 @@
 //! ```
 //!
 //! A look-up compares eight tags at a time and adds up eight lengths at a time. It reads about two cache lines and then the record.
+//!
+//! Names such as UUIDs all have the same length, so their records usually have the same head. The segment then stores the head once, and
+//! the block contains only the bodies.
 
 use crate::values::block_size::{ARC_OVERHEAD, size_class};
-use crate::values::field::Field;
+use crate::values::byte_lanes::{byte_sum, equal_bytes};
+use crate::values::field::{Field, Record};
+use crate::values::long_records::LongRecords;
 use core::ops::Range;
 use prefetch_index::prefetch_index;
 use smallvec::{SmallVec, smallvec};
@@ -19,11 +24,14 @@ use std::sync::Arc;
 /// A segment with this many fields, or with this many bytes of records in its block, must be split.
 pub(super) const FIELDS_MAX: usize = 64;
 const RECORD_BYTES_MAX: usize = 3 * 1024;
-/// The maximum length of a record in the block. A longer record has an allocation of its own, which copies of the segment share.
+/// The maximum length of a record in the block. A longer record is stored in [`LongRecords`].
 const INLINE_MAX: usize = u8::MAX as usize;
 /// The number of slots is a multiple of this.
 const GROUP: usize = 8;
 const CACHE_LINE: usize = 64;
+/// The shared head of a segment whose records have their own heads. A record with this head may have an empty body, which would look like
+/// a long record, so this head is never shared.
+const MIXED: u8 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Segment {
@@ -32,18 +40,9 @@ pub(super) struct Segment {
     len: u16,
     slots: u16,
     /// The bytes of all records in the block.
-    record_bytes: u32,
-}
-
-/// The records that are not in the block, in the order of their slots. The vector has no spare capacity.
-#[derive(Clone, Debug, Default)]
-struct LongRecords {
-    records: Vec<Arc<[u8]>>,
-    bytes: usize,
-}
-
-fn long_cost(record: &[u8]) -> usize {
-    size_of::<Arc<[u8]>>() + ARC_OVERHEAD + record.len()
+    record_bytes: u16,
+    /// The head of all records in the block, or [`MIXED`].
+    shared_head: u8,
 }
 
 /// The place of a field. It is valid until a field is added or removed.
@@ -63,38 +62,6 @@ impl Slot {
     }
 }
 
-/// A stored field with its tag, in the form in which it moves to another segment.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Record<'a> {
-    Inline(u8, &'a [u8]),
-    Long(u8, &'a Arc<[u8]>),
-}
-
-impl<'a> Record<'a> {
-    #[inline]
-    pub(super) fn field(self) -> Field<'a> {
-        Field::from_record(match self {
-            Self::Inline(_, bytes) => bytes,
-            Self::Long(_, bytes) => bytes,
-        })
-    }
-}
-
-/// Adds the eight bytes of a word.
-#[inline]
-fn byte_sum(word: u64) -> usize {
-    const EVEN: u64 = 0x00ff_00ff_00ff_00ff;
-    (((word & EVEN) + (word >> 8 & EVEN)).wrapping_mul(0x0001_0001_0001_0001) >> 48) as usize
-}
-
-/// Returns a word with the top bit set in each byte that equals `byte`.
-#[inline]
-fn equal_bytes(word: u64, byte: u8) -> u64 {
-    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
-    let difference = word ^ u64::from_le_bytes([byte; 8]);
-    !(((difference & LOW_BITS) + LOW_BITS) | difference | LOW_BITS)
-}
-
 fn zeroed(length: usize) -> Arc<[u8]> {
     core::iter::repeat_n(0, length).collect()
 }
@@ -102,15 +69,26 @@ fn zeroed(length: usize) -> Arc<[u8]> {
 impl Segment {
     /// Returns a segment with copies of these records.
     pub(super) fn gather<'a>(records: impl Iterator<Item = Record<'a>> + Clone) -> Self {
+        let mut heads = records.clone().filter_map(|record| match record {
+            Record::Inline { head, .. } => Some(head),
+            Record::Long(..) => None,
+        });
+        let shared_head = heads.next().filter(|first| heads.all(|head| head == *first));
+        Self::gather_with_head(shared_head.unwrap_or(MIXED), records)
+    }
+
+    fn gather_with_head<'a>(shared_head: u8, records: impl Iterator<Item = Record<'a>> + Clone) -> Self {
+        let mut segment = Self { shared_head, ..Self::default() };
         let (len, record_bytes) = records.clone().fold((0, 0), |(len, bytes), record| match record {
-            Record::Inline(_, record) => (len + 1, bytes + record.len()),
+            Record::Inline { body, .. } => (len + 1, bytes + segment.head_bytes() + body.len()),
             Record::Long(..) => (len + 1, bytes),
         });
-        let mut segment = Self::default();
         segment.reallocate(len, record_bytes);
         for record in records {
             match record {
-                Record::Inline(tag, bytes) => segment.push_slot(tag, bytes.len()).copy_from_slice(bytes),
+                Record::Inline { tag, head, body } => {
+                    segment.push_inline(tag, head, body.len()).copy_from_slice(body)
+                }
                 Record::Long(tag, bytes) => segment.push_long(tag, Arc::clone(bytes)),
             }
         }
@@ -125,8 +103,7 @@ impl Segment {
     /// The heap memory of the segment, in bytes.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        let long = self.long.as_ref().map_or(0, |long| ARC_OVERHEAD + size_of::<LongRecords>() + long.bytes);
-        ARC_OVERHEAD + self.block.len() + long
+        ARC_OVERHEAD + self.block.len() + self.long.as_deref().map_or(0, LongRecords::bytes)
     }
 
     pub(super) fn address(&self) -> usize {
@@ -157,7 +134,11 @@ impl Segment {
         let mut long = self.long_records().iter();
         self.block.iter().zip(self.lengths()).map(move |(tag, length)| match usize::from(*length) {
             0 => Record::Long(*tag, long.next().expect("a slot without a length has a long record")),
-            length => Record::Inline(*tag, inline.split_off(..length).expect("the records are in the block")),
+            length => {
+                let (head, body) =
+                    self.split_head(inline.split_off(..length).expect("the records are in the block"));
+                Record::Inline { tag: *tag, head, body }
+            }
         })
     }
 
@@ -176,7 +157,7 @@ impl Segment {
         }
         candidates.truncate(count);
         candidates.into_iter().filter_map(move |index| {
-            let name = Field::name_in(self.record(self.slot(index.into())));
+            let name = self.field(self.slot(index.into())).name;
             other.find(self.block[usize::from(index)], name).map(|_| name)
         })
     }
@@ -185,7 +166,7 @@ impl Segment {
     #[inline]
     pub(super) fn find(&self, tag: u8, name: &[u8]) -> Option<(Slot, Field<'_>)> {
         self.search(tag, |slot| {
-            let field = Field::from_record(self.record(slot));
+            let field = self.field(slot);
             (field.name == name).then_some((slot, field))
         })
     }
@@ -215,30 +196,35 @@ impl Segment {
     pub(super) fn push(&mut self, tag: u8, field: Field<'_>) {
         let length = field.record_length();
         if length <= INLINE_MAX {
-            return field.write_record(self.push_slot(tag, length));
+            let head = field.head();
+            if self.record_bytes == 0 {
+                self.shared_head = head;
+            } else if self.shared_head != MIXED && self.shared_head != head {
+                *self = Self::gather_with_head(MIXED, self.records());
+            }
+            return field.write_body(self.push_inline(tag, head, length - 1));
         }
         let mut record = zeroed(length);
         field.write_record(Arc::make_mut(&mut record));
         self.push_long(tag, record);
     }
 
-    /// Returns the bytes of a record, for a change that keeps its length. Returns `None` for a long record that a copy of the segment
-    /// shares.
+    /// Returns the body of a record, for a change that keeps its head and length. Returns `None` for a long record that a copy of the
+    /// segment shares.
     #[inline]
-    pub(super) fn record_mut(&mut self, slot: Slot) -> Option<&mut [u8]> {
+    pub(super) fn body_mut(&mut self, slot: Slot) -> Option<&mut [u8]> {
         if slot.length > 0 {
-            return Some(&mut Arc::make_mut(&mut self.block)[slot.range()]);
+            let head_bytes = self.head_bytes();
+            return Some(&mut Arc::make_mut(&mut self.block)[slot.range()][head_bytes..]);
         }
         let index = self.long_index(slot);
-        Arc::get_mut(&mut Arc::make_mut(self.long.as_mut()?).records[index])
+        Arc::get_mut(&mut Arc::make_mut(self.long.as_mut()?).records[index]).map(|record| &mut record[1..])
     }
 
     pub(super) fn remove(&mut self, slot: Slot) {
         if slot.length == 0 {
             let index = self.long_index(slot);
-            let long = Arc::make_mut(self.long.get_or_insert_default());
-            long.bytes -= long_cost(&long.records.remove(index));
-            long.records.shrink_to_fit();
+            Arc::make_mut(self.long.get_or_insert_default()).remove(index);
             self.long.take_if(|long| long.records.is_empty());
         }
         let (len, slots, end) = (self.len(), usize::from(self.slots), self.end());
@@ -249,7 +235,7 @@ impl Segment {
         }
         block.copy_within(slot.start + slot.length..end, slot.start);
         self.len -= 1;
-        self.record_bytes -= slot.length as u32;
+        self.record_bytes -= slot.length as u16;
     }
 
     /// Moves to a smaller block if more than a third of the current one is unused.
@@ -263,8 +249,7 @@ impl Segment {
     pub(super) fn relocate(&mut self, relocator: &mut Relocator) {
         relocator.counted(&mut self.block);
         if let Some(long) = self.long.as_mut().and_then(Arc::get_mut) {
-            relocator.vec(&mut long.records);
-            long.records.iter_mut().for_each(|record| relocator.counted(record));
+            long.relocate(relocator);
         }
     }
 
@@ -305,6 +290,25 @@ impl Segment {
         Slot { index, start, length: usize::from((own >> shift) as u8) }
     }
 
+    #[inline(always)]
+    fn field(&self, slot: Slot) -> Field<'_> {
+        let record = self.record(slot);
+        let (head, body) = if slot.length > 0 { self.split_head(record) } else { (record[0], &record[1..]) };
+        Field::from_body(head, body)
+    }
+
+    /// Returns the head and the body of a record in the block.
+    #[inline]
+    fn split_head<'a>(&self, stored: &'a [u8]) -> (u8, &'a [u8]) {
+        if self.shared_head == MIXED { (stored[0], &stored[1..]) } else { (self.shared_head, stored) }
+    }
+
+    /// The bytes that precede each body in the block.
+    #[inline]
+    fn head_bytes(&self) -> usize {
+        usize::from(self.shared_head == MIXED)
+    }
+
     #[inline]
     fn record(&self, slot: Slot) -> &[u8] {
         if slot.length > 0 { &self.block[slot.range()] } else { &self.long_records()[self.long_index(slot)] }
@@ -342,19 +346,26 @@ impl Segment {
         }
         let (index, start) = (self.len(), self.end());
         self.len += 1;
-        self.record_bytes += length as u32;
+        self.record_bytes += length as u16;
         let block = Arc::make_mut(&mut self.block);
         block[index] = tag;
         block[usize::from(self.slots) + index] = length as u8;
         &mut block[start..start + length]
     }
 
+    /// Adds a record to the block, and returns the place of its body. The shared head must be `head` or [`MIXED`].
+    #[inline]
+    fn push_inline(&mut self, tag: u8, head: u8, body_length: usize) -> &mut [u8] {
+        let head_bytes = self.head_bytes();
+        let stored = self.push_slot(tag, head_bytes + body_length);
+        // If the head is shared, the body overwrites this byte.
+        stored[0] = head;
+        &mut stored[head_bytes..]
+    }
+
     fn push_long(&mut self, tag: u8, record: Arc<[u8]>) {
         self.push_slot(tag, 0);
-        let long = Arc::make_mut(self.long.get_or_insert_default());
-        long.bytes += long_cost(&record);
-        long.records.reserve_exact(1);
-        long.records.push(record);
+        Arc::make_mut(self.long.get_or_insert_default()).push(record);
     }
 
     /// Moves the contents to the smallest block that has room for this many fields and bytes of records.

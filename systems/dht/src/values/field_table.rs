@@ -10,8 +10,8 @@
 //! another order, the fingerprint differs and the scan starts again.
 
 use crate::values::block_size::{ARC_OVERHEAD, BlockSize};
-use crate::values::field::Field;
-use crate::values::field_segment::{FIELDS_MAX, Record, Segment};
+use crate::values::field::{Field, Record};
+use crate::values::field_segment::{FIELDS_MAX, Segment};
 use crate::values::hash_ranges::{HashRanges, NEVER};
 use ahash::RandomState;
 use machine::Rng;
@@ -151,15 +151,15 @@ impl FieldTable {
         let (position, tag) = self.locate(field.name);
         let old = match self.segment(position).find(tag, field.name) {
             Some((_, old)) if old.expiry == field.expiry && old.value == field.value => return false,
-            old => old.map(|(slot, old)| (slot, old.record_length())),
+            old => old.map(|(slot, old)| {
+                (slot, old.head() == field.head() && old.record_length() == field.record_length())
+            }),
         };
         self.note_expiry(position, field.expiry);
         let is_full = self.edit(position, |segment| {
-            if let Some((slot, length)) = old {
-                if length == field.record_length()
-                    && let Some(record) = segment.record_mut(slot)
-                {
-                    field.write_record(record);
+            if let Some((slot, has_same_shape)) = old {
+                if has_same_shape && let Some(body) = segment.body_mut(slot) {
+                    field.write_body(body);
                     return false;
                 }
                 segment.remove(slot);
@@ -181,9 +181,9 @@ impl FieldTable {
         let (position, tag) = self.locate(name);
         let Some((slot, old)) = self.segment(position).find(tag, name) else { return false };
         let (Some(_), Some(new)) = (old.expiry, expiry) else { return old.expiry == expiry };
-        let overwrite = |record| Field::overwrite_expiry(record, new);
+        let overwrite = |body| Field::overwrite_expiry(body, new);
         let is_done = Arc::make_mut(&mut self.root.items[position.page]).items[position.segment]
-            .record_mut(slot)
+            .body_mut(slot)
             .map(overwrite)
             .is_some();
         if is_done {

@@ -27,6 +27,18 @@ fn a_short_field_costs_few_bytes_beside_its_data() {
 }
 
 #[test]
+fn names_of_one_length_save_a_byte_each_until_other_fields_are_added() {
+    let mut table = filled(5_000, 0);
+    let (uniform, copy) = (table.bytes(), table.clone());
+    assert!(uniform < table.len() * (size_of::<u32>() + 5), "{uniform} bytes");
+    let others: Vec<_> = (0..1_000_u16).map(u16::to_le_bytes).collect();
+    let added = others.iter().map(|name| Field::new(name, b"", None)).chain([Field::new(b"", b"", None)]);
+    added.clone().for_each(|field| assert!(table.set(field)));
+    assert!(copy.iter().chain(added).all(|field| table.get(field.name) == Some(field)));
+    assert_eq!((table.iter().count(), names(&copy).len()), (6_001, 5_000));
+}
+
+#[test]
 fn removing_fields_during_a_scan_misses_none_and_returns_the_memory() {
     let mut table = filled(12_000, WIDE);
     let copy = table.clone();
