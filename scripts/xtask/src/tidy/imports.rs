@@ -22,6 +22,7 @@ const TABLE: &[Row] = &[
     Row { name: "state", may: &["machine"], in_tests: &[] },
     Row { name: "wire", may: &["machine"], in_tests: &[] },
     Row { name: "consensus", may: &["machine"], in_tests: &["sim", "wire"] },
+    Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
     Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
     Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
     Row { name: "web", may: &["machine", "wire"], in_tests: &["sim", "reactor"] },
@@ -31,7 +32,7 @@ const TABLE: &[Row] = &[
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
     Row {
         name: "dht",
-        may: &["machine", "state", "wire", "web", "consensus", "scripting"],
+        may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting"],
         in_tests: &["sim"],
     },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] },
@@ -58,8 +59,11 @@ const TABLE: &[Row] = &[
 ];
 
 /// The row for the other crates in systems/ except serve. A system depends neither on another system nor on I/O.
-const SYSTEM: Row =
-    Row { name: "a system", may: &["machine", "state", "wire", "web", "consensus"], in_tests: &["sim"] };
+const SYSTEM: Row = Row {
+    name: "a system",
+    may: &["machine", "state", "wire", "web", "consensus", "peers"],
+    in_tests: &["sim"],
+};
 
 /// The row for `serve`, the only crate that may depend on both the reactor and the systems. `serve` may depend on every
 /// system, although the row does not list them. The tests of `serve` use `sim` to replay transcripts against a real

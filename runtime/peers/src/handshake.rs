@@ -1,0 +1,81 @@
+//! The handshake of a link, in which both ends agree on a protocol version and prove that they know the cluster key. It uses the hellos and
+//! proofs of [`wire::cluster_auth`].
+
+use core::ops::RangeInclusive;
+use machine::Input;
+use wire::Outcome;
+use wire::cluster_auth::{Challenge, End, Key, PROOF};
+use wire::link::{self, Hello, Refusal};
+
+#[derive(Debug)]
+pub(crate) struct Handshake {
+    end: End,
+    ours: Hello<'static>,
+    theirs: Option<Hello<'static>>,
+}
+
+impl Handshake {
+    /// Begins a handshake. The dialler's hello is appended to `output`.
+    pub(crate) fn begin(
+        end: End,
+        system: &'static str,
+        version: u16,
+        challenge: Challenge,
+        output: &mut Vec<u8>,
+    ) -> Self {
+        let ours = Hello { system, version, node: 0, core: 0, challenge: Some(challenge) };
+        if end == End::Dialler {
+            link::write_hello(output, &ours);
+        }
+        Self { end, ours, theirs: None }
+    }
+
+    /// Consumes the other end's part of the handshake, and appends the answer to `output`. Returns the agreed version once the handshake is
+    /// complete. An error is a sentence for the operator.
+    pub(crate) fn read(
+        &mut self,
+        key: &Key,
+        versions: &RangeInclusive<u16>,
+        input: &mut Input<'_>,
+        output: &mut Vec<u8>,
+    ) -> Result<Option<u16>, String> {
+        let ours = self.ours;
+        if self.theirs.is_none() {
+            // A newer node is accepted here, because that node decides whether it still supports our version.
+            let theirs = match link::read_hello(input.bytes(), &Hello { version: u16::MAX, ..ours }) {
+                Outcome::Partial { .. } => return Ok(None),
+                Outcome::Fault(refusal) => return Err(refusal.to_string()),
+                Outcome::Done { value, used } => {
+                    input.consume(used);
+                    *self.theirs.insert(Hello { system: ours.system, ..value })
+                }
+            };
+            if self.end == End::Acceptor {
+                link::write_hello(output, &ours);
+                output.extend_from_slice(&key.proof(End::Acceptor, &theirs, &ours));
+            }
+        }
+        let (Some(theirs), Some(proof)) = (self.theirs, input.bytes().first_chunk::<PROOF>()) else {
+            return Ok(None);
+        };
+        input.consume(PROOF);
+        let is_proved = match self.end {
+            End::Dialler => key.is_proved(End::Acceptor, &ours, &theirs, proof),
+            End::Acceptor => key.is_proved(End::Dialler, &theirs, &ours, proof),
+        };
+        if !is_proved {
+            return Err(Refusal::OtherKey.to_string());
+        }
+        if theirs.version < *versions.start() {
+            return Err(format!(
+                "the other node uses protocol version {}, but this node needs at least version {}: upgrade the other node",
+                theirs.version,
+                versions.start()
+            ));
+        }
+        if self.end == End::Dialler {
+            output.extend_from_slice(&key.proof(End::Dialler, &ours, &theirs));
+        }
+        Ok(Some(ours.version.min(theirs.version)))
+    }
+}

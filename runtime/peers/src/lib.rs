@@ -1,0 +1,240 @@
+//! Authenticated links between nodes whose addresses change while they run.
+//!
+//! [`Peers`] is a component that one core of a service owns, like `web::HttpServer`. It keeps a link to each address that the service names,
+//! and accepts links from any node that knows the cluster key. A link is an ordinary connection that carries messages in both directions, in
+//! order, until it goes down. It is identified by its `ConnId`, so the service gets back-pressure from `Context::writable_bytes` and
+//! `Service::on_writable`. A link does not identify the other node, so a service usually sends its identity in the first message.
+//!
+//! Messages are neither encrypted nor protected against changes on the network path.
+
+#![forbid(unsafe_code)]
+
+mod handshake;
+
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use handshake::Handshake;
+use machine::{Address, ConnId, Context, Dial, Input};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use wire::cluster_auth::{End, Key};
+
+/// The interval at which the service must call [`Peers::tick`].
+pub const TICK: Duration = Duration::from_millis(100);
+/// The maximum length of a message in bytes. A longer message ends the link.
+pub const MESSAGE_MAX: usize = 8 << 20;
+
+/// A link is closed after this many ticks without input. Counting ticks instead of time keeps a node that was paused from closing links whose
+/// input it has not read yet.
+const SILENT_TICKS_MAX: u32 = 20;
+/// An empty message is sent after this many ticks without output.
+const KEEP_ALIVE_TICKS: u32 = 5;
+/// The wait before an address is dialled again grows by one tick with each failure, up to this number.
+const REDIAL_TICKS_MAX: u32 = 4;
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of incomplete handshakes. Further connections are closed immediately.
+const HANDSHAKES_MAX: usize = 256;
+
+/// An event that the service must handle.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event<'a> {
+    /// The handshake is complete, and the link carries messages from now on.
+    Up {
+        /// The newest protocol version that both nodes support.
+        version: u16,
+    },
+    /// A message from the other node.
+    Message(&'a [u8]),
+    /// The link was closed, because the other end has another key, is not a compatible node, or has violated the protocol.
+    Refused {
+        /// The address that was dialled, or the source address of an accepted connection.
+        peer: Address,
+        /// A sentence for the operator.
+        why: String,
+    },
+}
+
+/// The links of one core.
+#[derive(Debug)]
+pub struct Peers {
+    system: &'static str,
+    versions: RangeInclusive<u16>,
+    key: Key,
+    /// A hash state that has absorbed the secret. Each challenge is the hash of the secret and the number of the handshake.
+    challenges: Sha256,
+    handshakes: u64,
+    targets: BTreeMap<Address, Target>,
+    links: BTreeMap<ConnId, Link>,
+}
+
+/// An address to which a link is kept.
+#[derive(Debug, Default)]
+struct Target {
+    link: Option<ConnId>,
+    failures: u32,
+    ticks_until_dial: u32,
+}
+
+#[derive(Debug)]
+struct Link {
+    address: Address,
+    end: End,
+    /// `None` once the link is up.
+    handshake: Option<Box<Handshake>>,
+    silent_ticks: u32,
+    idle_ticks: u32,
+}
+
+impl Peers {
+    /// Creates the component without links. `versions` are the protocol versions that this node speaks; a release can be rolled out node by
+    /// node if its range includes the version of the previous release. `secret` must be unpredictable, and different on every start.
+    #[must_use]
+    pub fn new(system: &'static str, versions: RangeInclusive<u16>, key: Key, secret: &[u8; 32]) -> Self {
+        let challenges = Sha256::new_with_prefix(secret);
+        Self {
+            system,
+            versions,
+            key,
+            challenges,
+            handshakes: 0,
+            targets: BTreeMap::new(),
+            links: BTreeMap::new(),
+        }
+    }
+
+    /// Replaces the addresses to which links are kept. Host names are resolved at each dial. A link to a removed address stays up until either
+    /// end closes it, but is not dialled again.
+    pub fn set_addresses(&mut self, addresses: &[Address], cx: &mut impl Context) {
+        self.targets.retain(|address, _| addresses.contains(address));
+        for address in addresses {
+            if !self.targets.contains_key(address) {
+                self.dial(address.clone(), cx);
+            }
+        }
+    }
+
+    /// Takes a connection that the service's link listener has accepted.
+    pub fn accept(&mut self, conn: ConnId, from: Address, cx: &mut impl Context) {
+        if self.links.values().filter(|link| link.handshake.is_some()).count() >= HANDSHAKES_MAX {
+            return cx.abort(conn);
+        }
+        self.add(conn, from, End::Acceptor, cx);
+    }
+
+    /// Returns whether a connection is one of these links.
+    #[must_use]
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.links.contains_key(&conn)
+    }
+
+    /// Returns the other end's address, and whether this node has dialled it.
+    #[must_use]
+    pub fn address(&self, link: ConnId) -> Option<(&Address, bool)> {
+        self.links.get(&link).map(|link| (&link.address, link.end == End::Dialler))
+    }
+
+    /// Returns the next event in a link's input. Call it until it returns `None`.
+    pub fn read<'a>(
+        &mut self,
+        conn: ConnId,
+        input: &mut Input<'a>,
+        cx: &mut impl Context,
+    ) -> Option<Event<'a>> {
+        let link = self.links.get_mut(&conn)?;
+        let why = if let Some(handshake) = &mut link.handshake {
+            let mut output = Vec::new();
+            let result = handshake.read(&self.key, &self.versions, input, &mut output);
+            cx.write(conn, &output);
+            match result {
+                Ok(version) => {
+                    let version = version?;
+                    link.handshake = None;
+                    self.targets.get_mut(&link.address).into_iter().for_each(|target| target.failures = 0);
+                    return Some(Event::Up { version });
+                }
+                Err(why) => why,
+            }
+        } else {
+            link.silent_ticks = 0;
+            loop {
+                match input.frame(MESSAGE_MAX) {
+                    Ok(Some([])) => {}
+                    Ok(message) => return message.map(Event::Message),
+                    Err(length) => break format!("the other node has sent a message of {length} bytes"),
+                }
+            }
+        };
+        let peer = link.address.clone();
+        self.close(conn, cx);
+        Some(Event::Refused { peer, why })
+    }
+
+    /// Sends the concatenation of `parts` as one message. The message is dropped if it is empty, or if the link is not up.
+    ///
+    /// # Panics
+    /// Panics if the message is longer than [`MESSAGE_MAX`].
+    pub fn send(&mut self, conn: ConnId, parts: &[&[u8]], cx: &mut impl Context) {
+        let Some(link) = self.links.get_mut(&conn).filter(|link| link.handshake.is_none()) else { return };
+        let length: usize = parts.iter().map(|part| part.len()).sum();
+        assert!(length <= MESSAGE_MAX, "a message of {length} bytes is too long for a link");
+        link.idle_ticks = 0;
+        cx.write(conn, &(length as u32).to_be_bytes());
+        parts.iter().for_each(|part| cx.write(conn, part));
+    }
+
+    /// Ends a link, which is dialled again if its address is still wanted. Also call this when the runtime reports that the connection has
+    /// ended, or that the other end has shut down its write side.
+    pub fn close(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(link) = self.links.remove(&conn) else { return };
+        cx.abort(conn);
+        if let Some(target) = self.targets.get_mut(&link.address).filter(|target| target.link == Some(conn)) {
+            *target = Target {
+                link: None,
+                failures: (target.failures + 1).min(REDIAL_TICKS_MAX),
+                ticks_until_dial: target.failures,
+            };
+        }
+    }
+
+    /// Dials addresses that have no link, keeps idle links alive, and closes silent ones. Returns the links that it has closed.
+    pub fn tick(&mut self, cx: &mut impl Context) -> Vec<ConnId> {
+        let mut silent = Vec::new();
+        for conn in self.links.keys().copied().collect::<Vec<_>>() {
+            let link = self.links.get_mut(&conn).expect("the link was just listed");
+            link.silent_ticks += 1;
+            link.idle_ticks += 1;
+            if link.silent_ticks > SILENT_TICKS_MAX {
+                self.close(conn, cx);
+                silent.push(conn);
+            } else if link.idle_ticks >= KEEP_ALIVE_TICKS {
+                self.send(conn, &[], cx);
+            }
+        }
+        let mut due = Vec::new();
+        for (address, target) in self.targets.iter_mut().filter(|(_, target)| target.link.is_none()) {
+            target.ticks_until_dial = target.ticks_until_dial.saturating_sub(1);
+            due.extend((target.ticks_until_dial == 0).then(|| address.clone()));
+        }
+        due.into_iter().for_each(|address| self.dial(address, cx));
+        silent
+    }
+
+    fn dial(&mut self, address: Address, cx: &mut impl Context) {
+        let conn = cx.dial(Dial { to: address.clone(), from: None, tls: None, by: cx.now() + DIAL_TIMEOUT });
+        self.targets.entry(address.clone()).or_default().link = Some(conn);
+        self.add(conn, address, End::Dialler, cx);
+    }
+
+    fn add(&mut self, conn: ConnId, address: Address, end: End, cx: &mut impl Context) {
+        self.handshakes += 1;
+        let challenge = self.challenges.clone().chain_update(self.handshakes.to_le_bytes()).finalize().into();
+        let mut output = Vec::new();
+        let handshake = Handshake::begin(end, self.system, *self.versions.end(), challenge, &mut output);
+        cx.write(conn, &output);
+        self.links.insert(
+            conn,
+            Link { address, end, handshake: Some(Box::new(handshake)), silent_ticks: 0, idle_ticks: 0 },
+        );
+    }
+}
