@@ -3,10 +3,13 @@
 //! [`step`] enforces the central ordering rule: a node sends a vote or an acknowledgement only after it has made the
 //! vote or the entries durable.
 
+mod leases;
 mod membership;
 pub(crate) mod reads;
 mod snapshots;
 pub(crate) mod step;
+pub(crate) mod streamed_snapshots;
+mod timing;
 
 use crate::config::{Config, TICKS_PER_HEARTBEAT};
 use crate::group::membership::Membership;
@@ -15,9 +18,10 @@ use crate::members::{Change, MemberChange, MemberId, Members, node_id, raft_id};
 use crate::message::{ArchivedMessage, Body, Message, ParseError, Route};
 use crate::parts::Parts;
 use crate::record::{Record, Unreadable};
+use crate::replay::Replay;
 use crate::store::Store;
 use machine::{Instant, LogPosition, NodeId, Seed};
-use raft::{RawNode, SnapshotStatus, StateRole};
+use raft::{RawNode, StateRole};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
@@ -131,6 +135,8 @@ pub struct Group {
     pub(crate) effects: VecDeque<Effect>,
     pub(crate) time: Time,
     pub(crate) reads: Reads,
+    /// With [leases](Group::enable_leases), the time until which this node grants no vote.
+    pub(crate) votes_withheld_until: Option<Instant>,
     pub(crate) parts: Parts,
     pub(crate) proposals: VecDeque<(u64, u64, ProposalId)>,
     pub(crate) next_proposal: u64,
@@ -180,12 +186,22 @@ impl Group {
             effects: VecDeque::new(),
             time: Time { ticked: Instant::ZERO, now: Instant::ZERO, timeouts: 0, slowdown: 1 },
             reads: Reads::new(first_context),
+            votes_withheld_until: None,
             parts: Parts::default(),
             proposals: VecDeque::new(),
             next_proposal: 1,
             unsynced_steps: VecDeque::new(),
             reported: crate::group::step::Reported::default(),
         }
+    }
+
+    /// Starts a group from a [`Replay`]. The entries that the replay has returned count as applied.
+    #[must_use]
+    pub fn resume(me: NodeId, replay: Replay, config: Config, seed: Seed, now: Instant) -> Self {
+        let mut group =
+            Self { stage: Stage::Replay(Box::new(replay.store)), ..Self::new(me, &[me], &[], config, seed) };
+        group.on_start(now);
+        group
     }
 
     /// Replays a stored record. Pass the last result of [`keep`](Self::keep) first, then the records logged after it.
@@ -350,6 +366,9 @@ impl Group {
         if self.identity_error().is_some() || !(is_hello || self.is_wanted(&message)?) {
             return Ok(());
         }
+        if !self.admits_under_lease(&message) {
+            return Ok(());
+        }
         match message.body {
             Body::Hello(hello) => self.on_hello(from, member, hello),
             Body::Part { meta, offset, total, bytes } => {
@@ -390,69 +409,6 @@ impl Group {
         self.running_node().is_some_and(|node| node.raft.prs().conf().voters().contains(member))
     }
 
-    /// Stretches heartbeat intervals and election timeouts by a factor, so that an idle group causes fewer wakeups.
-    ///
-    /// With a factor below four, the nodes need not all change the factor at the same time. The heartbeats of a leader
-    /// that has slowed down still arrive within the election timeout of a follower that has not.
-    pub fn set_slowdown(&mut self, now: Instant, times: u32) {
-        if times != self.time.slowdown {
-            self.catch_up(now);
-            self.time.slowdown = times.max(1);
-        }
-    }
-
-    pub(crate) fn tick(&self) -> core::time::Duration {
-        self.config.tick() * self.time.slowdown
-    }
-
-    /// Reports that the link to `node` is down and that messages in flight are lost.
-    ///
-    /// The kernel closes a dead process's connections immediately, so a failed link often means that `node` has
-    /// crashed. So if `node` was the leader, the local node starts an election sooner, and starts granting votes to
-    /// other nodes.
-    pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
-        self.catch_up(now);
-        if let Some(membership) = &mut self.membership {
-            membership.forget_peer(node);
-        }
-        let Some(id) = self.member_of(node) else { return };
-        let raft = &mut self.raft().raft;
-        if raft.leader_id == id {
-            raft.election_elapsed = raft.election_elapsed.max(raft.election_timeout());
-        }
-        if self.parts.give_up(id) {
-            self.raft().report_snapshot(id, SnapshotStatus::Failure);
-        }
-        self.raft().report_unreachable(id);
-    }
-
-    /// Advances the group's clock. Call it at or after [`next_wake`](Self::next_wake).
-    pub fn on_timer(&mut self, now: Instant) {
-        self.catch_up(now);
-    }
-
-    /// Returns the time at which [`on_timer`](Self::on_timer) must be called if nothing else happens. Call `next_wake`
-    /// after taking the effects.
-    #[must_use]
-    pub fn next_wake(&self) -> Instant {
-        let running = self.running_node().filter(|_| self.identity_error().is_none());
-        let Some(node) = running else { return Instant::from_nanos(u64::MAX) };
-        let raft = &node.raft;
-        let left = if raft.state == StateRole::Leader {
-            let heartbeat = raft.heartbeat_timeout().saturating_sub(raft.heartbeat_elapsed());
-            heartbeat.min(raft.election_timeout().saturating_sub(raft.election_elapsed))
-        } else if raft.promotable() {
-            raft.randomized_election_timeout().saturating_sub(raft.election_elapsed)
-        } else {
-            // This node cannot start an election, so it needs no ticks.
-            usize::MAX
-        };
-        let ticks = u32::try_from(left.max(1)).ok();
-        let tick = ticks.map(|ticks| self.time.ticked + self.tick() * ticks);
-        let others = [tick, self.reads.next_wake(), self.parts.next_wake(), self.next_hello_at()];
-        others.into_iter().flatten().min().unwrap_or(Instant::from_nanos(u64::MAX))
-    }
-
     /// Reports that every record before `upto` is durable.
     pub fn on_logged(&mut self, now: Instant, upto: LogPosition) {
         self.catch_up(now);
@@ -464,6 +420,9 @@ impl Group {
     /// commit index.
     pub fn read_index(&mut self, now: Instant) -> ReadId {
         self.catch_up(now);
+        if self.role() == Role::Leader {
+            self.withhold_votes();
+        }
         self.reads.begin()
     }
 
@@ -490,6 +449,21 @@ impl Group {
             self.raft().transfer_leader(to);
         }
         self.reseed_election_timeout();
+    }
+
+    /// Returns whether this leader is transferring its leadership.
+    #[must_use]
+    pub fn is_transferring(&self) -> bool {
+        self.running_node().is_some_and(|node| node.raft.lead_transferee.is_some())
+    }
+
+    /// Makes a leader a follower without choosing a successor. An election follows.
+    pub fn step_down(&mut self) {
+        if self.role() == Role::Leader {
+            let raft = &mut self.raft().raft;
+            raft.become_follower(raft.term, raft::INVALID_ID);
+            self.reseed_election_timeout();
+        }
     }
 
     /// Returns the recently active voter with the most replicated entries.
@@ -522,6 +496,12 @@ impl Group {
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.reported.applied
+    }
+
+    /// Returns the index of the last entry in this node's log, which may be neither durable nor committed.
+    #[must_use]
+    pub fn last_index(&self) -> u64 {
+        self.running_node().map_or(0, |node| node.raft.raft_log.last_index())
     }
 
     /// Returns the number of entries in memory. Call [`keep`](Self::keep) when it is well above [`Config::tail`].

@@ -46,6 +46,9 @@
 //! configures the members, use [`Group::with_identity`] instead. Such a group refuses a changed node list and data from
 //! another cluster, and lets a node that has lost its disk rejoin.
 //!
+//! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
+//! (see [`SnapshotPosition`]). [`Group::enable_leases`] makes reads on the leader local.
+//!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
 
 #![forbid(unsafe_code)]
@@ -58,9 +61,11 @@ mod members;
 mod message;
 mod parts;
 mod record;
+mod replay;
 mod store;
 
 pub use config::Config;
+pub use group::streamed_snapshots::SnapshotPosition;
 pub use group::{Effect, Group, ProposalId, ReadId, Refused, Role};
 pub use identity::{IdentityError, Standing};
 pub use members::{Change, Members};
@@ -68,3 +73,4 @@ pub use members::{Change, Members};
 pub use message::ParseError as Fault;
 pub use message::{ArchivedMessage, Message, ParseError};
 pub use record::Unreadable;
+pub use replay::Replay;

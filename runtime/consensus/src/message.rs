@@ -214,7 +214,7 @@ impl Meta {
         meta
     }
 
-    fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let all: BTreeSet<_> =
             self.voters.iter().chain(&self.learners).copied().filter_map(node_id).collect();
         let count = self.voters.len() + self.learners.len();
@@ -224,6 +224,12 @@ impl Meta {
 }
 
 impl ArchivedMessage {
+    /// Returns whether the message carries log entries. A node that cannot store entries may drop such a message and handle all others.
+    #[must_use]
+    pub fn has_entries(&self) -> bool {
+        matches!(&self.body, ArchivedBody::Append { entries, .. } if !entries.is_empty())
+    }
+
     /// Deserializes and validates the message.
     pub(crate) fn read(&self) -> Result<Message, ParseError> {
         let message = rkyv::deserialize::<Message, Error>(self).ok();

@@ -24,6 +24,8 @@ pub(crate) struct Store {
     /// The index and term of the last entry that was dropped from memory.
     trimmed: (u64, u64),
     entries: VecDeque<eraftpb::Entry>,
+    /// The memory that `entries` use, in bytes.
+    bytes: usize,
     /// The snapshot for lagging followers, while it is being sent.
     pub(crate) offer: Option<Offer>,
     /// Whether the library has requested a snapshot that is not available.
@@ -97,7 +99,8 @@ impl Store {
             }
             let keep = (entry.index - self.trimmed.0 - 1) as usize;
             assert!(keep <= self.entries.len(), "entry {} would leave a gap", entry.index);
-            self.entries.truncate(keep);
+            self.bytes -= self.entries.drain(keep..).map(|replaced| size_of_entry(&replaced)).sum::<usize>();
+            self.bytes += size_of_entry(&entry);
             self.entries.push_back(entry);
         }
     }
@@ -105,6 +108,7 @@ impl Store {
     /// Replaces all entries with a snapshot.
     pub(crate) fn restore(&mut self, meta: Meta) {
         self.entries.clear();
+        self.bytes = 0;
         self.trimmed = (meta.index, meta.term);
         self.hard.commit = self.hard.commit.max(meta.index);
         self.base = meta;
@@ -112,11 +116,16 @@ impl Store {
 
     /// Drops the entries up to `index`, which must have been applied.
     pub(crate) fn trim(&mut self, index: u64) {
-        while let Some(first) = self.entries.front()
-            && first.index <= index
+        self.trim_to_size(0, index);
+    }
+
+    /// Like [`trim`](Self::trim), but stops as soon as the entries use at most `bytes_max` bytes.
+    pub(crate) fn trim_to_size(&mut self, bytes_max: usize, index: u64) {
+        while self.bytes > bytes_max
+            && let Some(first) = self.entries.pop_front_if(|first| first.index <= index)
         {
             self.trimmed = (first.index, first.term);
-            self.entries.pop_front();
+            self.bytes -= size_of_entry(&first);
         }
     }
 
@@ -139,9 +148,16 @@ impl Store {
         if index == self.trimmed.0 {
             return Some(self.trimmed.1);
         }
-        let position = index.checked_sub(self.first())? as usize;
-        self.entries.get(position).map(|entry| entry.term)
+        self.get(index).map(|entry| entry.term)
     }
+
+    pub(crate) fn get(&self, index: u64) -> Option<&eraftpb::Entry> {
+        self.entries.get(index.checked_sub(self.first())? as usize)
+    }
+}
+
+fn size_of_entry(entry: &eraftpb::Entry) -> usize {
+    size_of::<eraftpb::Entry>() + entry.data.len()
 }
 
 impl raft::Storage for Store {

@@ -37,7 +37,7 @@ impl Group {
     }
 
     /// Returns the index, term and members of the last applied entry.
-    fn applied_meta(&mut self) -> Option<Meta> {
+    pub(crate) fn applied_meta(&mut self) -> Option<Meta> {
         let index = self.applied();
         let term = self.raft().store().term_of(index)?;
         let eraftpb::ConfState { mut voters, mut learners, .. } =

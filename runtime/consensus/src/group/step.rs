@@ -46,7 +46,7 @@ impl Group {
         if self.is_restoring() {
             return;
         }
-        for _ in 0..due.min(u64::from(self.config.election_ticks())) {
+        for _ in 0..self.ticks_to_run(due) {
             let raft = &self.raft().raft;
             let is_last = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
             self.time.timeouts += u64::from(is_last && raft.state != StateRole::Leader);
@@ -135,7 +135,13 @@ impl Group {
         let (commit, last) = (self.committed(), self.raft().store().last());
         assert!(commit <= last, "the commit index {commit} is beyond the last logged entry {last}");
         let committed = ready.take_committed_entries();
-        let (deferred, number) = (ready.take_persisted_messages(), ready.number());
+        let (mut deferred, number) = (ready.take_persisted_messages(), ready.number());
+        if self.votes_withheld_until.is_some() {
+            // A heartbeat response promises nothing about the disk, so a slow disk need not delay the renewal of a lease.
+            let is_heartbeat =
+                |message: &mut eraftpb::Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+            self.send_messages(deferred.extract_if(.., is_heartbeat).collect());
+        }
         self.raft().advance_append_async(ready);
         self.apply(committed);
         match position.or_else(|| self.unsynced_steps.back().map(|step| step.position)) {
@@ -268,9 +274,8 @@ impl Group {
             let members = Members::from_raft(&state);
             // An earlier leader proposed this leader's removal. Step down, because the library would keep leading and
             // then panic.
-            if self.role() == Role::Leader && !self.is_voter(self.id) {
-                let raft = &mut self.raft().raft;
-                raft.become_follower(raft.term, raft::INVALID_ID);
+            if !self.is_voter(self.id) {
+                self.step_down();
             }
             self.effects.push_back(Effect::Members(members));
         }

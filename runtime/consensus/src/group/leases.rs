@@ -1,0 +1,72 @@
+//! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each of them.
+//!
+//! A node grants no vote, and starts no election, for a fixed time after each message from a leader and after its own start. A confirmed read
+//! index shows that a majority has received a heartbeat since the read began. No other leader can therefore be elected until that fixed time
+//! has passed since the read began.
+
+use crate::config::TICKS_PER_HEARTBEAT;
+use crate::group::Group;
+use crate::message::{Body, Message};
+use core::time::Duration;
+
+impl Group {
+    /// Enables leases. All nodes of a group must do so right after they have started, and must use the same election timeout.
+    ///
+    /// The group is also tuned for a high rate of proposals: followers learn of a commit from the next append or heartbeat, and not from a
+    /// message of its own.
+    pub fn enable_leases(&mut self) {
+        self.votes_withheld_until = Some(self.time.now);
+        self.withhold_votes();
+        self.raft().skip_bcast_commit(true);
+    }
+
+    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other node
+    /// becomes the leader within this time after the call. The clocks of the nodes may differ in speed by up to a quarter.
+    ///
+    /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step down](Self::step_down) if the
+    /// transfer fails, because its request may still be on the way.
+    #[must_use]
+    pub fn lease(&self) -> Duration {
+        self.withholding_time() * 3 / 4
+    }
+
+    /// This is shorter than the election timeout, so the node's own election never starts within it.
+    fn withholding_time(&self) -> Duration {
+        self.config.election * 4 / 5
+    }
+
+    pub(crate) fn withhold_votes(&mut self) {
+        self.votes_withheld_until =
+            self.votes_withheld_until.map(|_| self.time.now + self.withholding_time());
+    }
+
+    pub(crate) fn ticks_of_withheld_votes(&self) -> usize {
+        let left = self.votes_withheld_until.map_or(Duration::ZERO, |until| until.since(self.time.ticked));
+        left.as_nanos().div_ceil(self.tick().as_nanos().max(1)) as usize
+    }
+
+    /// Extends the leader's lease if the message is from the leader. Returns false if the message requests a vote that must be withheld.
+    pub(crate) fn admits_under_lease(&mut self, message: &Message) -> bool {
+        match message.body {
+            Body::Heartbeat { .. } | Body::Append { .. } if message.term >= self.term() => {
+                self.withhold_votes()
+            }
+            Body::RequestVote { is_transfer: false, .. } => {
+                return self.votes_withheld_until.is_none_or(|until| until <= self.time.now);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Returns how many of the `due` ticks are run. If the node has missed its timer by more than a heartbeat, it was paused, and the messages
+    /// that would prevent an election may be waiting in its sockets. A group with leases then skips the ticks of the pause.
+    pub(crate) fn ticks_to_run(&self, due: u64) -> u64 {
+        let heartbeat = u64::from(TICKS_PER_HEARTBEAT);
+        match (self.votes_withheld_until, self.ticks_until_due()) {
+            (Some(_), Some(planned)) if due > u64::from(planned) + heartbeat => heartbeat,
+            (Some(_), Some(_)) => due,
+            (None, _) | (_, None) => due.min(u64::from(self.config.election_ticks())),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The group's timer, and the events that make an election start sooner or later.
+
+use crate::group::Group;
+use machine::{Instant, NodeId};
+use raft::{SnapshotStatus, StateRole};
+
+impl Group {
+    /// Stretches heartbeat intervals and election timeouts by a factor, so that an idle group causes fewer wakeups.
+    ///
+    /// With a factor below four, the nodes need not all change the factor at the same time. The heartbeats of a leader
+    /// that has slowed down still arrive within the election timeout of a follower that has not.
+    pub fn set_slowdown(&mut self, now: Instant, times: u32) {
+        if times != self.time.slowdown {
+            self.catch_up(now);
+            self.time.slowdown = times.max(1);
+        }
+    }
+
+    pub(crate) fn tick(&self) -> core::time::Duration {
+        self.config.tick() * self.time.slowdown
+    }
+
+    /// Reports that the link to `node` is down and that messages in flight are lost.
+    ///
+    /// The kernel closes a dead process's connections immediately, so a failed link often means that `node` has
+    /// crashed. So if `node` was the leader, the local node starts an election sooner, and starts granting votes to
+    /// other nodes. With [leases](Self::enable_leases), it does neither before the leader's lease has ended.
+    pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
+        self.catch_up(now);
+        if let Some(membership) = &mut self.membership {
+            membership.forget_peer(node);
+        }
+        let Some(id) = self.member_of(node) else { return };
+        let withheld = self.ticks_of_withheld_votes();
+        let raft = &mut self.raft().raft;
+        if raft.leader_id == id {
+            raft.election_elapsed =
+                raft.election_elapsed.max(raft.election_timeout().saturating_sub(withheld));
+        }
+        if self.parts.give_up(id) {
+            self.raft().report_snapshot(id, SnapshotStatus::Failure);
+        }
+        self.raft().report_unreachable(id);
+    }
+
+    /// Advances the group's clock. Call it at or after [`next_wake`](Self::next_wake).
+    pub fn on_timer(&mut self, now: Instant) {
+        self.catch_up(now);
+    }
+
+    /// Returns the time at which [`on_timer`](Self::on_timer) must be called if nothing else happens. Call `next_wake`
+    /// after taking the effects.
+    #[must_use]
+    pub fn next_wake(&self) -> Instant {
+        let never = Instant::from_nanos(u64::MAX);
+        if self.running_node().is_none() || self.identity_error().is_some() {
+            return never;
+        }
+        let tick = self.ticks_until_due().map(|ticks| self.time.ticked + self.tick() * ticks);
+        let others = [tick, self.reads.next_wake(), self.parts.next_wake(), self.next_hello_at()];
+        others.into_iter().flatten().min().unwrap_or(never)
+    }
+
+    /// Returns the number of ticks until the next tick that has an effect, or `None` if this node needs no ticks because it cannot start an
+    /// election.
+    pub(crate) fn ticks_until_due(&self) -> Option<u32> {
+        let raft = &self.running_node()?.raft;
+        let left = if raft.state == StateRole::Leader {
+            let heartbeat = raft.heartbeat_timeout().saturating_sub(raft.heartbeat_elapsed());
+            heartbeat.min(raft.election_timeout().saturating_sub(raft.election_elapsed))
+        } else if raft.promotable() {
+            raft.randomized_election_timeout().saturating_sub(raft.election_elapsed)
+        } else {
+            return None;
+        };
+        u32::try_from(left.max(1)).ok()
+    }
+}

@@ -1,0 +1,71 @@
+//! Replays a group's records one at a time, so that a long log never has to be in memory as a whole.
+
+use crate::members::{ChangeKind, MemberChange, raft_id};
+use crate::message::{Entry, EntryKind, Meta};
+use crate::record::{Record, Unreadable};
+use crate::store::Store;
+use machine::NodeId;
+
+/// The state of a group while its records are read. [`Group::resume`](crate::Group::resume) starts a group from it.
+///
+/// The default is the state of a node that joins an existing group. That node has no members until it gets its first snapshot.
+#[derive(Debug, Default)]
+pub struct Replay {
+    pub(crate) store: Store,
+}
+
+impl Replay {
+    /// Returns the initial state of a node that creates a group and is its only voter. The log begins after a snapshot, so every node that joins
+    /// gets a snapshot first. The service may therefore have data before the group exists.
+    #[must_use]
+    pub fn of_founder(me: NodeId) -> Self {
+        let mut store = Store::default();
+        store.restore(Meta { index: 1, term: 1, voters: vec![raft_id(me)], learners: Vec::new() });
+        store.hard.term = 1;
+        Self { store }
+    }
+
+    /// Reads the next record.
+    ///
+    /// # Errors
+    /// Returns an error if the record is malformed, has a newer format, or does not follow the earlier records.
+    pub fn push(&mut self, record: &[u8]) -> Result<(), Unreadable> {
+        self.store.replay(Record::read(record)?)
+    }
+
+    /// Treats all entries as committed. This is for a node that leaves its group for good, and wants every entry that may have been committed.
+    pub fn commit_all(&mut self) {
+        self.store.hard.commit = self.store.last();
+    }
+
+    /// Returns the index, the term and the bytes of the next proposal that is known to be committed. Applied entries are dropped until those in
+    /// memory use at most `tail_bytes` bytes.
+    pub fn next_committed(&mut self, tail_bytes: usize) -> Option<(u64, u64, Vec<u8>)> {
+        let store = &mut self.store;
+        while store.base.index < store.hard.commit {
+            let Entry { index, term, kind } = Entry::from_raft(store.get(store.base.index + 1)?);
+            (store.base.index, store.base.term) = (index, term);
+            store.trim_to_size(tail_bytes, index);
+            match kind {
+                EntryKind::Nothing => {}
+                EntryKind::Bytes(bytes) => return Some((index, term, bytes)),
+                EntryKind::Change(change) => change_members(&mut store.base, change),
+            }
+        }
+        None
+    }
+}
+
+/// Applies a membership change as the Raft library does, which ignores a change that would remove the last voter.
+fn change_members(meta: &mut Meta, MemberChange { kind, member }: MemberChange) {
+    if meta.voters == [member] {
+        return;
+    }
+    meta.voters.retain(|voter| *voter != member);
+    meta.learners.retain(|learner| *learner != member);
+    match kind {
+        ChangeKind::AddVoter => meta.voters.push(member),
+        ChangeKind::AddLearner => meta.learners.push(member),
+        ChangeKind::Remove => {}
+    }
+}
