@@ -430,6 +430,18 @@ impl Clients {
         killed.len()
     }
 
+    /// Closes the sessions that match `predicate`. Their outstanding replies are never sent.
+    pub(crate) fn close_matching(&mut self, predicate: impl Fn(&Session) -> bool, cx: &mut impl Context) {
+        self.sessions.conns(predicate).into_iter().for_each(|conn| self.disconnect(conn, cx));
+    }
+
+    /// Whether any client has a request that is being executed or waits for the log. Blocked commands do not count.
+    pub(crate) fn have_running_requests(&self) -> bool {
+        self.sessions
+            .iter()
+            .any(|session| session.is_pipelining() || (session.is_in_transaction && !session.is_waiting()))
+    }
+
     /// The address and the name of a client.
     pub(crate) fn address_and_name(&self, conn: ConnId) -> (String, Vec<u8>) {
         let info = self.sessions.get(conn).map(|session| &session.info);

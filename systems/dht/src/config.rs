@@ -8,6 +8,7 @@ pub(crate) mod memory_amount;
 pub mod nodes;
 pub(crate) mod output_limits;
 pub(crate) mod parameters;
+pub(crate) mod replication;
 pub(crate) mod settings;
 
 use auth::Users;

@@ -18,6 +18,7 @@ mod memory;
 pub(crate) mod outbox;
 mod pipelined_writes;
 mod publishing;
+pub(crate) mod replicated;
 pub(crate) mod replies;
 mod route;
 mod script_control;
@@ -34,6 +35,7 @@ use crate::cluster::Cluster;
 use crate::commands::request::Request;
 use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::replication::Replication;
 use crate::config::settings::Settings;
 use crate::config::{Config, Limits};
 use crate::keyspace::Keyspace;
@@ -45,8 +47,9 @@ use crate::log::recovery::{Recovery, Summary};
 use crate::log::sequencer::Sequencer;
 use crate::message::{DhtContext, LogState};
 use crate::protocol::buffer::Buffer;
-use crate::protocol::errors::Result;
+use crate::protocol::errors::{Result, StorageError};
 use crate::protocol::reply::Reply;
+use crate::replication::Replica;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
 use durability::HeldReplies;
@@ -59,6 +62,7 @@ use memory::MemoryLimit;
 use outbox::{Outbox, Shipment};
 use pipelined_writes::PipelinedWrites;
 use publishing::OutgoingEvents;
+use replicated::Replicated;
 use scripts::Scripts;
 use snapshot::SnapshotCopy;
 use state::Slot;
@@ -102,8 +106,13 @@ pub(crate) struct Engine {
     changes_sent: u64,
     /// A client in WAITAOF waits for the next batch.
     is_batch_awaited: bool,
-    /// Present on core 0 after the recovery.
+    /// CLIENT PAUSE is in effect.
+    is_client_paused: bool,
+    /// After the recovery, core 0 has either a sequencer or, on a replicated node, a replica.
     sequencer: Option<Sequencer>,
+    pub(crate) replica: Option<Box<Replica>>,
+    /// Present on every core of a replicated node.
+    pub(crate) replicated: Option<Box<Replicated>>,
     snapshot: SnapshotCopy,
     exports: Exports,
     recovery: Recovery,
@@ -141,7 +150,10 @@ impl Engine {
             log_state: LogState::Open,
             changes_sent: 0,
             is_batch_awaited: false,
+            is_client_paused: false,
             sequencer: None,
+            replica: None,
+            replicated: None,
             snapshot: SnapshotCopy::default(),
             exports: Exports::default(),
             recovery: Recovery::default(),
@@ -155,12 +167,29 @@ impl Engine {
     }
 
     /// Ends the recovery.
-    pub(crate) fn start(&mut self, config: &Config, cx: &mut impl DhtContext) {
-        self.recovered = core::mem::take(&mut self.recovery).finish(self.store.as_mut().expect(AT_HOME));
+    pub(crate) fn start(
+        &mut self,
+        config: &Config,
+        replication: Option<&Replication>,
+        cx: &mut impl DhtContext,
+    ) {
+        let store = self.store.as_mut().expect(AT_HOME);
+        let stored = self.recovery.take_replicated(store);
+        self.recovered = core::mem::take(&mut self.recovery).finish(store);
         if self.recovered.unreadable > 0 {
             cx.fail("the log has records that this version does not recognize; `dht check` counts them");
         }
-        self.sequencer = (self.shard.core == SEQUENCER).then(|| Sequencer::new(config, &self.recovered));
+        if stored.is_some() && replication.is_none() {
+            cx.fail("the data directory belongs to a replicated cluster: start the node with its --key-file");
+        }
+        match replication {
+            _ if self.shard.core != SEQUENCER => {}
+            Some(replication) => {
+                self.replica =
+                    Some(Box::new(Replica::start(config, replication.clone(), stored, &self.recovered, cx)))
+            }
+            None => self.sequencer = Some(Sequencer::new(config, &self.recovered)),
+        }
     }
 
     pub(crate) fn configure(&mut self, limits: &Limits, settings: &Settings, encoding: EncodingParameters) {
@@ -284,9 +313,16 @@ impl Engine {
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
             Shipment::Transaction(transaction) => self.submit(transaction),
             Shipment::Release(release) => self.on_release(*release),
-            Shipment::BeginStrictOrder(transaction) => self.begin_strict_order(transaction),
+            Shipment::BeginStrictOrder(transaction) => self
+                .park(transaction)
+                .into_iter()
+                .for_each(|transaction| self.begin_strict_order(transaction)),
             Shipment::EndStrictOrder => self.strict_transactions -= 1,
-            Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
+            Shipment::Log(input) => match &mut self.replica {
+                Some(replica) => replica.on_input(from, input, cx),
+                None => self.sequencer().on_input(from, input, cx),
+            },
+            Shipment::Directive(directive) => self.on_directive(directive, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Topic(change) => self.on_topic_change(from, change),
             Shipment::Event(_) | Shipment::Tracking(_) | Shipment::Export(..) | Shipment::Blocked(..) => {
@@ -307,6 +343,9 @@ impl Engine {
         }
         if let Some(sequencer) = &mut self.sequencer {
             sequencer.on_turn_end(self.limits.snapshot_after, cx);
+        }
+        if self.replicated.is_some() {
+            self.end_replicated_turn(cx);
         }
         self.outbox.flush(cx);
         self.pipelined_writes.end_turn(cx.now());
@@ -330,12 +369,14 @@ impl Engine {
         stats.tracking_prefixes = self.journal.invalidations.prefixes.len() as u64;
         stats.waiter_queues = self.store().map_or(0, |store| store.waiters.queue_count());
         stats.log_undone = self.recovered.undone;
-        stats.is_log_refused = matches!(self.log_state, LogState::Refusing(_));
+        stats.is_log_refused =
+            matches!(self.log_state, LogState::Refusing(error) if error != StorageError::NotLeader);
         self.snapshot.report(self.journal.changes, &mut stats);
-        if let Some(sequencer) = &self.sequencer {
+        if self.shard.core == SEQUENCER {
             stats.log_replayed = self.recovered.pieces;
-            sequencer.report(&mut stats);
         }
+        self.sequencer.iter().for_each(|sequencer| sequencer.report(&mut stats));
+        self.replica.iter().for_each(|replica| replica.report(&mut stats));
         stats
     }
 }

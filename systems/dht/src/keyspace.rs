@@ -312,6 +312,9 @@ impl<'a> Keyspace<'a> {
 
     #[cold]
     fn expire(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
+        if self.journal.is_following {
+            return None;
+        }
         self.store(key).counters.expired += 1;
         self.as_expiry(key, |keyspace| {
             keyspace.remove_at(key, place);

@@ -12,8 +12,9 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `config`, `values`, `keyspace`, `rdb`,
-//! `commands`, `stats`, `message`, `log`, `cluster`, `execution`, `clients` and `service`. None knows about sockets, threads, clocks or files.
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `config`, `membership`, `values`, `keyspace`,
+//! `rdb`, `commands`, `stats`, `message`, `log`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows about sockets,
+//! threads, clocks or files.
 
 #![forbid(unsafe_code)]
 
@@ -24,10 +25,12 @@ mod config;
 mod execution;
 mod keyspace;
 mod log;
+mod membership;
 mod message;
 mod protocol;
 #[doc(hidden)]
 pub mod rdb;
+mod replication;
 mod service;
 mod stats;
 mod timer;
@@ -37,6 +40,7 @@ pub use config::eviction_policy::EvictionPolicy;
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
+pub use config::replication::Replication;
 pub use config::settings::{FullConfig, Settings};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 #[doc(hidden)]

@@ -8,8 +8,9 @@
 pub mod export;
 pub mod import;
 pub(crate) mod legacy;
-mod record;
+pub(crate) mod record;
 pub(crate) mod recovery;
+pub(crate) mod replicated;
 pub(crate) mod sequencer;
 pub(crate) mod snapshots;
 

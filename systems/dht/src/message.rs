@@ -2,6 +2,7 @@
 //! ([`Shipment`](crate::execution::outbox::Shipment)), because they are moved and not copied.
 
 use crate::commands::server_command::Query;
+use crate::membership::view::View;
 use crate::protocol::errors::StorageError;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::key_survey::KeyReport;
@@ -30,6 +31,7 @@ pub enum Message {
     MemoryUse(MemoryUse),
     ToSequencer(ToSequencer),
     FromSequencer(FromSequencer),
+    ToReplica(ToReplica),
     /// A request about the sender's export with this number.
     Export {
         number: u64,
@@ -95,7 +97,7 @@ pub enum ToSequencer {
     },
 }
 
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum FromSequencer {
     /// The receiver's batches of effects up to this number are durable.
     Durable(u64),
@@ -119,6 +121,21 @@ pub enum FromSequencer {
     },
     /// All cores have drained, and all data that the durability level requires has been handed to the runtime.
     Stopped,
+    /// The state of the cluster has changed.
+    View(Box<View>),
+    /// The receiver may serve as the leader until this time of the monotonic clock, in nanoseconds.
+    Lease {
+        until: u64,
+    },
+}
+
+/// A message to the [replica](crate::replication) on core 0.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ToReplica {
+    /// The sender needs a new lease.
+    RequestLease,
+    /// The sender has carried out the directive of this round.
+    Settled { round: u64 },
 }
 
 /// Whether the log accepts writes.

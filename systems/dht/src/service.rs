@@ -1,5 +1,6 @@
 //! The service of one core. This file receives the events and routes them.
 
+mod access;
 mod acknowledgements;
 mod blocking;
 mod deliveries;
@@ -23,15 +24,18 @@ use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
 use crate::config::Config;
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::replication::Replication;
 use crate::config::settings::Settings;
 use crate::execution::Engine;
 use crate::execution::outbox::Shipments;
 use crate::keyspace::export::ExportId;
+use crate::log::SEQUENCER;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
 use crate::stats::metrics;
 use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
+use access::Access;
 use exports::Exports;
 use invalidations::InvalidationDelivery;
 use machine::{
@@ -51,6 +55,8 @@ pub struct Dht {
     shard: ShardInfo,
     config: Config,
     settings: Settings,
+    replication: Option<Replication>,
+    access: Access,
     started_at: Instant,
     listeners: Listeners,
     /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
@@ -74,6 +80,7 @@ struct Listeners {
     framed_text: Option<ListenerId>,
     core: Option<ListenerId>,
     metrics: Option<ListenerId>,
+    links: Option<ListenerId>,
 }
 
 // `with_settings.rs` forwards each of these events.
@@ -94,6 +101,8 @@ impl Service for Dht {
         Self {
             shard,
             settings: Settings::default(),
+            replication: None,
+            access: Access::default(),
             started_at: Instant::ZERO,
             listeners: Listeners::default(),
             unix_socket: Box::default(),
@@ -119,7 +128,7 @@ impl Service for Dht {
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
         self.started_at = cx.now();
         self.snapshots.info.last_second = cx.wall_time().millis() / 1000;
-        self.engine.start(&self.config, cx);
+        self.engine.start(&self.config, self.replication.as_ref(), cx);
         self.apply_limits(cx);
         let mut listen = |at| cx.listen(Address::Ip(at));
         if let Some(at) = self.config.resp {
@@ -129,6 +138,11 @@ impl Service for Dht {
             framed_text: self.config.frame.map(&mut listen),
             core: self.config.core_ports.get(self.shard.core.index()).copied().map(&mut listen),
             metrics: self.config.metrics.map(&mut listen),
+            links: self
+                .replication
+                .as_ref()
+                .filter(|_| self.shard.core == SEQUENCER)
+                .map(|replication| listen(replication.links)),
         };
     }
 
@@ -149,6 +163,9 @@ impl Service for Dht {
         };
         if listener == self.listeners.metrics {
             return self.metrics_server.on_open(conn, cx);
+        }
+        if let Some(replica) = self.engine.replica.as_mut().filter(|_| listener == self.listeners.links) {
+            return replica.accept(conn, from, cx);
         }
         let (port, at) = if listener == self.listeners.framed_text {
             (Port::FramedText, self.config.frame)
@@ -172,6 +189,7 @@ impl Service for Dht {
             return self.on_other_bytes(conn, input, cx);
         };
         self.engine.advance_time(cx.wall_time());
+        self.check_access(cx.now());
         let is_framed = session.is_framed();
         self.engine.stats.slow_request.begin(conn, input.bytes(), is_framed);
         if is_framed {
@@ -205,7 +223,7 @@ impl Service for Dht {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_read_closed(conn, cx);
         } else if !self.clients.on_read_closed(conn, cx) {
-            self.on_node_closed(conn, cx);
+            self.on_other_closed(conn, cx);
         }
     }
 
@@ -213,7 +231,7 @@ impl Service for Dht {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_close(conn, reason, cx);
         } else if !self.clients.on_close(conn) {
-            self.on_node_closed(conn, cx);
+            self.on_other_closed(conn, cx);
         } else if reason == DisconnectReason::BufferLimit {
             self.engine.stats.counters.overfull_closed += 1;
         }
@@ -233,7 +251,10 @@ impl Service for Dht {
             Message::Repeat(query) => _ = self.answer(&query, cx),
             Message::ClientLoad(load) => self.clients.counts.update(from, load),
             Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
-            Message::ToSequencer(message) => self.engine.sequencer().on_message(from, message, cx),
+            Message::ToSequencer(message) => self.engine.on_sequencer_request(from, message, cx),
+            Message::ToReplica(message) => {
+                self.engine.replica.iter_mut().for_each(|replica| replica.on_message(message))
+            }
             Message::FromSequencer(message) => self.on_sequencer_message(message, cx),
             Message::Export { number, request } => {
                 self.engine.on_export_request(ExportId { home: from, number }, request, cx)
@@ -271,6 +292,7 @@ impl Service for Dht {
         self.deliver_own_shipments(cx);
         self.announce_topics();
         self.engine.end_turn(cx);
+        self.end_access_turn(cx);
         self.clients.publish_count(cx);
         self.continue_shutdown(cx);
     }
@@ -303,13 +325,15 @@ impl Service for Dht {
             Some(Timer::Log) => self.engine.sequencer().on_log_timer(cx),
             Some(Timer::Resume) => self.engine.on_resume_timer(),
             Some(Timer::SnapshotStep) => self.engine.on_snapshot_timer(),
-            Some(Timer::SnapshotCredit) => self.engine.sequencer().on_credit_timer(cx),
+            Some(Timer::SnapshotCredit) => self.engine.on_snapshot_credit_timer(cx),
             Some(Timer::LastSnapshot) => self.on_shutdown_deadline(cx),
             Some(Timer::ExportStep) => self.engine.on_export_timer(cx),
             Some(Timer::ExportCheck) => self.check_exports(cx),
             Some(Timer::Pause) => self.set_pause(None, cx),
             Some(Timer::Waits) => self.clients.on_wait_timer(cx),
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
+            Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
+            Some(Timer::Leaderless) => self.on_leaderless_timer(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
         }
     }
@@ -342,6 +366,9 @@ impl Dht {
             }
             FromSequencer::State(state) => {
                 self.engine.on_log_state(state);
+                if self.replication.is_some() && matches!(state, LogState::Refusing(_)) {
+                    self.close_undecided_clients(cx);
+                }
                 self.clients.set_log_congested(state == LogState::Congested, cx);
             }
             FromSequencer::SnapshotRequested { waiter, outcome } => {
@@ -356,6 +383,12 @@ impl Dht {
                 self.on_snapshot_ended(error, took_ms, cx);
             }
             FromSequencer::SnapshotBegan => _ = self.snapshots.began_at.get_or_insert(cx.now()),
+            FromSequencer::View(view) => self.on_view(*view, cx),
+            FromSequencer::Lease { until } => self
+                .engine
+                .replicated
+                .iter_mut()
+                .for_each(|state| state.on_lease(Instant::from_nanos(until), cx.now())),
             FromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
         }
     }
@@ -367,8 +400,19 @@ impl Dht {
         self.clients.arm_idle_timer(cx);
     }
 
+    /// Handles the end of a connection to another node.
+    fn on_other_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        match self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
+            Some(replica) => replica.close_link(conn, cx),
+            None => self.on_node_closed(conn, cx),
+        }
+    }
+
     /// Handles the bytes of a connection that is not a client's.
     fn on_other_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
+        if let Some(replica) = self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
+            return replica.on_bytes(conn, input, cx);
+        }
         while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
             self.engine.advance_time(cx.wall_time());
             match request.to {

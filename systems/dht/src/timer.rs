@@ -34,10 +34,14 @@ pub(crate) enum Timer {
     Pause,
     /// Fires when a long script makes the server busy, and again when the script reaches its time limit.
     LongScript,
+    /// Drives the Raft group and the links to the other members.
+    Replica,
+    /// Ends the wait of clients for a leader.
+    Leaderless,
 }
 
 impl Timer {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 17] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -53,6 +57,8 @@ impl Timer {
         Self::Waits,
         Self::Pause,
         Self::LongScript,
+        Self::Replica,
+        Self::Leaderless,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -55,6 +55,8 @@ pub(crate) struct Session {
     pub(crate) is_in_transaction: bool,
     /// The client's next request must not overtake a SAVE or a CONFIG SET, so none is read until all replies have arrived.
     pub(crate) is_at_barrier: bool,
+    /// The next request waits until this node may serve it, or knows the leader.
+    pub(crate) awaits_access: bool,
     /// The client is another node. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_node: bool,
     pub(crate) is_at_core_port: bool,
@@ -171,6 +173,7 @@ impl Session {
             is_closing: false,
             is_in_transaction: false,
             is_at_barrier: false,
+            awaits_access: false,
             is_node: false,
             is_at_core_port: port == Port::Core,
             must_authenticate: false,
@@ -399,7 +402,12 @@ impl Session {
         self.wait.as_ref().map(|wait| wait.awaited)
     }
 
-    pub(super) fn awaits_replies(&self) -> bool {
+    /// Whether the session has state that is valid only while this node is the leader.
+    pub(crate) fn depends_on_leader(&self) -> bool {
+        self.multi.is_some() || !self.watched.is_empty() || self.is_subscribed() || self.tracking.is_some()
+    }
+
+    pub(crate) fn awaits_replies(&self) -> bool {
         self.is_in_transaction || !self.replies.is_idle()
     }
 
@@ -424,6 +432,7 @@ impl Session {
         self.is_paused
             || self.is_in_transaction
             || self.is_at_barrier
+            || self.awaits_access
             || self.replies.len() >= limits.pending_max.min(self.forwarding.window())
             || self.replies.buffered_bytes() >= limits.buffered_max
     }
@@ -432,6 +441,7 @@ impl Session {
     pub(super) fn can_resume(&self, limits: &Limits) -> bool {
         !self.is_in_transaction
             && !self.is_at_barrier
+            && !self.awaits_access
             && self.replies.len() <= limits.pending_max.min(self.forwarding.window()) / 2
             && self.replies.buffered_bytes() <= limits.buffered_max / 2
     }

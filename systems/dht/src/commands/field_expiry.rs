@@ -121,7 +121,7 @@ fn ttl(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, unit
         reply.integer(match hash.get(name).map(|field| field.expiry) {
             None => NO_FIELD,
             Some(None) => NO_EXPIRY,
-            Some(Some(at_ms)) => (at_ms - since_ms).div_ceil(unit.millis as u64) as i64,
+            Some(Some(at_ms)) => at_ms.saturating_sub(since_ms).div_ceil(unit.millis as u64) as i64,
         });
     }
     Ok(())

@@ -66,6 +66,16 @@ pub(crate) enum ServerCommand<'r> {
     },
 }
 
+/// A change of a replicated cluster that the operator requests.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterChange {
+    /// Makes this member the leader, or by default the voter with the longest log.
+    Transfer(Option<u16>),
+    Remove(u16),
+    /// Makes this node a cluster by itself after the majority was lost.
+    Recover,
+}
+
 /// The arguments of WAIT or WAITAOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Acknowledgements {

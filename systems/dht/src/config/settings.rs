@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::config::keyspace_events::KeyspaceEvents;
+use crate::config::replication::Replication;
 use core::time::Duration;
 
 /// The configuration of a [`DhtWithSettings`](crate::DhtWithSettings).
@@ -12,13 +13,15 @@ pub struct FullConfig {
     pub base: Config,
     /// The further settings.
     pub settings: Settings,
+    /// Present if the node is a member of a replicated cluster.
+    pub replication: Option<Replication>,
 }
 
 impl FullConfig {
     /// Combines the two parts.
     #[must_use]
     pub fn new(base: Config, settings: Settings) -> Self {
-        Self { base, settings }
+        Self { base, settings, replication: None }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
-use crate::message::{DhtContext, LogState};
+use crate::message::{DhtContext, LogState, ToSequencer};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::StorageError;
 use crate::protocol::reply::{Reply, ReplyTo};
@@ -49,11 +49,12 @@ impl HeldReplies {
 
 impl Engine {
     /// Ends the execution of a command or a transaction, and returns whether its reply must wait.
-    /// While writes are refused, reads never wait.
+    /// While a node without a cluster refuses writes, its reads never wait.
     #[inline]
     pub(super) fn end_execution(&mut self) -> bool {
         self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;
-        let must_wait = self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_));
+        let must_wait = self.journal.take_must_wait()
+            && (self.replicated.is_some() || !matches!(self.log_state, LogState::Refusing(_)));
         if self.journal.events.count() > 0 { self.collect_events(must_wait) } else { must_wait }
     }
 
@@ -93,8 +94,11 @@ impl Engine {
             let changes =
                 self.journal.changes - core::mem::replace(&mut self.changes_sent, self.journal.changes);
             let is_awaited = core::mem::take(&mut self.is_batch_awaited);
-            self.outbox
-                .ship(SEQUENCER, Shipment::Log(LogInput::Batch { number, effects, changes, is_awaited }));
+            let term = self.replicated.as_ref().map_or(0, |state| state.term());
+            self.outbox.ship(
+                SEQUENCER,
+                Shipment::Log(LogInput::Batch { number, effects, changes, is_awaited, term }),
+            );
         }
     }
 
@@ -111,6 +115,18 @@ impl Engine {
         self.run_granted();
     }
 
+    pub(crate) fn on_sequencer_request(
+        &mut self,
+        from: CoreId,
+        message: ToSequencer,
+        cx: &mut impl DhtContext,
+    ) {
+        match &mut self.replica {
+            Some(replica) => replica.on_sequencer_message(from, message, cx),
+            None => self.sequencer().on_message(from, message, cx),
+        }
+    }
+
     pub(crate) fn on_durable(&mut self, batch: u64) {
         self.journal.set_durable(batch);
         while let Some(held) = self.held.0.pop_front_if(|held| held.batch <= batch) {
@@ -119,6 +135,9 @@ impl Engine {
     }
 
     pub(crate) fn on_log_state(&mut self, state: LogState) {
+        if self.replicated.is_some() {
+            return self.on_replicated_log_state(state);
+        }
         self.log_state = state;
         if let LogState::Refusing(error) = state {
             self.outgoing_events.iter_mut().for_each(|(batch, _)| *batch = 0);

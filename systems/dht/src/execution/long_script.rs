@@ -234,4 +234,9 @@ impl Engine {
         self.long_script.is_shutting_down = true;
         self.long_script.control.iter().for_each(|control| control.end_at_shutdown());
     }
+
+    /// Whether a script is running on a pool thread.
+    pub(super) fn runs_long_script(&self) -> bool {
+        self.long_script.control.is_some()
+    }
 }

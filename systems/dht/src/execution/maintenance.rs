@@ -62,9 +62,10 @@ impl Maintenance {
 }
 
 impl Engine {
-    /// Suspends or resumes expiry and eviction.
+    /// Suspends or resumes expiry and eviction for CLIENT PAUSE.
     pub(crate) fn suspend_removals(&mut self, is_suspended: bool) {
-        self.journal.are_removals_suspended = is_suspended;
+        self.is_client_paused = is_suspended;
+        self.apply_role();
     }
 
     /// Sets the timer if there is work, or moves it to an earlier time.

@@ -12,6 +12,7 @@ use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::ReplyTo;
+use crate::replication::directive::Directive;
 use machine::{ConnId, CoreId, Parcel, ShardInfo};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub(crate) enum Shipment {
     Topic(TopicChange),
     Tracking(Box<TrackingMessage>),
     Log(LogInput),
+    Directive(Directive),
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
 }
@@ -135,6 +137,7 @@ impl Shipment {
                 Self::Export(_, ExportPart::Keys { chunks, .. }) => {
                     chunks.iter().map(|chunk| chunk.bytes.len()).sum()
                 }
+                Self::Directive(directive) => directive.bytes(),
                 Self::Event(event) => event.bytes(),
                 Self::Topic(change) => change.name.len(),
                 Self::Release(_)

@@ -59,20 +59,33 @@ impl SnapshotCopy {
     }
 }
 
+fn begin_copy(store: &mut Store) {
+    let mut output = Effects::default();
+    // All stores have the same libraries, so only the first one copies them.
+    if store.core == SEQUENCER {
+        store.programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
+    }
+    store.end_snapshot();
+    store.snapshot = Some(Box::new(Snapshot::new(output)));
+}
+
 impl Engine {
     pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) {
-        self.submit(Transaction::for_snapshot(SnapshotStart { number, is_urgent }, self.shard));
+        if self.replica.as_mut().is_none_or(|replica| replica.begin_snapshot(number, is_urgent)) {
+            self.submit(Transaction::for_snapshot(SnapshotStart { number, is_urgent }, self.shard));
+        }
+    }
+
+    /// Begins the copy in this core's store, at the same position in the log as the other cores of a follower.
+    pub(super) fn begin_follower_snapshot(&mut self, start: SnapshotStart, cx: &mut impl DhtContext) {
+        begin_copy(self.store.as_mut().expect(super::AT_HOME));
+        self.snapshot.begin(start, self.journal.changes);
+        cx.set_timer(Timer::SnapshotStep.id(), Duration::ZERO);
     }
 
     /// Begins the copy in the stores of all cores, and marks this moment in the log.
     pub(super) fn begin_snapshot_on(&mut self, stores: &mut [Box<Store>], start: SnapshotStart) {
-        // All stores have the same libraries, so only the first one copies them.
-        let mut output = Effects::default();
-        stores[0].programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
-        for store in stores {
-            store.end_snapshot();
-            store.snapshot = Some(Box::new(Snapshot::new(core::mem::take(&mut output))));
-        }
+        stores.iter_mut().for_each(|store| begin_copy(store));
         self.send_effects();
         self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::SnapshotPoint(start.number)));
         self.snapshot.begin(start, self.journal.changes);
@@ -119,6 +132,13 @@ impl Engine {
         }
     }
 
+    pub(crate) fn on_snapshot_credit_timer(&mut self, cx: &mut impl DhtContext) {
+        match &mut self.replica {
+            Some(replica) => replica.on_credit_timer(cx),
+            None => self.sequencer().on_credit_timer(cx),
+        }
+    }
+
     pub(crate) fn on_snapshot_credit(&mut self, number: u64) {
         self.snapshot.credit += i64::from(self.snapshot.current.is_some_and(|start| start.number == number));
     }
@@ -137,6 +157,9 @@ impl Engine {
     }
 
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+        if let Some(replica) = &mut self.replica {
+            return replica.on_storage(event, cx);
+        }
         match &mut self.sequencer {
             Some(sequencer) => sequencer.on_storage(event, cx),
             None if event == StorageEvent::SnapshotAborted => {

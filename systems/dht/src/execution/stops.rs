@@ -28,7 +28,16 @@ impl Engine {
     }
 
     /// Takes a transaction to its next stop.
-    pub(crate) fn submit(&mut self, transaction: Box<Transaction>) {
+    pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
+        // A follower applies no effects while a transaction is in strict order.
+        if self.journal.is_following
+            && transaction.order != Order::Strict
+            && transaction.next_stop == 0
+            && transaction.stops.len() > 1
+        {
+            transaction.order = Order::Strict;
+            return self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
+        }
         let stop = &transaction.stops[transaction.next_stop];
         if stop.core != self.shard.core {
             return self.send_on(transaction);

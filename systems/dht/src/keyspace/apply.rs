@@ -10,10 +10,31 @@ use state::{Expiry, Value};
 /// An upper bound on the length of a logged string, whatever `--max-value` was when the log was written.
 const STRING_MAX: u64 = 1 << 32;
 
-/// Applies those effects that concern the store's slots. Returns `None` at the first effect that is invalid.
+/// During recovery, applies those effects that concern the store's slots. Returns `None` at the first effect that is invalid.
 ///
 /// Keys do not expire while effects are applied. An expired key is removed only when its logged deletion is applied.
-pub(crate) fn apply(mut effects: &[u8], store: &mut Box<Store>) -> Option<()> {
+pub(crate) fn apply(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
+    apply_with(effects, store, |store, database, slots| {
+        let table = store.databases.table_mut(database);
+        effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
+        table.free_some(usize::MAX);
+    })?;
+    while store.free_some() {}
+    Some(())
+}
+
+/// Like [`apply`], on a running follower. Removed data is freed later, in steps.
+///
+/// A leader has no per-core ports, so it always flushes a database on all cores at once. The slots of a flush can therefore be ignored.
+pub(crate) fn apply_on_follower(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
+    apply_with(effects, store, |store, database, _| {
+        if !store.databases.table(database).is_empty() {
+            store.flush(database);
+        }
+    })
+}
+
+fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, u8, &[u8])) -> Option<()> {
     let mut journal = Journal::default();
     let mut keyspace = Keyspace::new(core::slice::from_mut(store), &mut journal, BEFORE_ANY_EXPIRY);
     let mut key = None;
@@ -23,11 +44,7 @@ pub(crate) fn apply(mut effects: &[u8], store: &mut Box<Store>) -> Option<()> {
                 let is_own = keyspace.stores[0].slots.contains(slot);
                 key = is_own.then(|| keyspace.key_in_slot(name, slot).in_database(database));
             }
-            Effect::Flush { database, slots } => {
-                let table = keyspace.stores[0].databases.table_mut(database);
-                effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
-                table.free_some(usize::MAX);
-            }
+            Effect::Flush { database, slots } => flush(&mut keyspace.stores[0], database, slots),
             Effect::Swap(one, other) => keyspace.swap(one, other),
             Effect::AddLibrary(encoded) => keyspace.add_library(&effect::libraries::decode(encoded)?.into()),
             Effect::RemoveLibrary(name) => _ = keyspace.remove_library(name),
@@ -35,7 +52,6 @@ pub(crate) fn apply(mut effects: &[u8], store: &mut Box<Store>) -> Option<()> {
             effect => key.map_or(Some(()), |key| apply_to_key(effect, key, &mut keyspace))?,
         }
     }
-    while store.free_some() {}
     Some(())
 }
 

@@ -1,4 +1,5 @@
-//! Reading and changing hashes. Expired fields are removed first, so commands never see them.
+//! Reading and changing hashes. Expired fields are removed first, so commands never see them. A follower shows
+//! an expired field until the leader's removal arrives.
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
@@ -81,6 +82,7 @@ impl Keyspace<'_> {
         let now_ms = self.now.millis();
         let first_due = self.store(key).field_expiries[usize::from(key.database)].first();
         if first_due.is_some_and(|(due, _)| *due <= now_ms)
+            && !self.journal.is_following
             && let Some(ValueRef::Hash(hash)) = self.peek(key).as_ref().map(ValueRef::of)
             && hash.next_expiry().is_some_and(|due| due <= now_ms)
         {

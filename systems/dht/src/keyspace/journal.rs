@@ -36,6 +36,8 @@ pub(crate) struct Journal {
     must_wait: bool,
     /// During CLIENT PAUSE, expired keys stay in their tables, where they are invisible, and no key is evicted.
     pub(crate) are_removals_suspended: bool,
+    /// The node is not the leader of its cluster. No command removes an expired key or field, because only the leader changes the data.
+    pub(crate) is_following: bool,
     /// Present while changes may still be [rolled back](super::undo).
     pub(super) undo: Option<Undo>,
     pub(crate) events: Events,

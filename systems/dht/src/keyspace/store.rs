@@ -194,6 +194,12 @@ impl Store {
         self.garbage.add_table(table);
     }
 
+    /// Removes all keys and function libraries, before a snapshot is loaded.
+    pub(crate) fn clear(&mut self) {
+        self.databases.numbers().for_each(|database| self.flush(database));
+        self.programs.clear_libraries();
+    }
+
     pub(super) fn swap(&mut self, one: u8, other: u8) {
         let exists =
             |key: &[u8]| [one, other].iter().any(|database| contains(self.databases.table(*database), key));

@@ -10,13 +10,21 @@ const MIDDLE_PIECE: u8 = 130;
 const LAST_PIECE: u8 = 131;
 /// This kind is followed by the number of the snapshot in eight bytes, and no effects.
 const SNAPSHOT_START: u8 = 132;
+/// The last three kinds exist only on a [replicated](super::replicated) node. This one is followed by a record of the Raft group.
+pub(crate) const GROUP: u8 = 133;
+pub(crate) const MEMBERSHIP: u8 = 134;
+/// This kind appears only inside an entry of the Raft group.
+pub(crate) const ROSTER: u8 = 135;
+
+/// A record without effects.
+pub(crate) const EMPTY: &[u8] = &[WHOLE];
 
 /// The most bytes of effects in one record.
 const PIECE_MAX: usize = 16 * 1024 * 1024;
 
 /// Effects that are gathered for one record.
 #[derive(Debug)]
-pub(super) struct RecordWriter {
+pub(crate) struct RecordWriter {
     /// The first byte is reserved for the kind.
     bytes: Vec<u8>,
 }
@@ -28,20 +36,20 @@ impl Default for RecordWriter {
 }
 
 impl RecordWriter {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len() - 1
     }
 
-    pub(super) fn add(&mut self, effects: &[u8]) {
+    pub(crate) fn add(&mut self, effects: &[u8]) {
         self.bytes.extend_from_slice(effects);
     }
 
     /// Passes the record, or its pieces, to `write`, and starts the next record.
-    pub(super) fn finish(&mut self, write: impl FnMut(&[u8])) {
+    pub(crate) fn finish(&mut self, write: impl FnMut(&[u8])) {
         self.finish_in_pieces(PIECE_MAX, write);
     }
 
-    fn finish_in_pieces(&mut self, piece_max: usize, mut write: impl FnMut(&[u8])) {
+    pub(crate) fn finish_in_pieces(&mut self, piece_max: usize, mut write: impl FnMut(&[u8])) {
         let length = self.len();
         for start in (0..length.max(1)).step_by(piece_max) {
             let end = length.min(start + piece_max);
@@ -60,16 +68,16 @@ impl RecordWriter {
 }
 
 /// The first part of a snapshot.
-pub(super) fn snapshot_start(number: u64) -> Vec<u8> {
+pub(crate) fn snapshot_start(number: u64) -> Vec<u8> {
     [&[SNAPSHOT_START][..], &number.to_le_bytes()].concat()
 }
 
-pub(super) fn is_legacy(record: &[u8]) -> bool {
+pub(crate) fn is_legacy(record: &[u8]) -> bool {
     record.first().is_none_or(|kind| *kind < WHOLE)
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Record<'a> {
+pub(crate) enum Record<'a> {
     Effects(&'a [u8]),
     /// More pieces are needed.
     Incomplete,
@@ -79,13 +87,13 @@ pub(super) enum Record<'a> {
 
 /// Joins the pieces of records.
 #[derive(Debug, Default)]
-pub(super) struct RecordReader {
+pub(crate) struct RecordReader {
     pieces: Vec<u8>,
 }
 
 impl RecordReader {
     /// Returns `None` if the record is not valid in format 3.
-    pub(super) fn read<'a>(&'a mut self, record: &'a [u8]) -> Option<Record<'a>> {
+    pub(crate) fn read<'a>(&'a mut self, record: &'a [u8]) -> Option<Record<'a>> {
         let (kind, rest) = record.split_first()?;
         if !matches!(*kind, MIDDLE_PIECE | LAST_PIECE) {
             // Any buffered pieces have already been applied, or their last piece was lost in a crash.

@@ -5,6 +5,8 @@ use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
+use crate::log::replicated::{Committed, EntryReader, Membership, Stored};
+use crate::protocol::archive;
 use machine::Recovered;
 
 #[derive(Debug, Default)]
@@ -12,6 +14,10 @@ pub(crate) struct Recovery {
     /// Present while formats 1 and 2 are being read. The runtime delivers all of those before any record of format 3.
     legacy: Option<legacy::recovery::Recovery>,
     reader: RecordReader,
+    /// Present once the membership record of a replicated node has been read.
+    replicated: Option<Stored>,
+    /// The bytes of applied Raft entries that stay in memory for other nodes.
+    pub(crate) tail_bytes: usize,
     summary: Summary,
 }
 
@@ -26,6 +32,8 @@ pub(crate) struct Summary {
     pub(crate) last_snapshot: u64,
     /// Incomplete transactions of format 1 or 2 that were undone.
     pub(crate) undone: u64,
+    /// Whether any effects were read.
+    pub(crate) has_data: bool,
     /// Records that this program does not understand.
     pub(crate) unreadable: u64,
 }
@@ -40,26 +48,80 @@ impl Recovery {
             Recovered::SnapshotPart(_) => summary.snapshot_bytes += bytes.len() as u64,
         }
         if record::is_legacy(bytes) {
+            summary.has_data = true;
             let Store { slots, databases, .. } = &mut **store;
             return self.legacy.get_or_insert_default().read(stored, |slot| slots.contains(slot), databases);
         }
         self.finish_legacy(store);
-        match self.reader.read(bytes) {
+        match bytes {
+            [record::MEMBERSHIP, membership @ ..] => self.read_membership(membership, store),
+            [record::GROUP, record @ ..] => {
+                let is_read =
+                    self.replicated.as_mut().is_some_and(|stored| stored.group.push(record).is_ok());
+                self.summary.unreadable += u64::from(!is_read);
+                // The entries in a snapshot follow its data, which may not have been read yet.
+                if matches!(stored, Recovered::Record(_)) {
+                    self.apply_committed(store);
+                }
+            }
+            _ => self.read_effects(bytes, store),
+        }
+    }
+
+    fn read_effects(&mut self, record: &[u8], store: &mut Box<Store>) {
+        match self.reader.read(record) {
             Some(Record::Effects(effects)) => {
+                self.summary.has_data |= !effects.is_empty();
                 self.summary.unreadable += u64::from(apply(effects, store).is_none())
             }
             Some(Record::Incomplete) => {}
             Some(Record::SnapshotStart(number)) => {
                 self.summary =
                     Summary { last_snapshot: number, snapshot_bytes: 0, log_bytes: 0, ..self.summary };
-                store.databases.numbers().for_each(|database| store.flush(database));
-                store.programs.clear_libraries();
+                self.replicated = None;
+                store.clear();
             }
             None => self.summary.unreadable += 1,
         }
     }
 
-    pub(crate) fn finish(mut self, store: &mut Store) -> Summary {
+    /// If the node already has a group, the operator has replaced it after a lost majority. The new cluster keeps every entry of the old one.
+    fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
+        self.apply_all_entries(store);
+        let membership = archive::decode::<Membership>(bytes);
+        self.summary.unreadable += u64::from(membership.is_none());
+        self.replicated = membership.map(|membership| Stored {
+            group: membership.initial_group(),
+            entries: EntryReader::new(membership),
+        });
+    }
+
+    fn apply_committed(&mut self, store: &mut Box<Store>) {
+        let Some(Stored { entries, group }) = &mut self.replicated else { return };
+        while let Some((index, term, entry)) = group.next_committed(self.tail_bytes) {
+            let is_valid = match entries.read(index, term, &entry) {
+                Some(Committed::Effects(effects)) => apply(effects, store).is_some(),
+                other => other.is_some(),
+            };
+            self.summary.unreadable += u64::from(!is_valid);
+        }
+    }
+
+    fn apply_all_entries(&mut self, store: &mut Box<Store>) {
+        self.replicated.iter_mut().for_each(|stored| stored.group.commit_all());
+        self.apply_committed(store);
+    }
+
+    /// Applies the entries that are known to be committed, and returns the state from which the node's Raft group continues.
+    pub(crate) fn take_replicated(&mut self, store: &mut Box<Store>) -> Option<Stored> {
+        self.apply_committed(store);
+        self.replicated.take()
+    }
+
+    /// Ends the recovery. If a Raft group has not been [taken](Self::take_replicated), all its entries are applied, because the last
+    /// acknowledged writes are usually not yet marked as committed.
+    pub(crate) fn finish(mut self, store: &mut Box<Store>) -> Summary {
+        self.apply_all_entries(store);
         self.finish_legacy(store);
         self.summary
     }

@@ -21,7 +21,7 @@ const BATCH_TIME: Duration = Duration::from_millis(5);
 /// Effects of this many bytes are appended without waiting.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The log becomes congested when this many bytes are not yet durable. It stays congested until the backlog is below half of this.
-const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
+pub(crate) const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
 
 /// Work for the sequencer that must keep its order.
 #[derive(Debug)]
@@ -33,6 +33,8 @@ pub(crate) enum LogInput {
         changes: u64,
         /// The sender must learn when this batch is durable, even under `batch`.
         is_awaited: bool,
+        /// The Raft term in which the sender has executed the commands, or 0 if it was not serving as a leader.
+        term: u64,
     },
     /// The snapshot with this number includes the effects of all earlier batches, and of no later batch.
     SnapshotPoint(u64),
@@ -88,7 +90,7 @@ impl Sequencer {
     pub(crate) fn on_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
         match input {
             LogInput::Batch { .. } if self.state == LogState::Refusing(StorageError::DiskFailed) => {}
-            LogInput::Batch { number, effects, changes, is_awaited } => {
+            LogInput::Batch { number, effects, changes, is_awaited, .. } => {
                 self.record.add(&effects);
                 self.pending.changes += changes;
                 if is_awaited || self.durability == Durability::Sync {
@@ -208,7 +210,7 @@ impl Sequencer {
 }
 
 /// Sends each core the number of its last durable batch.
-fn acknowledge(mut batches: Vec<(CoreId, u64)>, cx: &mut impl DhtContext) {
+pub(crate) fn acknowledge(mut batches: Vec<(CoreId, u64)>, cx: &mut impl DhtContext) {
     batches.sort_unstable_by(|one, other| other.cmp(one));
     batches.dedup_by_key(|(core, _)| *core);
     for (core, batch) in batches {

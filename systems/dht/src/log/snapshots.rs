@@ -17,13 +17,15 @@ use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
 /// After a failure, no snapshot starts automatically for this long. A client can still request one.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
+/// The corresponding pause after replication has interrupted a snapshot.
+const INTERRUPTION_PAUSE: Duration = Duration::from_secs(1);
 /// The interval at which a busy disk is polled for room.
 const DISK_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be written, or not within --drain-timeout: the changes since the previous snapshot are lost";
 
 #[derive(Debug)]
-pub(super) struct Snapshots {
+pub(crate) struct Snapshots {
     current: Option<Current>,
     /// Another snapshot follows the current one.
     is_scheduled: bool,
@@ -31,7 +33,7 @@ pub(super) struct Snapshots {
     /// No snapshot starts automatically before this time, however much the log grows.
     not_before: Instant,
     /// The bytes logged since the last committed snapshot, and the size of that snapshot.
-    pub(super) log_bytes: u64,
+    pub(crate) log_bytes: u64,
     bytes: u64,
     committed: u64,
     /// The number of cores that have drained.
@@ -52,6 +54,10 @@ struct Current {
     /// The snapshot's position in the log, and the value of `log_bytes` at that position. It is `None` until the point has arrived.
     point: Option<(LogPosition, u64)>,
     is_point_durable: bool,
+    /// The snapshot includes writes that a majority of the cluster may not have yet.
+    is_point_unconfirmed: bool,
+    /// A node that receives this snapshot cannot accept more of it yet.
+    is_throttled: bool,
     /// The number of cores that have sent their last chunk.
     complete_cores: u16,
     is_committing: bool,
@@ -62,7 +68,7 @@ struct Current {
 }
 
 impl Snapshots {
-    pub(super) fn new(config: &Config, recovered: &Summary) -> Self {
+    pub(crate) fn new(config: &Config, recovered: &Summary) -> Self {
         Self {
             current: None,
             is_scheduled: false,
@@ -77,20 +83,26 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.drained > 0
     }
 
     /// Begins a snapshot if the log has grown by `after` bytes, and by at least the size of the last snapshot.
     #[inline]
-    pub(super) fn begin_if_due(&mut self, after: u64, cx: &mut impl DhtContext) {
-        let is_due = after > 0 && self.log_bytes >= after.max(self.bytes);
-        if is_due && self.current.is_none() && !self.is_stopping() && cx.now() >= self.not_before {
+    pub(crate) fn begin_if_due(&mut self, after: u64, cx: &mut impl DhtContext) {
+        if after > 0 && self.log_bytes >= after.max(self.bytes) {
+            self.begin_if_idle(cx);
+        }
+    }
+
+    /// Begins a snapshot, unless one is in progress or has failed recently.
+    pub(crate) fn begin_if_idle(&mut self, cx: &mut impl DhtContext) {
+        if self.current.is_none() && !self.is_stopping() && cx.now() >= self.not_before {
             self.begin(false, cx);
         }
     }
 
-    pub(super) fn on_message(&mut self, from: CoreId, message: ToSequencer, cx: &mut impl DhtContext) {
+    pub(crate) fn on_message(&mut self, from: CoreId, message: ToSequencer, cx: &mut impl DhtContext) {
         match message {
             ToSequencer::RequestSnapshot { waiter, is_urgent, is_scheduled } => {
                 if self.current.is_none() {
@@ -147,7 +159,7 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn on_point(
+    pub(crate) fn on_point(
         &mut self,
         number: u64,
         point: Result<LogPosition, StorageError>,
@@ -166,7 +178,7 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn on_chunk(
+    pub(crate) fn on_chunk(
         &mut self,
         from: CoreId,
         number: u64,
@@ -189,8 +201,8 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn grant_credit(&mut self, cx: &mut impl DhtContext) {
-        let Some(current) = &mut self.current else { return };
+    pub(crate) fn grant_credit(&mut self, cx: &mut impl DhtContext) {
+        let Some(current) = self.current.as_mut().filter(|current| !current.is_throttled) else { return };
         if cx.snapshot_bytes_free() == 0 {
             return cx.set_timer(Timer::SnapshotCredit.id(), DISK_INTERVAL);
         }
@@ -199,7 +211,7 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+    pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
         let Some(current) = &mut self.current else { return };
         let Some((point, log_bytes_before)) = current.point else { return };
         match event {
@@ -227,6 +239,7 @@ impl Snapshots {
         if let Some(current) = &mut self.current
             && let Some((point, _)) = current.point
             && current.is_point_durable
+            && !current.is_point_unconfirmed
             && current.complete_cores == cx.shard().cores
             && !core::mem::replace(&mut current.is_committing, true)
         {
@@ -238,9 +251,13 @@ impl Snapshots {
         self.report_start(cx);
         let Some(current) = self.current.take() else { return };
         if let Some(error) = error {
-            cx.abort_snapshot();
-            self.not_before = cx.now() + FAILURE_PAUSE;
-            if let Some(warn) = self.warn {
+            // Before the point, the runtime's snapshot may be one that this node is receiving from its leader.
+            if current.point.is_some() {
+                cx.abort_snapshot();
+            }
+            let is_failure = error != StorageError::SnapshotInterrupted;
+            self.not_before = cx.now() + if is_failure { FAILURE_PAUSE } else { INTERRUPTION_PAUSE };
+            if let Some(warn) = self.warn.filter(|_| is_failure) {
                 warn(&format!("a snapshot failed: {}", Error::from(error).text()));
             }
         }
@@ -258,7 +275,52 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn report(&self, stats: &mut CoreStats) {
+    /// Returns the number of the snapshot in progress.
+    pub(crate) fn current(&self) -> Option<u64> {
+        self.current.as_ref().map(|_| self.last_number)
+    }
+
+    /// Whether the snapshot in progress is complete, and only has to become durable.
+    pub(crate) fn is_committing(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| current.is_committing)
+    }
+
+    /// Abandons the snapshot in progress, unless it is complete.
+    pub(crate) fn interrupt(&mut self, cx: &mut impl DhtContext) {
+        if !self.is_committing() {
+            self.end(Some(StorageError::SnapshotInterrupted), cx);
+        }
+    }
+
+    /// Sets whether a majority of the cluster has all writes that the snapshot in progress includes. It is not committed before that.
+    pub(crate) fn set_confirmed(&mut self, is_confirmed: bool, cx: &mut impl DhtContext) {
+        self.current.iter_mut().for_each(|current| current.is_point_unconfirmed = !is_confirmed);
+        self.commit_if_ready(cx);
+    }
+
+    /// Stops or resumes the credit for the cores.
+    pub(crate) fn set_throttled(&mut self, is_throttled: bool, cx: &mut impl DhtContext) {
+        if self
+            .current
+            .as_mut()
+            .is_some_and(|current| core::mem::replace(&mut current.is_throttled, is_throttled))
+        {
+            self.grant_credit(cx);
+        }
+    }
+
+    /// Records that a snapshot of `bytes` bytes from the leader has replaced the log.
+    pub(crate) fn on_installed(&mut self, bytes: u64) {
+        (self.log_bytes, self.bytes) = (0, bytes);
+    }
+
+    /// Returns the number for a snapshot from the leader.
+    pub(crate) fn take_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(crate) fn report(&self, stats: &mut CoreStats) {
         stats.log_bytes = self.log_bytes;
         stats.snapshots = self.committed;
         stats.snapshot_bytes = self.bytes;

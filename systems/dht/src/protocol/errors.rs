@@ -81,6 +81,10 @@ pub enum StorageError {
     SnapshotInProgress,
     /// The disk has no space for a snapshot, or its file cannot be created.
     NoSpaceForSnapshot,
+    /// The node is a member of a cluster and is not its leader.
+    NotLeader,
+    /// The state of replication does not allow a snapshot at the moment.
+    SnapshotInterrupted,
 }
 
 impl From<StorageError> for Error {
@@ -96,6 +100,12 @@ impl From<StorageError> for Error {
             }
             StorageError::NoDataDirectory => {
                 "ERR there is nowhere to save to: start the server with --data DIR"
+            }
+            StorageError::NotLeader => {
+                "TRYAGAIN this node is no longer the leader, and has not executed the command"
+            }
+            StorageError::SnapshotInterrupted => {
+                "ERR the snapshot was interrupted because this node is catching up or changing its role: try again"
             }
             StorageError::SnapshotInProgress => "ERR Background save already in progress",
             StorageError::NoSpaceForSnapshot => {

@@ -55,6 +55,9 @@ impl Dht {
         command: Option<&'static Command>,
         words: &[&[u8]],
     ) -> bool {
+        if self.access.is_restricted && self.postpone_for_access(session, command, words) {
+            return true;
+        }
         if self.clients.pause.is_some() && self.postpone_in_pause(session, command, words) {
             return true;
         }
@@ -69,6 +72,8 @@ impl Dht {
     pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
         session.last_command = parsed.command;
         match parsed.command {
+            _ if self.access.is_restricted
+                && self.refuse_without_access(session, parsed.command, parsed.words) => {}
             // Nearly all requests need none of the other checks.
             Some(command)
                 if command.has_one_key

@@ -30,7 +30,13 @@ impl Service for DhtWithSettings {
     const COALESCE_WAKEUPS: bool = Dht::COALESCE_WAKEUPS;
 
     fn start(config: &FullConfig, cx: &mut impl Context<Message = Message>) -> Self {
-        Self(Dht { settings: config.settings.clone(), ..Dht::start(&config.base, cx) })
+        let mut dht = Dht {
+            settings: config.settings.clone(),
+            replication: config.replication.clone(),
+            ..Dht::start(&config.base, cx)
+        };
+        config.replication.iter().for_each(|replication| dht.engine.enable_replication(replication));
+        Self(dht)
     }
 
     fn on_reload(&mut self, config: &FullConfig, cx: &mut impl Context<Message = Message>) {

@@ -2,6 +2,7 @@
 
 use crate::commands::table::COMMANDS;
 use crate::keyspace::store::{Counters, Store};
+use crate::membership::view::View;
 use crate::stats::recent_traffic::RecentTraffic;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -102,6 +103,8 @@ pub struct CoreStats {
     pub bytes_peak: u64,
     /// Error replies, by their first word.
     pub errors: Vec<(String, u64)>,
+    /// The current state of the cluster. Only core 0 of a replicated node reports it.
+    pub view: Option<View>,
 }
 
 /// The scripts and functions of a core. The three counts are the same on all cores.

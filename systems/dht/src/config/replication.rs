@@ -1,0 +1,48 @@
+//! The configuration of a node that is a member of a replicated cluster.
+
+use core::time::Duration;
+use machine::Address;
+use std::net::SocketAddr;
+use wire::cluster_auth::Key;
+
+/// The settings of replication. They need a data directory and [`Durability::Sync`](super::Durability::Sync), and cannot change while the
+/// service runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Replication {
+    /// The key that all nodes of the cluster share.
+    pub key: Key,
+    /// Random bytes from the operating system, which must be different on every start.
+    pub secret: [u8; 32],
+    /// The address on which this node accepts links from other nodes.
+    pub links: SocketAddr,
+    /// The host name or IP address at which other nodes and clients reach this node. With `None`, it is the address of `links`. If that is a
+    /// wildcard, the node uses the local address of its first link.
+    pub host: Option<Box<str>>,
+    /// The link addresses of nodes whose cluster this node joins. If the list is empty, a node without a cluster creates one.
+    pub join: Vec<Address>,
+    /// A follower starts an election after one to two of these timeouts without a message from the leader. All nodes must use the same value.
+    /// The default is 250 ms.
+    pub election_timeout: Duration,
+    /// The bytes of recent log entries that stay in memory. A node that has missed more than this gets a snapshot. The default is 64 MiB.
+    pub tail_bytes: usize,
+    /// Logs an event for the operator, such as a change of the leader.
+    pub inform: Option<fn(&str)>,
+}
+
+impl Replication {
+    /// Returns the default settings for a node that creates a cluster.
+    #[must_use]
+    pub fn new(key: Key, secret: [u8; 32], links: SocketAddr) -> Self {
+        Self {
+            key,
+            secret,
+            links,
+            host: None,
+            join: Vec::new(),
+            election_timeout: Duration::from_millis(250),
+            tail_bytes: 64 * 1024 * 1024,
+            inform: None,
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! This core's side of [replication](crate::replication): its role, its lease, and the directives that it carries out.
+//!
+//! A follower applies each record on all cores in parallel. A read that visits several cores could see a record on one core but not on another.
+//! Such a read therefore runs in [strict order](super::transaction::Order), and core 0 sends no directives while one is running.
+
+use super::Engine;
+use crate::config::replication::Replication;
+use crate::execution::outbox::Shipment;
+use crate::execution::transaction::{SnapshotStart, Transaction};
+use crate::keyspace::apply::apply_on_follower;
+use crate::log::SEQUENCER;
+use crate::membership::view::View;
+use crate::message::{DhtContext, LogState, Message, ToReplica};
+use crate::protocol::errors::StorageError;
+use crate::replication::directive::Directive;
+use core::time::Duration;
+use machine::Instant;
+use std::collections::VecDeque;
+
+/// The clock of commands follows that of earlier leaders, so that it never goes back. It is not moved further ahead of this machine's clock than
+/// this, because one leader with a wrong date would otherwise stop expiry in the whole cluster until that date.
+const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
+
+/// The state of one core of a replicated node.
+#[derive(Debug, Default)]
+pub(crate) struct Replicated {
+    pub(crate) view: View,
+    role: Role,
+    lease: Lease,
+    /// The state that the replica has reported. It applies only while this core leads.
+    log_state: LogState,
+    /// The directives that wait until no transaction uses this core's store.
+    directives: VecDeque<Directive>,
+    /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise hold those back forever.
+    #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
+    parked: Vec<Box<Transaction>>,
+    /// The role or the lease has changed, so clients that wait for one of them should try again.
+    has_changed: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    #[default]
+    Following,
+    Leading {
+        term: u64,
+    },
+    /// The leader is handing over. `round` is cleared once the replica knows that this core has settled.
+    Pausing {
+        term: u64,
+        round: Option<u64>,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Lease {
+    until: Instant,
+    /// A use of the lease after this time requests the next one.
+    renew_at: Instant,
+    renewal: Renewal,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Renewal {
+    #[default]
+    Unneeded,
+    Needed,
+    Requested,
+}
+
+impl Replicated {
+    /// The term in which this core executes writes, or 0 on a follower.
+    pub(super) fn term(&self) -> u64 {
+        match self.role {
+            Role::Following => 0,
+            Role::Leading { term } | Role::Pausing { term, .. } => term,
+        }
+    }
+
+    /// Whether this core may execute any request that has arrived by `now`.
+    #[inline]
+    pub(crate) fn may_lead(&mut self, now: Instant) -> bool {
+        matches!(self.role, Role::Leading { .. }) && self.use_lease(now)
+    }
+
+    /// Whether this core is a follower whose data are recent enough for a READONLY request that has arrived by `now`.
+    pub(crate) fn may_read_stale(&mut self, now: Instant) -> bool {
+        self.role == Role::Following && self.use_lease(now)
+    }
+
+    #[inline]
+    fn use_lease(&mut self, now: Instant) -> bool {
+        if now >= self.lease.renew_at && self.lease.renewal == Renewal::Unneeded {
+            self.lease.renewal = Renewal::Needed;
+        }
+        now < self.lease.until
+    }
+
+    pub(crate) fn on_lease(&mut self, until: Instant, now: Instant) {
+        self.lease = Lease { until, renew_at: now + until.since(now) / 2, renewal: Renewal::Unneeded };
+        self.has_changed = true;
+    }
+
+    fn set_role(&mut self, role: Role) {
+        (self.role, self.lease, self.has_changed) = (role, Lease::default(), true);
+    }
+
+    pub(crate) fn take_has_changed(&mut self) -> bool {
+        core::mem::take(&mut self.has_changed)
+    }
+
+    /// Whether the replica waits for this core's clients to get their replies.
+    pub(crate) fn must_settle(&self) -> bool {
+        matches!(self.role, Role::Pausing { round: Some(_), .. })
+    }
+
+    /// Reports that this core's clients have their replies. The effects of the turn must have been sent.
+    pub(crate) fn settle(&mut self, cx: &mut impl DhtContext) {
+        if let Role::Pausing { round, .. } = &mut self.role
+            && let Some(round) = round.take()
+        {
+            cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::Settled { round }));
+        }
+    }
+}
+
+impl Engine {
+    /// Makes this a core of a replicated node. It must be called before the recovery.
+    pub(crate) fn enable_replication(&mut self, config: &Replication) {
+        self.recovery.tail_bytes = if self.shard.core == SEQUENCER { config.tail_bytes } else { 0 };
+        self.replicated = Some(Box::default());
+        self.apply_role();
+    }
+
+    /// Handles a new view. Returns whether this node has stopped being the leader.
+    pub(crate) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) -> bool {
+        let Some(state) = &self.replicated else { return false };
+        let is_deposed = state.view.is_leader() && !(view.is_leader() && view.term == state.view.term);
+        if is_deposed {
+            // The effects so far belong to the old term.
+            self.send_effects();
+            if self.runs_long_script() {
+                cx.restart("this node has lost the leadership during a long script, so it reloads its data from disk");
+            }
+        }
+        let Some(state) = &mut self.replicated else { return false };
+        (state.view, state.has_changed) = (view, true);
+        if is_deposed {
+            state.set_role(Role::Following);
+            self.apply_role();
+        }
+        is_deposed
+    }
+
+    /// On a replicated node, a write that waits for the log gets no error when the disk is full, because it may still be committed.
+    pub(super) fn on_replicated_log_state(&mut self, log_state: LogState) {
+        self.replicated.iter_mut().for_each(|state| state.log_state = log_state);
+        self.apply_role();
+    }
+
+    /// Allows or prevents changes of the data, according to the role.
+    pub(super) fn apply_role(&mut self) {
+        let role = self.replicated.as_ref().map(|state| state.role);
+        self.journal.is_following = role == Some(Role::Following);
+        self.journal.are_removals_suspended =
+            self.is_client_paused || matches!(role, Some(Role::Following | Role::Pausing { .. }));
+        if let Some(state) = &self.replicated {
+            self.log_state = if self.journal.is_following {
+                LogState::Refusing(StorageError::NotLeader)
+            } else {
+                state.log_state
+            };
+        }
+    }
+
+    /// On core 0, keeps a transaction from beginning strict order while directives are pending. Returns the transaction if it may begin.
+    pub(super) fn park(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
+        match (&mut self.replicated, &self.replica) {
+            (Some(state), Some(replica)) if !replica.directives.is_empty() => state.parked.push(transaction),
+            _ => return Some(transaction),
+        }
+        None
+    }
+
+    /// At the end of a turn, lets the replica work, and sends its directives to all cores.
+    pub(super) fn end_replicated_turn(&mut self, cx: &mut impl DhtContext) {
+        self.replica.iter_mut().for_each(|replica| replica.on_turn_end(self.limits.snapshot_after, cx));
+        if self.strict_transactions == 0 {
+            while let Some(directive) = self.replica.as_mut().and_then(|replica| replica.directives.pop()) {
+                self.shard
+                    .other_cores()
+                    .for_each(|core| self.outbox.ship(core, Shipment::Directive(directive.clone())));
+                self.on_directive(directive, cx);
+            }
+            for transaction in
+                self.replicated.as_mut().map(|state| core::mem::take(&mut state.parked)).unwrap_or_default()
+            {
+                self.begin_strict_order(transaction);
+            }
+        }
+        self.run_directives(cx);
+        if let Some(state) = self.replicated.as_mut().filter(|state| state.lease.renewal == Renewal::Needed) {
+            state.lease.renewal = Renewal::Requested;
+            cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease));
+        }
+    }
+
+    pub(super) fn on_directive(&mut self, directive: Directive, cx: &mut impl DhtContext) {
+        self.replicated
+            .as_mut()
+            .expect("only a replicated node has directives")
+            .directives
+            .push_back(directive);
+        self.run_directives(cx);
+    }
+
+    fn run_directives(&mut self, cx: &mut impl DhtContext) {
+        while let (Some(state), Some(store)) = (&mut self.replicated, &mut self.store)
+            && let Some(directive) = state.directives.pop_front_if(|directive| {
+                // A leader's transactions never let the store rest, but its directives do not use the store.
+                matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || self.locks.is_idle()
+            })
+        {
+            match directive {
+                Directive::Apply { effects, time } => {
+                    if apply_on_follower(&effects, store).is_none() {
+                        cx.fail("the leader has sent changes that this version does not recognize: upgrade this node");
+                    }
+                    self.journal.changes += u64::from(!effects.is_empty());
+                    self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));
+                }
+                Directive::Clear => store.clear(),
+                Directive::BeginSnapshot { number, is_urgent } => {
+                    self.begin_follower_snapshot(SnapshotStart { number, is_urgent }, cx)
+                }
+                Directive::Fresh { until } if state.role == Role::Following => {
+                    state.on_lease(until, cx.now())
+                }
+                Directive::Lead { term, round } if state.view.is_leader() && state.view.term == term => {
+                    state.set_role(Role::Leading { term });
+                    self.apply_role();
+                    cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::Settled { round }));
+                }
+                Directive::Pause { round } if state.role != Role::Following => {
+                    state.set_role(Role::Pausing { term: state.term(), round: Some(round) });
+                    self.apply_role();
+                }
+                // The role has changed since the replica gave this directive.
+                Directive::Fresh { .. } | Directive::Lead { .. } | Directive::Pause { .. } => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The log of a replicated node.
+//!
+//! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group is the time of the leader in eight bytes,
+//! followed by either a [record](super::record) of effects or a new roster. A snapshot has a membership record and the state of the group, in
+//! addition to the data.
+
+use crate::log::record::{GROUP, MEMBERSHIP, ROSTER, Record, RecordReader};
+use crate::membership::roster::{FOUNDER, Roster};
+use crate::protocol::archive;
+use consensus::Replay;
+use machine::{NodeId, WallTime};
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// The replicated state, apart from the data.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Checkpoint {
+    pub(crate) roster: Roster,
+    /// The data include the effects of all entries up to this index. A leader executes commands before their entries are committed, so its
+    /// data, and the data of its snapshots, may be ahead of the last entry that the group has applied.
+    pub(crate) data_index: u64,
+    /// The latest time in any entry, in microseconds.
+    pub(crate) time_us: u64,
+}
+
+/// The identity of this node, and the state from which the following entries continue.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Membership {
+    /// The node's number, which is 0 while it has no cluster.
+    pub(crate) node: u16,
+    pub(crate) disk: u64,
+    pub(crate) checkpoint: Checkpoint,
+}
+
+impl Membership {
+    pub(crate) fn record(&self) -> Vec<u8> {
+        [&[MEMBERSHIP][..], &archive::encode(self)].concat()
+    }
+
+    /// Returns the state of the group before its first record.
+    pub(crate) fn initial_group(&self) -> Replay {
+        if self.node == FOUNDER { Replay::of_founder(NodeId(FOUNDER)) } else { Replay::default() }
+    }
+}
+
+pub(crate) fn group_record(record: &[u8]) -> Vec<u8> {
+    [&[GROUP][..], record].concat()
+}
+
+/// Returns the entry for a record of effects, or for a piece of one.
+pub(crate) fn entry(now: WallTime, record: &[u8]) -> Vec<u8> {
+    [&now.micros().to_le_bytes()[..], record].concat()
+}
+
+pub(crate) fn roster_entry(now: WallTime, roster: &Roster) -> Vec<u8> {
+    entry(now, &[&[ROSTER][..], &archive::encode(roster)].concat())
+}
+
+/// The change that a committed entry makes.
+#[derive(Debug)]
+pub(crate) enum Committed<'a> {
+    Effects(&'a [u8]),
+    Roster,
+    /// The data already include the entry, or it is a piece of a record that is still incomplete.
+    Nothing,
+}
+
+/// Reads committed entries in order, during recovery and afterwards.
+#[derive(Debug, Default)]
+pub(crate) struct EntryReader {
+    pub(crate) membership: Membership,
+    pieces: RecordReader,
+    /// The term of an incomplete record. An entry of a later term shows that the record will never be completed.
+    incomplete_in: Option<u64>,
+}
+
+impl EntryReader {
+    pub(crate) fn new(membership: Membership) -> Self {
+        Self { membership, ..Self::default() }
+    }
+
+    /// Whether some pieces of a record have been read, but not the last one.
+    pub(crate) fn is_inside_record(&self) -> bool {
+        self.incomplete_in.is_some()
+    }
+
+    /// Returns `None` if the entry is invalid.
+    pub(crate) fn read<'a>(&'a mut self, index: u64, term: u64, entry: &'a [u8]) -> Option<Committed<'a>> {
+        let state = &mut self.membership.checkpoint;
+        let (time, record) = entry.split_first_chunk()?;
+        state.time_us = state.time_us.max(u64::from_le_bytes(*time));
+        self.incomplete_in.take_if(|begun| *begun != term);
+        if let [ROSTER, roster @ ..] = record {
+            state.roster = archive::decode(roster)?;
+            return Some(Committed::Roster);
+        }
+        if index <= state.data_index {
+            return Some(Committed::Nothing);
+        }
+        match self.pieces.read(record)? {
+            Record::Effects(effects) => {
+                (state.data_index, self.incomplete_in) = (index, None);
+                Some(Committed::Effects(effects))
+            }
+            Record::Incomplete => {
+                self.incomplete_in = Some(term);
+                Some(Committed::Nothing)
+            }
+            Record::SnapshotStart(_) => None,
+        }
+    }
+}
+
+/// The state of replication that recovery has read.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    pub(crate) entries: EntryReader,
+    pub(crate) group: Replay,
+}

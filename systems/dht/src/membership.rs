@@ -1,0 +1,4 @@
+//! The members of a replicated cluster, as the log stores them and as a node reports them.
+
+pub(crate) mod roster;
+pub(crate) mod view;

@@ -1,0 +1,93 @@
+//! The list of a cluster's members, which is replicated through the log.
+//!
+//! The roster defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft group
+//! until they match it. These types are stored on disk and sent to other nodes, so their layout never changes.
+
+use core::fmt;
+use machine::Address;
+use rkyv::{Archive, Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+
+/// The number of a cluster's first member. Numbers are never reused.
+pub(crate) const FOUNDER: u16 = 1;
+
+/// The address of a node.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct Endpoint {
+    /// A host name or an IP address. It is empty while a node that listens on a wildcard address has had no link.
+    pub host: String,
+    /// The port for clients.
+    pub port: u16,
+    pub link_port: u16,
+}
+
+impl Endpoint {
+    pub(crate) fn client_address(&self) -> Address {
+        self.address(self.port)
+    }
+
+    pub(crate) fn link_address(&self) -> Address {
+        self.address(self.link_port)
+    }
+
+    fn address(&self, port: u16) -> Address {
+        match self.host.parse::<IpAddr>() {
+            Ok(ip) => Address::Ip(SocketAddr::new(ip, port)),
+            Err(_) => Address::Name(self.host.as_str().into(), port),
+        }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.client_address().fmt(f)
+    }
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) node: u16,
+    /// A random number that identifies the member's data directory. A node that has lost its data gets a new one, and so becomes a new member.
+    pub(crate) disk: u64,
+    pub(crate) endpoint: Endpoint,
+    /// The member is being removed. It stays in the roster until it has left the Raft group, because that change may need its vote.
+    pub(crate) is_leaving: bool,
+}
+
+/// The default is the roster of a node that has no cluster.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Roster {
+    /// A random number that identifies the cluster.
+    pub(crate) cluster: u64,
+    /// The cluster that this one has replaced after its majority was lost.
+    pub(crate) predecessor: Option<u64>,
+    /// This is 1 in a new cluster, and grows with every change.
+    pub(crate) version: u64,
+    /// The number of the most recently added member.
+    pub(crate) last_node: u16,
+    pub(crate) members: Vec<Member>,
+}
+
+impl Roster {
+    pub(crate) fn of_new_cluster(
+        cluster: u64,
+        predecessor: Option<u64>,
+        disk: u64,
+        endpoint: Endpoint,
+    ) -> Self {
+        let members = vec![Member { node: FOUNDER, disk, endpoint, is_leaving: false }];
+        Self { cluster, predecessor, version: 1, last_node: FOUNDER, members }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(crate) fn member(&self, node: u16) -> Option<&Member> {
+        self.members.iter().find(|member| member.node == node)
+    }
+
+    pub(crate) fn member_with_disk(&self, disk: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.disk == disk)
+    }
+}

@@ -1,0 +1,372 @@
+//! Replication of a node's log with Raft. All of it runs on core 0, in place of the [sequencer](crate::log::sequencer).
+//!
+//! The leader executes commands first, and then proposes their effects. Its cores hold back the replies until a majority has the effects on
+//! disk. A follower passes committed effects to its cores, which apply them. The replica controls the cores with [`Directive`]s.
+//!
+//! A node's memory can get ahead of its log: a deposed leader has executed writes that may never be committed, and an aborted snapshot
+//! transfer leaves partial data. Effects cannot be undone, so such a node restarts and recovers from its disk.
+//!
+//! `runtime/decisions/replication.md` gives the reasons for this design.
+
+pub(crate) mod administration;
+mod checkpoints;
+pub(crate) mod directive;
+mod handover;
+mod install;
+mod joining;
+mod leadership;
+mod leases;
+mod links;
+mod protocol;
+mod raft_effects;
+mod reconfiguration;
+mod transfer;
+mod views;
+
+use crate::config::Config;
+use crate::config::replication::Replication;
+use crate::log::recovery::Summary;
+use crate::log::replicated::{EntryReader, Stored};
+use crate::log::sequencer::LogInput;
+use crate::log::snapshots::Snapshots;
+use crate::membership::roster::Roster;
+use crate::membership::view::View;
+use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
+use crate::timer::Timer;
+use checkpoints::SnapshotPoint;
+use consensus::{Group, Replay};
+use core::time::Duration;
+use directive::Directives;
+use install::Install;
+use joining::Joining;
+use leadership::Leadership;
+use leases::Leases;
+use links::Links;
+use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
+use protocol::Control;
+use transfer::Transfer;
+
+/// The maximum size of a log entry, and of a part of a snapshot, in bytes. Larger records are split into pieces, so that heartbeats never wait
+/// long behind them.
+const PIECE_MAX: usize = 256 * 1024;
+
+/// This node's part in its cluster.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    config: Replication,
+    cores: u16,
+    warn: Option<fn(&str)>,
+    /// Until the node has a cluster, this is a group without members, which does nothing.
+    group: Group,
+    entries: EntryReader,
+    links: Links,
+    joining: Joining,
+    /// Present from the moment when this node has applied all entries of earlier leaders, until it stops being the leader.
+    leadership: Option<Leadership>,
+    leases: Leases,
+    pub(crate) directives: Directives,
+    snapshots: Snapshots,
+    point: SnapshotPoint,
+    transfers: Vec<Transfer>,
+    install: Option<Install>,
+    log_state: LogState,
+    is_disk_full: bool,
+    /// The view that the cores have.
+    published: View,
+    /// The number of leaders that this node has known since its start, and the term of the last one.
+    elections: u64,
+    last_leader_term: u64,
+    next_tick: Instant,
+    /// An event of this turn may have given the group something to do.
+    has_work: bool,
+    /// After the operator has requested a recovery, the log position that must be durable before the restart.
+    recovery_at: Option<LogPosition>,
+    /// The number of cores that have drained during a shutdown.
+    drained: u16,
+    /// The node is restarting or exiting, and no longer takes part in the cluster.
+    has_ended: bool,
+}
+
+impl Replica {
+    pub(crate) fn start(
+        config: &Config,
+        replication: Replication,
+        stored: Option<Stored>,
+        recovered: &Summary,
+        cx: &mut impl DhtContext,
+    ) -> Self {
+        let Stored { mut entries, group } = stored.unwrap_or_default();
+        if entries.membership.node == 0 {
+            entries.membership.disk =
+                cx.seed().derive("disk", links::process_id(&replication)).stream("id").next_u64();
+        }
+        let mut replica = Self {
+            cores: cx.shard().cores,
+            warn: config.warn,
+            group: start_group(entries.membership.node, group, &replication, cx),
+            entries,
+            links: Links::new(config, &replication),
+            joining: Joining::new(&replication, recovered.has_data),
+            leadership: None,
+            leases: Leases::default(),
+            directives: Directives::default(),
+            snapshots: Snapshots::new(config, recovered),
+            point: SnapshotPoint::None,
+            transfers: Vec::new(),
+            install: None,
+            log_state: LogState::Open,
+            is_disk_full: false,
+            published: View::default(),
+            elections: 0,
+            last_leader_term: 0,
+            next_tick: cx.now(),
+            has_work: true,
+            recovery_at: None,
+            drained: 0,
+            has_ended: false,
+            config: replication,
+        };
+        replica.apply_effects(&[]);
+        replica.dial_members(cx);
+        replica
+    }
+
+    fn me(&self) -> u16 {
+        self.entries.membership.node
+    }
+
+    fn roster(&self) -> &Roster {
+        &self.entries.membership.checkpoint.roster
+    }
+
+    /// Whether the data in memory are a complete state of the cluster.
+    fn has_data(&self) -> bool {
+        self.install.is_none() && self.group.applied() > 0
+    }
+
+    /// Whether the group must get no messages and no timers at the moment.
+    fn is_suspended(&self) -> bool {
+        self.has_ended
+            || self.is_waiting_for_claims()
+            || self.install.as_ref().is_some_and(Install::is_complete)
+    }
+
+    pub(crate) fn accept(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
+        self.links.peers.accept(conn, from, cx);
+    }
+
+    pub(crate) fn owns(&self, conn: ConnId) -> bool {
+        self.links.peers.owns(conn)
+    }
+
+    pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
+        self.has_work = true;
+        while let Some(event) = self.links.peers.read(conn, input, cx) {
+            match event {
+                _ if self.has_ended => {}
+                peers::Event::Up { .. } => self.on_link_up(conn, cx),
+                peers::Event::Message([protocol::RAFT, message @ ..]) => {
+                    self.on_raft_message(conn, message, cx)
+                }
+                peers::Event::Message(message) => match Control::decode(message) {
+                    Some(control) => self.on_control(conn, control, cx),
+                    None => self.close_link(conn, cx),
+                },
+                peers::Event::Refused { peer, why } => {
+                    self.on_refused(&peer, &why, cx);
+                    self.close_link(conn, cx);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn on_control(&mut self, conn: ConnId, control: Control, cx: &mut impl DhtContext) {
+        match control {
+            Control::Status(status) => self.on_status(conn, *status, cx),
+            Control::Snapshot { number, part } => self.on_snapshot_part(conn, number, part, cx),
+            Control::SnapshotReceived { number, bytes } => self.on_snapshot_received(conn, number, bytes, cx),
+            Control::SnapshotDeclined { number } => self.on_snapshot_declined(conn, number, cx),
+        }
+    }
+
+    /// Closes a link, or handles its end.
+    pub(crate) fn close_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        self.has_work = true;
+        if let Some(node) = self.links.close(conn, cx).filter(|_| !self.is_suspended()) {
+            self.group.on_unreachable(cx.now(), NodeId(node));
+        }
+        self.transfers.retain(|transfer| transfer.link != conn);
+        if self.install.as_ref().is_some_and(|install| install.link == conn) {
+            self.abort_install("the link to the leader was lost", cx);
+        }
+        self.publish_view(cx);
+    }
+
+    pub(crate) fn on_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
+        self.has_work = true;
+        match input {
+            LogInput::Batch { number, effects, term, .. } => self.on_batch(from, number, &effects, term, cx),
+            LogInput::SnapshotPoint(number) => self.on_leader_point(number, cx),
+            LogInput::SnapshotChunk { number, effects, is_last } => {
+                self.add_to_transfers(number, &effects);
+                self.snapshots.on_chunk(from, number, &effects, is_last, cx);
+            }
+        }
+    }
+
+    pub(crate) fn on_sequencer_message(
+        &mut self,
+        from: CoreId,
+        message: ToSequencer,
+        cx: &mut impl DhtContext,
+    ) {
+        self.has_work = true;
+        match message {
+            ToSequencer::Drained { .. } => {
+                self.drained += 1;
+                if self.drained == cx.shard().cores {
+                    self.stop(cx);
+                }
+            }
+            other => self.snapshots.on_message(from, other, cx),
+        }
+    }
+
+    pub(crate) fn on_message(&mut self, message: ToReplica) {
+        self.has_work = true;
+        match message {
+            ToReplica::RequestLease => self.leases.is_wanted = true,
+            ToReplica::Settled { round } => self.on_settled(round),
+        }
+    }
+
+    pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+        self.has_work = true;
+        match event {
+            StorageEvent::LogDurable(position) if self.recovery_at.is_some_and(|at| at <= position) => cx
+                .restart(
+                    "the operator has requested a recovery, so the node starts a new cluster with its data",
+                ),
+            StorageEvent::LogDurable(position) => {
+                self.group.on_logged(cx.now(), position);
+                self.set_disk_full(false, cx);
+            }
+            StorageEvent::DiskFull => self.set_disk_full(true, cx),
+            StorageEvent::DiskFailed => {
+                self.fail("the disk has failed, so this node leaves the cluster to the other members", cx)
+            }
+            StorageEvent::SnapshotCommitted(_) | StorageEvent::SnapshotAborted => {}
+        }
+        self.snapshots.on_storage(event, cx);
+        self.on_install_storage(event, cx);
+    }
+
+    fn set_disk_full(&mut self, is_full: bool, cx: &mut impl DhtContext) {
+        if core::mem::replace(&mut self.is_disk_full, is_full) != is_full {
+            self.send_status_to_all(cx);
+        }
+    }
+
+    pub(crate) fn on_credit_timer(&mut self, cx: &mut impl DhtContext) {
+        self.snapshots.grant_credit(cx);
+    }
+
+    pub(crate) fn on_timer(&mut self, cx: &mut impl DhtContext) {
+        self.has_work = true;
+        if self.has_ended || cx.now() < self.next_tick {
+            return;
+        }
+        self.next_tick = cx.now() + peers::TICK;
+        for silent in self.links.peers.tick(cx) {
+            self.close_link(silent, cx);
+        }
+        self.tick_joining(cx);
+        self.tick_transfers(cx);
+        self.reconfigure(cx);
+        self.publish_view(cx);
+    }
+
+    /// Does the work that the events of this turn have caused. `snapshot_after` is the value of `Limits::snapshot_after`.
+    #[inline]
+    pub(crate) fn on_turn_end(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
+        if !core::mem::take(&mut self.has_work) || self.has_ended {
+            return;
+        }
+        let mut wake_at = self.next_tick;
+        if !self.is_suspended() {
+            self.group.on_timer(cx.now());
+            // The first call reports commits, which allow further proposals.
+            self.drive(cx);
+            let has_more = self.propose_records(false, cx);
+            self.continue_handover(cx);
+            self.request_lease(cx.now());
+            self.drive(cx);
+            self.update_log_state(cx);
+            self.continue_snapshots(snapshot_after, cx);
+            self.trim_log();
+            wake_at = if has_more { cx.now() } else { wake_at.min(self.group.next_wake()) };
+        }
+        if self.continue_install(cx) {
+            wake_at = wake_at.min(cx.now() + Duration::from_millis(1));
+        }
+        cx.set_timer_at(Timer::Replica.id(), wake_at);
+    }
+
+    /// Called when all cores have drained. A leader hands over before the process exits.
+    fn stop(&mut self, cx: &mut impl DhtContext) {
+        if self.has_ended || self.begin_handover(None, cx).is_err() {
+            self.end(cx);
+        }
+    }
+
+    /// Leaves the group. If the process is shutting down, it may now exit.
+    fn end(&mut self, cx: &mut impl DhtContext) {
+        self.has_ended = true;
+        self.publish_view(cx);
+        if self.drained == cx.shard().cores {
+            self.links.close_all(cx);
+            cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped));
+        }
+    }
+
+    /// Discards the data in memory, which no longer match the log.
+    fn restart(&mut self, why: &str, cx: &mut impl DhtContext) {
+        if !self.has_ended && self.drained == 0 {
+            cx.restart(&format!("{why}, so the node reloads its data from disk"));
+        }
+        self.end(cx);
+    }
+
+    fn fail(&mut self, why: &str, cx: &mut impl DhtContext) {
+        if !self.has_ended {
+            cx.fail(why);
+        }
+        self.end(cx);
+    }
+
+    fn inform(&self, sentence: &str) {
+        self.config.inform.inspect(|inform| inform(sentence));
+    }
+}
+
+fn start_group(node: u16, replay: Replay, config: &Replication, cx: &impl DhtContext) -> Group {
+    let settings = consensus::Config {
+        heartbeat: config.election_timeout * 4 / 25,
+        election: config.election_timeout,
+        pipeline_max: 16,
+        // The replica bounds these two in bytes.
+        uncommitted_max: usize::MAX / 2,
+        tail: u64::MAX,
+        ..consensus::Config::default()
+    };
+    let mut group = Group::resume(
+        NodeId(node),
+        replay,
+        settings,
+        cx.seed().derive("group", links::process_id(config)),
+        cx.now(),
+    );
+    group.enable_leases();
+    group
+}

@@ -1,0 +1,81 @@
+//! The operator's requests. Each is checked and begun at once, and the operator watches its progress in the status.
+
+use super::Replica;
+use crate::commands::server_command::ClusterChange;
+use crate::message::DhtContext;
+use machine::NodeId;
+
+impl Replica {
+    /// Begins a change. An error is a sentence for the operator.
+    pub(crate) fn administer(
+        &mut self,
+        change: ClusterChange,
+        cx: &mut impl DhtContext,
+    ) -> Result<(), String> {
+        self.has_work = true;
+        match change {
+            ClusterChange::Transfer(Some(node)) if node == self.me() && self.leadership.is_some() => Ok(()),
+            ClusterChange::Transfer(to) => self.begin_handover(to, cx),
+            ClusterChange::Remove(node) => self.remove(node, cx),
+            ClusterChange::Recover => self.recover(cx),
+        }
+    }
+
+    fn remove(&mut self, node: u16, cx: &impl DhtContext) -> Result<(), String> {
+        const BUSY: &str = "this node is not the leader, or another change is in progress: try again";
+        if !self.may_reconfigure() {
+            return Err(BUSY.to_owned());
+        }
+        let mut roster = self.roster().clone();
+        roster
+            .members
+            .iter_mut()
+            .find(|member| member.node == node)
+            .ok_or_else(|| format!("the cluster has no node {node}"))?
+            .is_leaving = true;
+        let mut remaining = roster
+            .members
+            .iter()
+            .filter(|member| !member.is_leaving)
+            .map(|member| NodeId(member.node))
+            .collect::<Vec<_>>();
+        if remaining.is_empty() {
+            return Err(format!("node {node} is the last member"));
+        }
+        // If the only voter leaves, a learner takes its place.
+        let voters = self.group.members().voters;
+        if remaining.iter().any(|node| voters.contains(node)) {
+            remaining.retain(|node| voters.contains(node));
+        }
+        if 2 * remaining.iter().filter(|node| self.can_store(node.0)).count() <= remaining.len() {
+            return Err(format!(
+                "without node {node}, no majority would be reachable: remove or restart the unreachable members first"
+            ));
+        }
+        self.propose_roster(roster, cx).then_some(()).ok_or_else(|| BUSY.to_owned())
+    }
+
+    /// Replaces a cluster that has lost its majority with a new cluster of this node alone. The node restarts once the record is durable, and its
+    /// recovery then applies all entries of the old cluster.
+    fn recover(&mut self, cx: &mut impl DhtContext) -> Result<(), String> {
+        if self.group.leader().is_some() || self.leadership.is_some() {
+            return Err("the cluster has a leader, so it needs no recovery".to_owned());
+        }
+        if self.is_suspended() || !self.has_data() || self.is_disk_full {
+            return Err("this node has no complete copy of the data, or its disk is full".to_owned());
+        }
+        if let Some(other) = self.roster().members.iter().find(|member| {
+            self.links.status_of(member.node).is_some_and(|status| status.applied > self.group.last_index())
+        }) {
+            return Err(format!(
+                "node {} at {} has more recent data: recover there",
+                other.node, other.endpoint
+            ));
+        }
+        self.snapshots.interrupt(cx);
+        let membership = self.new_cluster(Some(self.roster().cluster), cx);
+        self.recovery_at = Some(cx.append_record(&membership.record()));
+        self.end(cx);
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! The point of a snapshot on a replicated node. Besides the data, the snapshot stores the node's membership and the state of the Raft group.
+//!
+//! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in the
+//! sequence of directives.
+
+use super::Replica;
+use crate::log::record;
+use crate::log::replicated;
+use crate::message::DhtContext;
+use crate::replication::directive::Directive;
+
+/// A snapshot does not begin while more bytes than this are uncommitted, because it would have to copy them in one step.
+const UNCOMMITTED_MAX: usize = 64 * 1024 * 1024;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SnapshotPoint {
+    None,
+    /// A follower waits for the end of a record.
+    Wanted {
+        number: u64,
+        is_urgent: bool,
+    },
+    /// The leader waits for the transaction, which it has begun in this term.
+    Travelling {
+        term: u64,
+    },
+    /// The snapshot includes the entries up to this index, which are not all committed yet.
+    Unconfirmed {
+        index: u64,
+    },
+}
+
+impl Replica {
+    /// Begins a snapshot. Returns true if the caller must start the transaction that fixes its point.
+    pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) -> bool {
+        self.has_work = true;
+        self.point = match &self.leadership {
+            Some(leadership) if leadership.is_settled(self.cores) => {
+                SnapshotPoint::Travelling { term: leadership.term }
+            }
+            Some(_) | None => SnapshotPoint::Wanted { number, is_urgent },
+        };
+        matches!(self.point, SnapshotPoint::Travelling { .. })
+    }
+
+    pub(super) fn on_leader_point(&mut self, number: u64, cx: &mut impl DhtContext) {
+        let SnapshotPoint::Travelling { term } = self.point else { return };
+        if self.snapshots.current() != Some(number) {
+            return;
+        }
+        self.point = SnapshotPoint::None;
+        if self
+            .leadership
+            .as_ref()
+            .is_some_and(|leadership| leadership.uncommitted_bytes() <= UNCOMMITTED_MAX)
+        {
+            self.propose_records(true, cx);
+            self.drive(cx);
+        }
+        if self.has_ended
+            || !self
+                .leadership
+                .as_ref()
+                .is_some_and(|leadership| leadership.term == term && leadership.has_proposed_all())
+        {
+            return self.snapshots.interrupt(cx);
+        }
+        self.write_point(number, cx);
+        self.snapshots.set_confirmed(false, cx);
+        self.point = SnapshotPoint::Unconfirmed { index: self.entries.membership.checkpoint.data_index };
+        self.begin_transfers(number, cx);
+    }
+
+    /// Starts the snapshot's file. The group must have no pending effects.
+    fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
+        let position = cx.append_record(record::EMPTY);
+        self.snapshots.on_point(number, Ok(position), cx);
+        cx.write_snapshot(&self.entries.membership.record());
+        cx.write_snapshot(&replicated::group_record(&self.group.keep()));
+    }
+
+    pub(super) fn continue_snapshots(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
+        match self.point {
+            _ if self.has_ended => return,
+            SnapshotPoint::Wanted { number, is_urgent } => self.fix_follower_point(number, is_urgent, cx),
+            // If this node loses the leadership before the entries are committed, it restarts.
+            SnapshotPoint::Unconfirmed { index } if index <= self.group.applied() => {
+                self.point = SnapshotPoint::None;
+                self.snapshots.set_confirmed(true, cx);
+            }
+            SnapshotPoint::None | SnapshotPoint::Travelling { .. } | SnapshotPoint::Unconfirmed { .. } => {}
+        }
+        if self.has_data() && !self.is_disk_full {
+            self.snapshots.begin_if_due(snapshot_after, cx);
+        }
+        self.continue_transfers(cx);
+    }
+
+    fn fix_follower_point(&mut self, number: u64, is_urgent: bool, cx: &mut impl DhtContext) {
+        if self.snapshots.current() != Some(number) {
+            self.point = SnapshotPoint::None;
+        } else if self.leadership.is_some() || !self.has_data() || self.is_disk_full {
+            self.point = SnapshotPoint::None;
+            self.snapshots.interrupt(cx);
+        } else if !self.entries.is_inside_record() {
+            self.point = SnapshotPoint::None;
+            self.write_point(number, cx);
+            self.directives.push(Directive::BeginSnapshot { number, is_urgent });
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The instructions that the replica gives to all cores. Every core carries them out in the same order.
+
+use machine::{Instant, WallTime};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Directive {
+    /// Apply committed effects. The cluster's clock has reached `time`.
+    Apply { effects: Arc<[u8]>, time: WallTime },
+    /// Remove all data, because a snapshot follows.
+    Clear,
+    /// Begin the copy for a snapshot on a follower.
+    BeginSnapshot { number: u64, is_urgent: bool },
+    /// Until this time, the data are recent enough for clients that have sent READONLY.
+    Fresh { until: Instant },
+    /// Execute the commands of clients, and report `Settled` at once.
+    Lead { term: u64, round: u64 },
+    /// Read no more commands, and report `Settled` when the earlier ones have their replies.
+    Pause { round: u64 },
+}
+
+impl Directive {
+    pub(crate) fn bytes(&self) -> usize {
+        if let Self::Apply { effects, .. } = self { effects.len() } else { 0 }
+    }
+}
+
+/// The directives that have not been sent to the cores yet.
+#[derive(Debug, Default)]
+pub(crate) struct Directives {
+    queue: VecDeque<Directive>,
+    bytes: usize,
+    /// The number of the last `Lead` or `Pause`.
+    round: u64,
+}
+
+impl Directives {
+    /// A follower accepts no more data while this many bytes of effects wait for its cores.
+    const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+    pub(super) fn push(&mut self, directive: Directive) {
+        self.bytes += directive.bytes();
+        self.queue.push_back(directive);
+    }
+
+    pub(super) fn next_round(&mut self) -> u64 {
+        self.round += 1;
+        self.round
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= Self::BYTES_MAX
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Directive> {
+        self.queue.pop_front().inspect(|directive| self.bytes -= directive.bytes())
+    }
+}

@@ -1,0 +1,82 @@
+//! A planned change of the leader. The cores first finish their commands, so that no write is left with an unknown outcome, and no core uses the
+//! lease after the successor has been elected.
+
+use super::Replica;
+use crate::message::DhtContext;
+use crate::replication::directive::Directive;
+use core::time::Duration;
+use machine::{Instant, NodeId};
+
+/// A handover is abandoned if the cores have not finished their commands within this time.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Handover {
+    Settling { to: Option<u16>, until: Instant },
+    Transferring,
+}
+
+impl Replica {
+    /// Begins a handover to a member, or by default to the voter with the longest log. An error is a sentence for the operator.
+    pub(super) fn begin_handover(&mut self, to: Option<u16>, cx: &impl DhtContext) -> Result<(), String> {
+        let successor = self.successor(to);
+        let leadership = self.leadership.as_mut().ok_or("this node is not the leader")?;
+        if leadership.handover.is_some() {
+            return Ok(());
+        }
+        successor.ok_or_else(|| match to {
+            Some(node) => format!("node {node} is not a reachable voter with space on its disk"),
+            None => "no other voter is reachable".to_owned(),
+        })?;
+        let round = self.directives.next_round();
+        leadership.begin_round(round);
+        leadership.handover = Some(Handover::Settling { to, until: cx.now() + SETTLE_MAX });
+        self.directives.push(Directive::Pause { round });
+        Ok(())
+    }
+
+    fn successor(&self, wanted: Option<u16>) -> Option<NodeId> {
+        let voters = self.group.members().voters;
+        let is_staying = |node| self.roster().member(node).is_some_and(|member| !member.is_leaving);
+        let candidates = self.group.progress().into_iter().filter(|(node, _)| {
+            wanted.is_none_or(|wanted| wanted == node.0)
+                && voters.contains(node)
+                && is_staying(node.0)
+                && self.can_store(node.0)
+        });
+        candidates.max_by_key(|(_, index)| *index).map(|(node, _)| node)
+    }
+
+    pub(super) fn continue_handover(&mut self, cx: &mut impl DhtContext) {
+        let Some(leadership) = &self.leadership else { return };
+        match leadership.handover {
+            Some(Handover::Settling { to, until }) => {
+                let is_ready = leadership.is_settled(cx.shard().cores) && leadership.uncommitted_bytes() == 0;
+                if let Some(successor) = is_ready.then(|| self.successor(to)).flatten() {
+                    self.set_handover(Some(Handover::Transferring));
+                    self.group.transfer_leadership(cx.now(), Some(successor));
+                } else if is_ready || cx.now() >= until {
+                    self.abandon_handover(cx);
+                }
+            }
+            // The successor may still receive the request and be elected despite the lease, so this node must not serve again in this term.
+            Some(Handover::Transferring) if !self.group.is_transferring() => self.group.step_down(),
+            Some(Handover::Transferring) | None => {}
+        }
+    }
+
+    fn abandon_handover(&mut self, cx: &mut impl DhtContext) {
+        self.inform(
+            "the handover was abandoned, because commands are still running or the successor is unreachable",
+        );
+        if self.drained == cx.shard().cores {
+            return self.end(cx);
+        }
+        self.set_handover(None);
+        self.let_cores_lead();
+    }
+
+    fn set_handover(&mut self, handover: Option<Handover>) {
+        self.leadership.iter_mut().for_each(|leadership| leadership.handover = handover);
+    }
+}

@@ -1,0 +1,340 @@
+//! Decides which cluster this node belongs to, from the statuses that other nodes send.
+//!
+//! A node without a cluster joins one if it has `--join`, or if a cluster dials it because it expects a member at this address. The second case
+//! is a member whose disk was wiped. Otherwise the node creates a cluster, but first waits long enough for such a dial. A node whose data
+//! cannot belong to the cluster around it stops with an error, and leaves its data unchanged.
+
+use super::{Replica, start_group};
+use crate::config::replication::Replication;
+use crate::log::replicated::{Checkpoint, EntryReader, Membership};
+use crate::membership::roster::{FOUNDER, Roster};
+use crate::message::DhtContext;
+use crate::replication::links::{Link, process_id};
+use crate::replication::protocol::{Control, Status};
+use machine::{Address, ConnId};
+use std::collections::BTreeSet;
+
+/// The ticks after start-up for which a node that would be a cluster by itself does not serve. Other nodes redial sooner than that.
+const CLAIM_TICKS: u64 = 7;
+/// The interval, in ticks, at which the status is repeated.
+const STATUS_TICKS: u64 = 10;
+/// The interval, in ticks, at which warnings may be repeated.
+const WARNING_TICKS: u64 = 600;
+/// A node that has not been able to join warns after this many ticks.
+const PATIENCE_TICKS: u64 = 50;
+const WARNINGS_MAX: usize = 16;
+
+const TO_JOIN_AGAIN: &str =
+    "to make this node a new member, move its data directory away and start it with --join";
+
+#[derive(Debug)]
+pub(super) struct Joining {
+    /// The addresses of `--join`, except those that have turned out to be this node's own.
+    seeds: Vec<Address>,
+    /// The newest roster that another node has sent, if this node belongs to that cluster or is joining it.
+    seen: Roster,
+    /// Whether the node has data from before it was replicated.
+    has_data: bool,
+    ticks: u64,
+    /// The warnings that were logged recently.
+    warnings: BTreeSet<String>,
+}
+
+impl Joining {
+    pub(super) fn new(config: &Replication, has_data: bool) -> Self {
+        Self {
+            seeds: config.join.clone(),
+            seen: Roster::default(),
+            has_data,
+            ticks: 0,
+            warnings: BTreeSet::new(),
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn is_waiting_for_claims(&self) -> bool {
+        self.roster().is_empty() || (self.roster().members.len() == 1 && self.joining.ticks < CLAIM_TICKS)
+    }
+
+    fn is_joining(&self) -> bool {
+        self.roster().is_empty() && !(self.joining.seeds.is_empty() && self.joining.seen.is_empty())
+    }
+
+    pub(super) fn tick_joining(&mut self, cx: &mut impl DhtContext) {
+        self.joining.ticks += 1;
+        let ticks = self.joining.ticks;
+        if ticks.is_multiple_of(WARNING_TICKS) {
+            self.joining.warnings.clear();
+        }
+        if ticks.is_multiple_of(STATUS_TICKS) {
+            self.send_status_to_all(cx);
+        }
+        if ticks < CLAIM_TICKS && self.is_waiting_for_claims() {
+            return;
+        }
+        if self.is_joining() && self.joining.has_data {
+            self.refuse_own_data(cx);
+        } else if self.is_joining() && ticks >= PATIENCE_TICKS {
+            let why = if self.joining.seen.is_empty() {
+                "no node at --join has a cluster, or none is reachable"
+            } else {
+                "no leader has admitted it"
+            };
+            self.warn_once(format!("this node is still waiting to join, because {why}"));
+        } else if self.roster().is_empty() && !self.is_joining() {
+            let membership = self.new_cluster(None, cx);
+            self.enter(membership, cx);
+            self.inform("created a cluster with this node as its only member");
+        }
+        // The only voter need not wait for an election timeout.
+        if !self.is_suspended()
+            && self.group.leader().is_none()
+            && self.group.members().voters == [machine::NodeId(self.me())]
+        {
+            self.group.campaign(cx.now());
+        }
+    }
+
+    pub(super) fn new_cluster(&self, predecessor: Option<u64>, cx: &impl DhtContext) -> Membership {
+        let cluster = cx.seed().derive("cluster", process_id(&self.config)).stream("id").next_u64();
+        let disk = self.entries.membership.disk;
+        let roster = Roster::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
+        Membership {
+            node: FOUNDER,
+            disk,
+            checkpoint: Checkpoint { roster, data_index: 0, ..self.entries.membership.checkpoint },
+        }
+    }
+
+    /// Becomes a member. The record precedes all records of the group, so the node never votes without having stored its identity.
+    fn enter(&mut self, membership: Membership, cx: &mut impl DhtContext) {
+        cx.append_record(&membership.record());
+        self.group = start_group(membership.node, membership.initial_group(), &self.config, cx);
+        self.entries = EntryReader::new(membership);
+        self.on_roster_changed(cx);
+    }
+
+    pub(super) fn on_roster_changed(&mut self, cx: &mut impl DhtContext) {
+        if self.roster().member(self.me()).is_none() {
+            return self.leave_as_removed(cx);
+        }
+        self.identify_links();
+        self.dial_members(cx);
+        self.send_status_to_all(cx);
+        self.publish_view(cx);
+    }
+
+    /// Returns the newest roster of this node's cluster, which may not be in its log yet.
+    fn newest_roster(&self) -> &Roster {
+        let seen = &self.joining.seen;
+        let is_newer = self.roster().is_empty()
+            || (seen.cluster == self.roster().cluster && seen.version > self.roster().version);
+        if is_newer { seen } else { self.roster() }
+    }
+
+    /// Returns the link addresses of the members. This node's own recorded address is included if it has changed, in order to find out whether
+    /// the data directory is a copy of one that is still in use there.
+    fn member_addresses(&self) -> impl Iterator<Item = Address> {
+        let endpoints = self.newest_roster().members.iter().map(|member| &member.endpoint);
+        endpoints
+            .filter(|endpoint| !endpoint.host.is_empty() && **endpoint != self.links.endpoint)
+            .map(|endpoint| endpoint.link_address())
+    }
+
+    pub(super) fn dial_members(&mut self, cx: &mut impl DhtContext) {
+        let addresses: Vec<_> = self.member_addresses().chain(self.joining.seeds.iter().cloned()).collect();
+        self.links.peers.set_addresses(&addresses, cx);
+    }
+
+    /// Finds the member at the other end of each link.
+    fn identify_links(&mut self) {
+        let Membership { node: me, checkpoint: Checkpoint { roster, .. }, .. } = &self.entries.membership;
+        for (conn, link) in &mut self.links.up {
+            let status = link
+                .status
+                .as_ref()
+                .filter(|status| !roster.is_empty() && status.roster.cluster == roster.cluster);
+            link.node = status
+                .and_then(|status| status.roster.member_with_disk(status.disk))
+                .map(|member| member.node)
+                .filter(|node| node != me);
+            let is_dialled = self.links.peers.address(*conn).is_some_and(|(_, is_dialled)| is_dialled);
+            link.is_preferred = link.node.is_some_and(|node| is_dialled == (*me < node));
+        }
+    }
+
+    pub(super) fn on_link_up(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        self.links.up.insert(conn, Link::default());
+        if self.links.endpoint.host.is_empty()
+            && let Some(local) = cx.local_address(conn).filter(|_| self.dialled_address(conn).is_none())
+        {
+            self.links.endpoint.host = local.ip().to_canonical().to_string();
+            return self.send_status_to_all(cx);
+        }
+        self.send_status(conn, cx);
+    }
+
+    fn dialled_address(&self, conn: ConnId) -> Option<&Address> {
+        self.links.peers.address(conn).and_then(|(address, is_dialled)| is_dialled.then_some(address))
+    }
+
+    fn send_status(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        let dialled = self.dialled_address(conn);
+        let seen_from = match self.links.peers.address(conn) {
+            Some((Address::Ip(from), false)) => Some(from.ip().to_canonical().to_string()),
+            _ => None,
+        };
+        let is_other_member = |address: &Address| {
+            self.roster().members.iter().any(|member| {
+                member.node != self.me() && !member.is_leaving && member.endpoint.link_address() == *address
+            })
+        };
+        let status = Status {
+            process: process_id(&self.config),
+            disk: self.entries.membership.disk,
+            endpoint: self.links.endpoint.clone(),
+            roster: self.roster().clone(),
+            is_joining: self.is_joining() && !self.joining.has_data,
+            expects_member: dialled.is_some_and(is_other_member),
+            seen_from,
+            is_disk_full: self.is_disk_full,
+            applied: self.group.applied(),
+        };
+        self.links.send(conn, &Control::Status(Box::new(status)), cx);
+    }
+
+    pub(super) fn send_status_to_all(&mut self, cx: &mut impl DhtContext) {
+        self.links
+            .up
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|conn| self.send_status(conn, cx));
+    }
+
+    pub(super) fn on_status(&mut self, conn: ConnId, status: Status, cx: &mut impl DhtContext) {
+        let dialled = self.dialled_address(conn).cloned();
+        if status.process == process_id(&self.config) {
+            self.joining.seeds.retain(|seed| Some(seed) != dialled.as_ref());
+            return self.dial_members(cx);
+        }
+        if let Some(host) = status.seen_from.as_ref().filter(|_| self.links.endpoint.host.is_empty()) {
+            self.links.endpoint.host = host.clone();
+            self.send_status_to_all(cx);
+        }
+        // Links to the previous run of a node may still look alive after its machine has lost power.
+        let is_outdated = |link: &Link| {
+            link.status.as_ref().is_some_and(|old| old.disk == status.disk && old.process != status.process)
+        };
+        let outdated: Vec<_> =
+            self.links.up.iter().filter(|(_, link)| is_outdated(link)).map(|(conn, _)| *conn).collect();
+        outdated.into_iter().for_each(|conn| self.close_link(conn, cx));
+        let is_seed = dialled.is_some_and(|address| self.joining.seeds.contains(&address));
+        self.links.up.get_mut(&conn).into_iter().for_each(|link| link.status = Some(status.clone()));
+        if status.roster.is_empty() {
+        } else if self.roster().is_empty() {
+            self.on_status_without_cluster(status, is_seed, cx);
+        } else if status.roster.cluster == self.roster().cluster {
+            self.on_member_status(status, cx);
+        } else {
+            self.on_foreign_status(&status, is_seed, cx);
+        }
+        self.identify_links();
+        self.reconfigure(cx);
+        self.publish_view(cx);
+    }
+
+    fn on_status_without_cluster(&mut self, status: Status, is_seed: bool, cx: &mut impl DhtContext) {
+        let seen = &self.joining.seen;
+        // A node that has --join ignores other clusters that dial it.
+        let is_wanted = match seen.is_empty() {
+            true => is_seed || (status.expects_member && self.joining.seeds.is_empty()),
+            false => status.roster.cluster == seen.cluster && status.roster.version > seen.version,
+        };
+        let disk = self.entries.membership.disk;
+        if let Some(member) = status.roster.member_with_disk(disk) {
+            self.inform(&format!("joined the cluster as node {}", member.node));
+            self.enter(
+                Membership {
+                    node: member.node,
+                    disk,
+                    checkpoint: Checkpoint { roster: status.roster, ..Checkpoint::default() },
+                },
+                cx,
+            );
+        } else if is_wanted && self.joining.has_data {
+            self.refuse_own_data(cx);
+        } else if is_wanted {
+            self.joining.seen = status.roster;
+            self.dial_members(cx);
+            self.send_status_to_all(cx);
+        }
+    }
+
+    fn refuse_own_data(&mut self, cx: &mut impl DhtContext) {
+        self.fail(&format!("the data directory holds unrelated data, which joining a cluster would destroy; {TO_JOIN_AGAIN}"), cx);
+    }
+
+    fn on_member_status(&mut self, status: Status, cx: &mut impl DhtContext) {
+        if status.disk == self.entries.membership.disk {
+            if self.roster().member(self.me()).is_some_and(|me| me.endpoint != self.links.endpoint) {
+                self.fail(
+                    &format!(
+                        "the data directory is a copy of that of the node at {}; {TO_JOIN_AGAIN}",
+                        status.endpoint
+                    ),
+                    cx,
+                );
+            }
+        } else if status.roster.version > self.newest_roster().version {
+            if status.roster.member(self.me()).is_none() {
+                return self.leave_as_removed(cx);
+            }
+            self.joining.seen = status.roster;
+            self.dial_members(cx);
+        }
+    }
+
+    fn leave_as_removed(&mut self, cx: &mut impl DhtContext) {
+        self.fail(&format!("this node has been removed from its cluster; {TO_JOIN_AGAIN}"), cx);
+    }
+
+    /// Handles a node of another cluster. This node stops if it is the one that is out of place, and otherwise only warns.
+    fn on_foreign_status(&mut self, status: &Status, is_seed: bool, cx: &mut impl DhtContext) {
+        let (ours, at) = (self.roster(), &status.endpoint);
+        if status.roster.predecessor == Some(ours.cluster) {
+            return self.fail(&format!("this node's cluster was replaced by `dht cluster recover` on the node at {at}; {TO_JOIN_AGAIN}"), cx);
+        }
+        if ours.predecessor == Some(status.roster.cluster) {
+            return;
+        }
+        // The --join of a recovered node still names a member of the cluster that it has replaced.
+        let is_expected = status.expects_member || (is_seed && ours.predecessor.is_none());
+        // A member that has lost its disk may have created a cluster of one. The rest of its old cluster must not stop because of that.
+        let is_lost_member =
+            status.roster.members.len() == 1 && ours.members.iter().any(|member| member.endpoint == *at);
+        if is_expected && (ours.members.len() == 1 || (self.group.leader().is_none() && !is_lost_member)) {
+            self.fail(&format!("the data directory belongs to another cluster than that of the node at {at}; {TO_JOIN_AGAIN}"), cx);
+        } else {
+            self.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));
+        }
+    }
+
+    pub(super) fn on_refused(&mut self, peer: &Address, why: &str, cx: &mut impl DhtContext) {
+        if self.roster().is_empty() && self.joining.seeds.contains(peer) {
+            return self.fail(&format!("cannot join the cluster through its link address {peer}: {why}"), cx);
+        }
+        // The source port of an accepted link differs each time.
+        let host = if let Address::Ip(at) = peer { at.ip().to_string() } else { peer.to_string() };
+        self.warn_once(format!("a link with {host} was refused: {why}"));
+    }
+
+    pub(super) fn warn_once(&mut self, sentence: String) {
+        if self.joining.warnings.len() < WARNINGS_MAX && !self.joining.warnings.contains(&sentence) {
+            self.warn.inspect(|warn| warn(&sentence));
+            self.joining.warnings.insert(sentence);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Leases, which let the cores answer reads without a message to another node.
+//!
+//! Both kinds come from a read index that is requested when a core needs it. On the leader, the lease is the time in which no other leader can
+//! be elected. On a follower, a read index shows that the data include every write that was acknowledged before the request.
+
+use super::Replica;
+use crate::message::{DhtContext, FromSequencer, Message};
+use crate::replication::directive::Directive;
+use core::time::Duration;
+use machine::Instant;
+
+/// A read on a follower sees every write that was acknowledged this long before the read arrived.
+const STALENESS_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    /// A core is waiting for a lease.
+    pub(super) is_wanted: bool,
+    /// The time of the read index request that is in progress, and this node's term as the leader at that time.
+    requested: Option<(Instant, Option<u64>)>,
+    /// The end of the last lease that was granted.
+    pub(super) granted_until: Instant,
+}
+
+impl Replica {
+    pub(super) fn request_lease(&mut self, now: Instant) {
+        if self.leases.is_wanted && self.leases.requested.is_none() && self.has_data() && self.may_grant() {
+            self.leases.requested = Some((now, self.leading_term()));
+            self.group.read_index(now);
+        }
+    }
+
+    fn leading_term(&self) -> Option<u64> {
+        self.leadership.as_ref().map(|leadership| leadership.term)
+    }
+
+    /// A new leader serves only when all its cores have applied the entries of its predecessors.
+    fn may_grant(&self) -> bool {
+        self.leadership
+            .as_ref()
+            .is_none_or(|leadership| leadership.handover.is_none() && leadership.is_settled(self.cores))
+    }
+
+    pub(super) fn grant_lease(&mut self, cx: &mut impl DhtContext) {
+        let Some((at, term)) = self.leases.requested.take() else { return };
+        if term != self.leading_term() || !self.has_data() || !self.may_grant() {
+            return self.request_lease(cx.now());
+        }
+        self.leases.is_wanted = false;
+        let until = at + if term.is_some() { self.group.lease() } else { STALENESS_MAX };
+        self.leases.granted_until = self.leases.granted_until.max(until);
+        match term {
+            Some(_) => {
+                cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Lease { until: until.nanos() }))
+            }
+            None => self.directives.push(Directive::Fresh { until }),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The links to other nodes, and the last status that each link has delivered.
+
+use crate::config::Config;
+use crate::config::replication::Replication;
+use crate::membership::roster::Endpoint;
+use crate::message::DhtContext;
+use crate::protocol::archive;
+use crate::replication::protocol::{CONTROL, Control, RAFT, Status, VERSIONS};
+use machine::ConnId;
+use peers::Peers;
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+pub(super) struct Links {
+    pub(super) peers: Peers,
+    /// This node's address.
+    pub(super) endpoint: Endpoint,
+    /// The links that are up.
+    pub(super) up: BTreeMap<ConnId, Link>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    pub(super) status: Option<Status>,
+    /// The number of the other node, if it is a member of this node's cluster.
+    pub(super) node: Option<u16>,
+    /// Two members dial each other. Both send over the link that the lower-numbered member has dialled, so that TCP can combine its
+    /// acknowledgements with the responses.
+    pub(super) is_preferred: bool,
+}
+
+/// Returns a number that identifies this run of the process. It is public, so it is a hash and not a part of the secret.
+pub(super) fn process_id(config: &Replication) -> u64 {
+    twox_hash::XxHash3_64::oneshot(&config.secret)
+}
+
+impl Links {
+    pub(super) fn new(config: &Config, replication: &Replication) -> Self {
+        let ip = replication.links.ip();
+        let host = match &replication.host {
+            Some(host) => host.to_string(),
+            None if ip.is_unspecified() => String::new(),
+            None => ip.to_string(),
+        };
+        Self {
+            peers: Peers::new("dht", VERSIONS, replication.key.clone(), &replication.secret),
+            endpoint: Endpoint {
+                host,
+                port: config.resp.map_or(0, |at| at.port()),
+                link_port: replication.links.port(),
+            },
+            up: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the link over which messages are sent to a member.
+    pub(super) fn to(&self, node: u16) -> Option<ConnId> {
+        let links = self.up.iter().filter(|(_, link)| link.node == Some(node));
+        links.max_by_key(|(_, link)| link.is_preferred).map(|(conn, _)| *conn)
+    }
+
+    /// Returns the number of the member at the other end of a link.
+    pub(super) fn node_of(&self, conn: ConnId) -> Option<u16> {
+        self.up.get(&conn)?.node
+    }
+
+    /// Returns the status of a member, if it is reachable.
+    pub(super) fn status_of(&self, node: u16) -> Option<&Status> {
+        self.up.get(&self.to(node)?)?.status.as_ref()
+    }
+
+    pub(super) fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.up.values().filter_map(|link| link.status.as_ref())
+    }
+
+    pub(super) fn send_raft(&mut self, node: u16, message: &consensus::Message, cx: &mut impl DhtContext) {
+        if let Some(conn) = self.to(node) {
+            self.peers.send(conn, &[&[RAFT], &archive::encode(message)], cx);
+        }
+    }
+
+    pub(super) fn send(&mut self, conn: ConnId, control: &Control, cx: &mut impl DhtContext) {
+        self.peers.send(conn, &[&[CONTROL], &archive::encode(control)], cx);
+    }
+
+    /// Closes a link. If it was the last link to a member, returns that member's number.
+    pub(super) fn close(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> Option<u16> {
+        self.peers.close(conn, cx);
+        self.up.remove(&conn)?.node.filter(|node| self.to(*node).is_none())
+    }
+
+    /// Closes all links after their pending output has been sent.
+    pub(super) fn close_all(&mut self, cx: &mut impl DhtContext) {
+        core::mem::take(&mut self.up).into_keys().for_each(|conn| cx.close(conn));
+    }
+}

@@ -1,0 +1,77 @@
+//! The messages between nodes. Each is one byte for its kind, followed by an rkyv archive.
+//!
+//! The layout of an archive is fixed within a protocol version. A release that changes one adds a version to [`VERSIONS`], and keeps using the
+//! old layout on links that have agreed on the old version.
+
+use crate::log::replicated::Checkpoint;
+use crate::membership::roster::{Endpoint, Roster};
+use crate::protocol::archive;
+use consensus::SnapshotPosition;
+use core::ops::RangeInclusive;
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// The protocol versions that this release speaks.
+pub(super) const VERSIONS: RangeInclusive<u16> = 1..=1;
+
+/// The kind of a `consensus::Message`.
+pub(super) const RAFT: u8 = 1;
+/// The kind of a [`Control`].
+pub(super) const CONTROL: u8 = 2;
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum Control {
+    Status(Box<Status>),
+    /// A part of the sender's snapshot with this number.
+    Snapshot {
+        number: u64,
+        part: SnapshotPart,
+    },
+    /// The sender has accepted this many bytes of records of the snapshot.
+    SnapshotReceived {
+        number: u64,
+        bytes: u64,
+    },
+    /// The sender does not want the rest of the snapshot.
+    SnapshotDeclined {
+        number: u64,
+    },
+}
+
+impl Control {
+    pub(super) fn decode(message: &[u8]) -> Option<Self> {
+        archive::decode(message.strip_prefix(&[CONTROL])?)
+    }
+}
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum SnapshotPart {
+    Begin {
+        term: u64,
+        position: SnapshotPosition,
+        checkpoint: Checkpoint,
+    },
+    /// A [record](crate::log::record) of effects, or a piece of one.
+    Record(Vec<u8>),
+    /// The snapshot is complete, and all writes that it includes are committed.
+    End,
+    Abort,
+}
+
+/// The description of a node. It is the first message on a link, and is repeated when it changes and once a second.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub(super) struct Status {
+    /// A random number that is different after every start.
+    pub(super) process: u64,
+    pub(super) disk: u64,
+    pub(super) endpoint: Endpoint,
+    /// The sender's committed roster, which is empty if it has no cluster.
+    pub(super) roster: Roster,
+    /// The sender has no cluster and no data, and wants to become a member.
+    pub(super) is_joining: bool,
+    /// The sender has dialled this link because its roster has a member at the receiver's address.
+    pub(super) expects_member: bool,
+    /// If the sender has accepted this link, the IP address from which it came.
+    pub(super) seen_from: Option<String>,
+    pub(super) is_disk_full: bool,
+    pub(super) applied: u64,
+}

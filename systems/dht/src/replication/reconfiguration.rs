@@ -1,0 +1,141 @@
+//! The leader's changes to the roster and to the voters of the Raft group.
+//!
+//! The leader compares the roster with the nodes that it can reach, and the group with the roster. It then makes the one change that is due
+//! next. No state is kept between steps, so a new leader continues where its predecessor stopped.
+
+use super::Replica;
+use crate::log::replicated;
+use crate::membership::roster::{Member, Roster};
+use crate::message::DhtContext;
+use consensus::{Change, Members};
+use machine::NodeId;
+
+/// The maximum number of members. The leader sends every write to each of them.
+const MEMBERS_MAX: usize = 9;
+
+impl Replica {
+    /// Whether this node is the leader, and no earlier change of the roster or of the leader is in progress.
+    pub(super) fn may_reconfigure(&self) -> bool {
+        let leadership = self.leadership.as_ref().filter(|_| !self.has_ended);
+        leadership.is_some_and(|leadership| {
+            leadership.handover.is_none() && leadership.roster_index <= self.group.applied()
+        })
+    }
+
+    pub(super) fn reconfigure(&mut self, cx: &mut impl DhtContext) {
+        if !self.may_reconfigure() {
+            return;
+        }
+        let members = self.group.members();
+        let roster = self.next_roster(&members);
+        if roster != *self.roster() {
+            self.propose_roster(roster, cx);
+        } else if roster.member(self.me()).is_some_and(|me| me.is_leaving)
+            && self.begin_handover(None, cx).is_ok()
+        {
+        } else if let Some(change) = self.next_change(&members) {
+            // The group refuses a change while an earlier one is pending. The next tick then tries again.
+            let _ = self.group.change_membership(cx.now(), change);
+        }
+    }
+
+    pub(super) fn propose_roster(&mut self, mut roster: Roster, cx: &impl DhtContext) -> bool {
+        roster.version += 1;
+        let is_proposed =
+            self.group.propose(cx.now(), replicated::roster_entry(cx.wall_time(), &roster)).is_ok();
+        self.leadership.iter_mut().for_each(|leadership| leadership.roster_index = self.group.last_index());
+        is_proposed
+    }
+
+    /// Returns the roster with current addresses, with a node that wants to join, and without the members that have left the group.
+    fn next_roster(&mut self, group: &Members) -> Roster {
+        let mut roster = self.roster().clone();
+        roster.members.retain(|member| !member.is_leaving || is_in(group, member.node));
+        for member in &mut roster.members {
+            let endpoint = if member.node == self.me() {
+                Some(&self.links.endpoint)
+            } else {
+                self.links.status_of(member.node).map(|status| &status.endpoint)
+            };
+            if let Some(endpoint) = endpoint.filter(|endpoint| !endpoint.host.is_empty()) {
+                member.endpoint = endpoint.clone();
+            }
+        }
+        let newcomers =
+            self.links.statuses().filter(|status| status.is_joining && !status.endpoint.host.is_empty());
+        let newcomers: Vec<_> = newcomers.map(|status| (status.disk, status.endpoint.clone())).collect();
+        for (disk, endpoint) in newcomers {
+            if roster.member_with_disk(disk).is_some() {
+                continue;
+            }
+            let is_full = roster.members.iter().filter(|member| !member.is_leaving).count() >= MEMBERS_MAX;
+            // A new disk at the address of a member replaces that member.
+            match roster.members.iter_mut().find(|member| member.endpoint == endpoint && !member.is_leaving) {
+                Some(old) if old.node == self.me() || self.links.to(old.node).is_some() => {
+                    self.warn_once(format!("a new node cannot join with the address {endpoint}, because node {} is still reachable there", old.node));
+                    continue;
+                }
+                Some(old) => old.is_leaving = true,
+                None if is_full => {
+                    self.warn_once(format!("the node at {endpoint} cannot join, because a cluster has at most {MEMBERS_MAX} members"));
+                    continue;
+                }
+                None => {}
+            }
+            let Some(node) = roster.last_node.checked_add(1).filter(|node| *node < u16::MAX) else { break };
+            roster.last_node = node;
+            roster.members.push(Member { node, disk, endpoint, is_leaving: false });
+        }
+        roster
+    }
+
+    /// Returns the next change that makes the group match the roster. The number of voters is kept odd, because one more voter would add a node
+    /// that can fail without allowing one more failure.
+    fn next_change(&mut self, group: &Members) -> Option<Change> {
+        let me = NodeId(self.me());
+        let (leaving, staying): (Vec<&Member>, Vec<&Member>) =
+            self.roster().members.iter().partition(|member| member.is_leaving);
+        if let Some(member) = leaving.iter().find(|member| member.node != me.0) {
+            return Some(Change::Leaves(NodeId(member.node)));
+        }
+        if let Some(member) = staying.iter().find(|member| !is_in(group, member.node)) {
+            return Some(Change::Learner(NodeId(member.node)));
+        }
+        // A leader that is leaving needs one more voter as its successor.
+        let wanted = (staying.len().saturating_sub(1) | 1) + leaving.len();
+        let voters = group.voters.len();
+        if voters > wanted {
+            return group
+                .voters
+                .iter()
+                .filter(|node| **node != me)
+                .min_by_key(|node| self.can_store(node.0))
+                .copied()
+                .map(Change::Learner);
+        }
+        let needed = if voters % 2 == 1 && leaving.is_empty() { 2 } else { 1 };
+        let ready = self.caught_up_learners(group);
+        (voters < wanted && ready.len() >= needed).then(|| Change::Voter(ready[0]))
+    }
+
+    /// A learner has caught up when it has the entries that were committed at the previous step. Under constant load it might never reach the
+    /// current commit index.
+    fn caught_up_learners(&mut self, group: &Members) -> Vec<NodeId> {
+        let committed = self.group.committed();
+        let Some(earlier) = self
+            .leadership
+            .as_mut()
+            .map(|leadership| core::mem::replace(&mut leadership.earlier_commit, committed))
+        else {
+            return Vec::new();
+        };
+        let is_ready = |(node, index): &(NodeId, u64)| {
+            group.learners.contains(node) && earlier > 0 && *index >= earlier && self.can_store(node.0)
+        };
+        self.group.progress().into_iter().filter(is_ready).map(|(node, _)| node).collect()
+    }
+}
+
+fn is_in(group: &Members, node: u16) -> bool {
+    group.voters.contains(&NodeId(node)) || group.learners.contains(&NodeId(node))
+}

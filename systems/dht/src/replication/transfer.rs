@@ -1,0 +1,203 @@
+//! Streams the leader's snapshot to followers that are too far behind for the log.
+//!
+//! The leader takes an ordinary snapshot, and sends each chunk to those followers as it writes the chunk to its own disk. The slowest of them
+//! limits the speed of the copy, so the memory of a transfer does not depend on the size of the data.
+
+use super::{PIECE_MAX, Replica};
+use crate::log::record::RecordWriter;
+use crate::message::DhtContext;
+use crate::replication::protocol::{Control, SnapshotPart};
+use core::time::Duration;
+use machine::{ConnId, Instant, NodeId};
+use std::collections::VecDeque;
+
+/// The most bytes that are sent but not acknowledged. Heartbeats wait behind them.
+const WINDOW: u64 = 2 * 1024 * 1024;
+/// Writes can force keys to be copied faster than a follower accepts them. Its transfer is abandoned when this many bytes are waiting.
+const QUEUED_MAX: u64 = 256 * 1024 * 1024;
+/// A transfer is abandoned if the follower acknowledges nothing for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// After the end of a transfer, the follower has this long to make the snapshot durable before it is offered another one.
+const COMPLETION_MAX: Duration = Duration::from_secs(10);
+/// The delay before a follower that has declined a snapshot is offered another one.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Transfer {
+    node: u16,
+    pub(super) link: ConnId,
+    /// The number of the snapshot.
+    number: u64,
+    /// The follower continues with the entries after this index.
+    pub(super) index: u64,
+    stage: Stage,
+    queue: VecDeque<Vec<u8>>,
+    /// The bytes of records that were queued, sent and acknowledged so far.
+    queued: u64,
+    sent: u64,
+    received: u64,
+    deadline: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Copying,
+    /// The leader's snapshot is complete, and the rest of it is in the queue.
+    Copied,
+    /// Nothing more is sent. The transfer only prevents another one until its deadline.
+    Ended,
+}
+
+impl Replica {
+    /// Returns the reachable followers that need a snapshot and have no transfer.
+    fn waiting_for_snapshot(&self) -> Vec<u16> {
+        let nodes = self.group.needing_snapshots().into_iter().map(|node| node.0);
+        nodes
+            .filter(|node| {
+                self.can_store(*node) && self.transfers.iter().all(|transfer| transfer.node != *node)
+            })
+            .collect()
+    }
+
+    pub(super) fn tick_transfers(&mut self, cx: &mut impl DhtContext) {
+        let progress = self.group.progress();
+        let has_restored = |transfer: &Transfer| {
+            progress.iter().any(|(node, index)| *node == NodeId(transfer.node) && *index >= transfer.index)
+        };
+        for transfer in &mut self.transfers {
+            if transfer.sent == transfer.received && transfer.stage == Stage::Copying {
+                transfer.deadline = cx.now() + SILENCE_MAX;
+            }
+        }
+        let now = cx.now();
+        let is_over = |transfer: &mut Transfer| {
+            now >= transfer.deadline || (transfer.stage == Stage::Ended && has_restored(transfer))
+        };
+        for transfer in
+            self.transfers.extract_if(.., is_over).filter(|transfer| transfer.stage != Stage::Ended)
+        {
+            self.links.send(
+                transfer.link,
+                &Control::Snapshot { number: transfer.number, part: SnapshotPart::Abort },
+                cx,
+            );
+        }
+        if self.leadership.is_some() && !self.waiting_for_snapshot().is_empty() {
+            self.snapshots.begin_if_idle(cx);
+        }
+    }
+
+    /// Offers the snapshot that has just begun to the followers that need one.
+    pub(super) fn begin_transfers(&mut self, number: u64, cx: &mut impl DhtContext) {
+        for node in self.waiting_for_snapshot() {
+            let Some(link) = self.links.to(node) else { continue };
+            let position = self.group.snapshot_position();
+            self.transfers.push(Transfer {
+                node,
+                link,
+                number,
+                index: position.index(),
+                stage: Stage::Copying,
+                queue: VecDeque::new(),
+                queued: 0,
+                sent: 0,
+                received: 0,
+                deadline: cx.now() + SILENCE_MAX,
+            });
+            let part = SnapshotPart::Begin {
+                term: self.group.term(),
+                position,
+                checkpoint: self.entries.membership.checkpoint.clone(),
+            };
+            self.links.send(link, &Control::Snapshot { number, part }, cx);
+            self.inform(&format!("sending a snapshot to node {node}"));
+        }
+    }
+
+    pub(super) fn add_to_transfers(&mut self, number: u64, effects: &[u8]) {
+        let is_receiving = |transfer: &&mut Transfer| {
+            transfer.number == number && transfer.stage == Stage::Copying && !effects.is_empty()
+        };
+        for transfer in self.transfers.iter_mut().filter(is_receiving) {
+            let mut record = RecordWriter::default();
+            record.add(effects);
+            record.finish_in_pieces(PIECE_MAX, |piece| {
+                transfer.queued += piece.len() as u64;
+                transfer.queue.push_back(piece.to_vec());
+            });
+        }
+    }
+
+    /// Sends as much as each follower accepts, and slows the copy down to match.
+    pub(super) fn continue_transfers(&mut self, cx: &mut impl DhtContext) {
+        let mut is_throttled = false;
+        for transfer in self.transfers.iter_mut().filter(|transfer| transfer.stage != Stage::Ended) {
+            let mut send = |part, cx: &mut _| {
+                self.links.send(transfer.link, &Control::Snapshot { number: transfer.number, part }, cx)
+            };
+            let is_current = self.snapshots.current() == Some(transfer.number);
+            if is_current && self.snapshots.is_committing() {
+                transfer.stage = Stage::Copied;
+            }
+            if transfer.stage == Stage::Copying
+                && (!is_current || transfer.queued - transfer.sent > QUEUED_MAX)
+            {
+                send(SnapshotPart::Abort, cx);
+                transfer.end(cx.now() + RETRY_AFTER);
+                continue;
+            }
+            while transfer.sent < transfer.received + WINDOW
+                && let Some(record) = transfer.queue.pop_front()
+            {
+                transfer.sent += record.len() as u64;
+                send(SnapshotPart::Record(record), cx);
+            }
+            match (transfer.stage, transfer.queue.is_empty()) {
+                (Stage::Copying, false) => is_throttled = true,
+                (Stage::Copied, true) => {
+                    send(SnapshotPart::End, cx);
+                    transfer.end(cx.now() + COMPLETION_MAX);
+                }
+                _ => {}
+            }
+        }
+        self.snapshots.set_throttled(is_throttled, cx);
+    }
+
+    fn transfer(&mut self, link: ConnId, number: u64) -> Option<&mut Transfer> {
+        self.transfers.iter_mut().find(|transfer| transfer.link == link && transfer.number == number)
+    }
+
+    pub(super) fn on_snapshot_received(
+        &mut self,
+        link: ConnId,
+        number: u64,
+        bytes: u64,
+        cx: &impl DhtContext,
+    ) {
+        if let Some(transfer) = self.transfer(link, number) {
+            transfer.received = bytes.min(transfer.sent);
+            transfer.deadline = cx.now() + SILENCE_MAX;
+        }
+    }
+
+    pub(super) fn on_snapshot_declined(&mut self, link: ConnId, number: u64, cx: &impl DhtContext) {
+        self.transfer(link, number).into_iter().for_each(|transfer| transfer.end(cx.now() + RETRY_AFTER));
+    }
+
+    pub(super) fn abort_transfers(&mut self, cx: &mut impl DhtContext) {
+        for transfer in self.transfers.drain(..).filter(|transfer| transfer.stage != Stage::Ended) {
+            self.links.send(
+                transfer.link,
+                &Control::Snapshot { number: transfer.number, part: SnapshotPart::Abort },
+                cx,
+            );
+        }
+    }
+}
+
+impl Transfer {
+    fn end(&mut self, deadline: Instant) {
+        (self.stage, self.deadline, self.queue) = (Stage::Ended, deadline, VecDeque::new());
+    }
+}

@@ -1,0 +1,69 @@
+//! Describes the state of the cluster to the cores and to the operator.
+
+use super::Replica;
+use crate::membership::view::{MemberView, Standing, View};
+use crate::message::{DhtContext, FromSequencer, Message};
+use crate::stats::core_stats::CoreStats;
+use machine::NodeId;
+
+impl Replica {
+    fn view(&self) -> View {
+        let (voters, progress) = (self.group.members().voters, self.group.progress());
+        let members = self.roster().members.iter().map(|member| {
+            let is_me = member.node == self.me();
+            let status = self.links.status_of(member.node);
+            let replicated = progress.iter().find(|(node, _)| node.0 == member.node).map(|(_, index)| *index);
+            MemberView {
+                node: member.node,
+                disk: member.disk,
+                // A member that has moved is reachable at its new address before the roster has it.
+                endpoint: [is_me.then_some(&self.links.endpoint), status.map(|status| &status.endpoint)]
+                    .into_iter()
+                    .flatten()
+                    .find(|endpoint| !endpoint.host.is_empty())
+                    .unwrap_or(&member.endpoint)
+                    .clone(),
+                standing: match voters.contains(&NodeId(member.node)) {
+                    _ if member.is_leaving => Standing::Leaving,
+                    true => Standing::Voter,
+                    false => Standing::Learner,
+                },
+                is_reachable: is_me || status.is_some(),
+                is_disk_full: if is_me {
+                    self.is_disk_full
+                } else {
+                    status.is_some_and(|status| status.is_disk_full)
+                },
+                index: if is_me {
+                    self.group.applied()
+                } else {
+                    replicated.or(status.map(|status| status.applied)).unwrap_or(0)
+                },
+            }
+        });
+        View {
+            cluster: self.roster().cluster,
+            node: self.me(),
+            term: self.group.term(),
+            leader: self.group.leader().filter(|_| !self.has_ended).map(|node| node.0),
+            elections: self.elections,
+            lacks_data: !self.has_data(),
+            committed: self.group.committed(),
+            members: members.collect(),
+        }
+    }
+
+    /// Sends the view to all cores if it has changed.
+    pub(super) fn publish_view(&mut self, cx: &mut impl DhtContext) {
+        let view = self.view().without_indexes();
+        if view != self.published {
+            cx.send_to_all_cores(Message::FromSequencer(FromSequencer::View(Box::new(view.clone()))));
+            self.published = view;
+        }
+    }
+
+    pub(crate) fn report(&self, stats: &mut CoreStats) {
+        stats.view = Some(self.view());
+        self.snapshots.report(stats);
+    }
+}
