@@ -18,8 +18,7 @@ use nodes::Node;
 use output_limits::OutputLimits;
 use std::net::{IpAddr, SocketAddr};
 
-/// The Redis version whose replies and edge cases this server follows. Clients use it to detect features.
-pub(crate) const REDIS_VERSION: &str = "7.4.0";
+pub(crate) use scripting::REDIS_VERSION;
 
 /// The number of databases, as in Redis.
 pub(crate) const DATABASES: u8 = 16;

@@ -9,15 +9,12 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 600;
 
 /// Crates whose root file must forbid unsafe code. The rule also applies to every system.
-const PURE: &[&str] = &[
-    "runtime/machine",
-    "runtime/state",
-    "runtime/wire",
-    "runtime/sim",
-    "systems/dht/scripting",
-    "scripts/measure",
-    "scripts/xtask",
-];
+const PURE: &[&str] =
+    &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
+
+/// The crate that may use Lua's C API, and its only module that may allow unsafe code. The crate's root file denies it.
+const LUA_CRATE: &str = "systems/dht/scripting/src/";
+const LUA_UNSAFE_MODULE: &str = "stack.rs";
 
 /// Directories that are not checked: build output, results, frozen release files and git's data.
 const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts", "released"];
@@ -77,6 +74,16 @@ fn in_source(file: &str, text: &str) -> Vec<String> {
     }
     if !text.starts_with("//!") && !file.contains("/tests/") && !file.ends_with("tests.rs") {
         problems.push(format!("{file}: does not begin with a `//!` module comment"));
+    }
+    match file.strip_prefix(LUA_CRATE) {
+        None | Some(LUA_UNSAFE_MODULE) => {}
+        Some(_) if text.replacen("#![deny(unsafe_code)]", "", 1).contains("unsafe_code") => {
+            problems.push(format!("{file}: only {LUA_UNSAFE_MODULE} may allow unsafe code"));
+        }
+        Some("lib.rs") if !text.contains("#![deny(unsafe_code)]") => {
+            problems.push(format!("{file}: must contain `#![deny(unsafe_code)]`"));
+        }
+        Some(_) => {}
     }
     for (number, line) in text.lines().enumerate() {
         for word in UNFINISHED.iter().filter(|word| line.contains(**word)) {

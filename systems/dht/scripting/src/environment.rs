@@ -7,9 +7,12 @@ mod redis;
 mod registration;
 mod standard;
 
+pub use redis::REDIS_VERSION;
+
 use crate::errors::{self, at_caller};
+use crate::libraries::{self, SharedSettings};
 use crate::location::SANDBOX_CHUNK;
-use crate::{current_run, libraries};
+use crate::{current_run, stack};
 use mlua::{Function, Lua, Result, Table, Value};
 
 /// `string.gsub` may call back into the script only while the run uses at most this much of the thread's stack.
@@ -39,9 +42,10 @@ impl Kind {
 }
 
 /// Sets up a new Lua state, and returns the function that starts runs: `run` in `environment/sandbox.lua`.
-pub(crate) fn install(lua: &Lua, kind: Kind) -> Result<Function> {
+pub(crate) fn install(lua: &Lua, kind: Kind, settings: &SharedSettings) -> Result<Function> {
+    stack::install(lua)?;
     let globals = lua.globals();
-    for (name, library) in libraries::create(lua)? {
+    for (name, library) in libraries::create(lua, settings)? {
         globals.raw_set(name, library)?;
     }
     standard::install(lua, &globals)?;

@@ -9,10 +9,12 @@
 //! - An interrupted script executes no further command, and leaves the interpreter usable.
 //!
 //! The [`Interpreter`] keeps compiled code in two Lua states (`state`). Each state has the globals of `environment` and `libraries`.
-//! Their native functions are created once, and find the current run through `current_run`.
+//! Their native functions are created once, and find the current run through `current_run`. The frequent conversions of values bypass
+//! mlua through `stack`, which is the only module with `unsafe` code.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod call;
 mod conversion;
 mod current_run;
 mod environment;
@@ -23,10 +25,12 @@ mod libraries;
 mod location;
 mod program;
 mod shebang;
+mod stack;
 mod state;
 #[cfg(test)]
 mod tests;
 
+pub use environment::REDIS_VERSION;
 pub use host::{Host, Interrupt, TICK_INSTRUCTIONS};
 pub use interpreter::Interpreter;
 pub use program::{Failure, Flags, Function, Library, Program, Script, Sha, sha};

@@ -4,7 +4,6 @@
 //! [`limits`]), and the settings of `cjson` last only until the script ends.
 
 mod bit;
-mod call;
 mod json;
 mod limits;
 mod msgpack;
@@ -13,23 +12,16 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use json::SharedSettings;
+
 use mlua::{Lua, Result, Table};
 
-/// Returns the table of each library with its global name.
-pub(crate) fn create(lua: &Lua) -> Result<Vec<(&'static str, Table)>> {
-    let settings = json::SharedSettings::default();
-    lua.set_app_data(settings.clone());
+/// Returns the table of each library with its global name. The state must have been [prepared](crate::stack::install).
+pub(crate) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Vec<(&'static str, Table)>> {
     Ok(vec![
-        ("cjson", json::create(lua, &settings)?),
+        ("cjson", json::create(lua, settings)?),
         ("cmsgpack", msgpack::create(lua)?),
         ("struct", structs::create(lua)?),
         ("bit", bit::create(lua)?),
     ])
-}
-
-/// Restores the settings that a script has changed.
-pub(crate) fn reset(lua: &Lua) {
-    if let Some(settings) = lua.app_data_ref::<json::SharedSettings>() {
-        settings.reset();
-    }
 }

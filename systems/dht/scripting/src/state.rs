@@ -1,17 +1,17 @@
 //! One Lua state, which compiles and runs code within a memory limit.
 //!
-//! The limit is set only while Lua code is compiled or executed. The server's own allocations, such as `KEYS`, are faster without it.
+//! The limit is set only while Lua code is compiled or executed. The collector and the registry must also work in a full state.
 
-use crate::conversion::to_lua;
-use crate::conversion::to_resp::{Encoder, error_text};
+use crate::conversion::to_resp::Encoder;
 use crate::current_run::{self, Compiled, OUT_OF_MEMORY, Progress};
 use crate::environment::{self, Kind};
 use crate::errors::message_of;
 use crate::host::{Host, Interrupt, TICK_INSTRUCTIONS};
-use crate::libraries;
+use crate::libraries::SharedSettings;
 use crate::location::Location;
 use crate::program::{Failure, Function};
-use mlua::{Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, StdLib, Value, VmState};
+use crate::stack::{self, Stack, Step};
+use mlua::{Error, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, VmState};
 use std::borrow::Cow;
 use wire::resp::Version;
 
@@ -40,8 +40,9 @@ pub(crate) struct Call<'a> {
 #[derive(Debug)]
 pub(crate) struct State {
     /// The function `run` of the sandbox.
-    entry: mlua::Function,
+    entry: RegistryKey,
     lua: Lua,
+    json_settings: SharedSettings,
     kind: Kind,
     pub(crate) memory_max: usize,
     /// The bytes in use after the last full collection.
@@ -54,12 +55,20 @@ impl State {
             // With this option, scripts cannot catch a panic, and `xpcall` passes arguments on.
             let options = LuaOptions::new().catch_rust_panics(false);
             let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
-            let entry = environment::install(&lua, kind)?;
+            let json_settings = SharedSettings::default();
+            let entry = lua.create_registry_value(environment::install(&lua, kind, &json_settings)?)?;
             lua.set_global_hook(HookTriggers::new().every_nth_instruction(TICK_INSTRUCTIONS), |lua, _| {
                 current_run::charge(lua, TICK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
             })?;
             lua.gc_collect()?;
-            mlua::Result::Ok(Self { entry, live_bytes: lua.used_memory(), lua, kind, memory_max: usize::MAX })
+            mlua::Result::Ok(Self {
+                entry,
+                live_bytes: lua.used_memory(),
+                lua,
+                json_settings,
+                kind,
+                memory_max: usize::MAX,
+            })
         };
         create().expect("the environment depends on no input and has no memory limit yet")
     }
@@ -104,9 +113,9 @@ impl State {
         let mut progress = self.start(code);
         progress.registered = Some(Vec::new());
         let outcome = current_run::enter(&mut Loader { ticks_left: ticks_max }, &mut progress, || {
-            self.call(&code.function)
+            stack::enter(&self.lua, |stack| self.call(stack, code, &[]))
         });
-        let outcome = outcome.map(drop).map_err(|error| message_of(&error));
+        let outcome = outcome.map_err(|error| message_of(&error));
         self.collect_if_needed(outcome.as_ref().is_err_and(|message| message == OUT_OF_MEMORY));
         match (outcome, progress.error) {
             _ if progress.interrupted.is_some() => Err("ERR FUNCTION LOAD timeout".into()),
@@ -145,7 +154,7 @@ impl State {
     }
 
     fn start(&self, code: &Compiled) -> Progress {
-        libraries::reset(&self.lua);
+        self.json_settings.reset();
         Progress::new(Location::new(self.kind.chunk_name(), code.last_line), self.memory_max)
     }
 
@@ -157,24 +166,28 @@ impl State {
         out: &mut Vec<u8>,
     ) -> mlua::Result<Option<String>> {
         let lua = &self.lua;
-        let result =
-            self.call((&code.function, to_lua::strings(lua, call.keys)?, to_lua::strings(lua, call.args)?))?;
-        let error = error_text(&result)?;
-        if error.is_none() {
+        stack::enter(lua, |stack| {
+            self.call(stack, code, &[call.keys, call.args])?;
             let end_max = out.len().saturating_add(call.reply_max);
             let script_version = current_run::with(|run| run.progress.version);
-            Encoder { lua, out, end_max, version: call.version, script_version }.write(&result, 0)?;
-        }
-        Ok(error)
+            let mut encoder =
+                Encoder { lua, out, end_max, version: call.version, script_version, error: None };
+            encoder.write(stack.last(), 0)?;
+            Ok(encoder.error)
+        })
     }
 
-    fn call(&self, arguments: impl IntoLuaMulti) -> mlua::Result<Value> {
-        match self.with_limit(|| self.entry.call(arguments))? {
-            (true, result) => Ok(result),
-            (false, Value::String(message)) => Err(Error::runtime(message.display())),
-            (false, Value::Error(error)) => Err(*error),
-            (false, _) => Err(Error::runtime("execution failure")),
-        }
+    /// Calls `code` through the sandbox with a table for each of `lists`, and leaves its result on the stack.
+    fn call(&self, stack: &Stack<'_>, code: &Compiled, lists: &[&[&[u8]]]) -> mlua::Result<()> {
+        let result = self.with_limit(|| {
+            stack.build(|builder| {
+                builder.add(Step::Registered(&self.entry))?;
+                builder.add(Step::Registered(&code.function))?;
+                lists.iter().try_for_each(|list| builder.add(Step::Strings(list)))?;
+                builder.add(Step::Call)
+            })
+        });
+        result.map(drop)
     }
 
     fn with_limit<R>(&self, body: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {

@@ -5,14 +5,34 @@
 use super::truncate;
 use crate::current_run;
 use crate::errors::{text_of, until_zero};
-use mlua::{Error, Lua, LuaString, Result, Table, Value};
+use crate::stack::{Item, TableItem};
+use mlua::{Error, Lua, Result};
 use wire::resp::{Version, Writer};
 
 /// A table that is nested more deeply is replaced by an error, as in Redis. Each level takes up to 2 KiB of the stack.
 const DEPTH_MAX: usize = 256;
 
-/// The approximate cost of a conversion, in Lua instructions. It is charged once for each table and once for each element.
-const TABLE_INSTRUCTIONS: usize = 20;
+/// The approximate cost of a conversion, in Lua instructions. It is charged once for each table and once for each entry.
+const ENTRY_INSTRUCTIONS: usize = 8;
+
+/// A field that makes a table something other than an array. If a table has several, the first variant applies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tag {
+    Error,
+    Status,
+    Double,
+    BigNumber,
+    Verbatim,
+    Map,
+    Set,
+}
+
+/// The result of looking at all keys of a table.
+struct Shape {
+    tag: Option<Tag>,
+    /// The number of elements before the first `nil`.
+    length: i32,
+}
 
 /// Writes one reply.
 pub(crate) struct Encoder<'a> {
@@ -24,31 +44,24 @@ pub(crate) struct Encoder<'a> {
     pub(crate) version: Version,
     /// The protocol that the script has selected, which determines the meaning of booleans.
     pub(crate) script_version: Version,
-}
-
-/// Returns the text of the error reply that `value` stands for, if it is a table `{err=...}`.
-pub(crate) fn error_text(value: &Value) -> Result<Option<String>> {
-    let Value::Table(table) = value else { return Ok(None) };
-    let text = string_field(table, "err")?.map(|text| text_of(&text.as_bytes()));
-    Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).into()))
+    /// If the whole result is a table `{err=...}`, its text is stored here and nothing is written.
+    pub(crate) error: Option<String>,
 }
 
 impl Encoder<'_> {
-    /// Appends the reply for `value`, which is nested in `depth` tables.
-    pub(crate) fn write(&mut self, value: &Value, depth: usize) -> Result<()> {
-        match value {
-            Value::String(text) => self.writer().bulk(&text.as_bytes()),
-            Value::Integer(number) => self.writer().integer(*number),
-            Value::Number(number) => self.writer().integer(truncate(*number)),
-            Value::Boolean(value) if self.script_version == Version::Three => self.writer().boolean(*value),
-            Value::Boolean(true) => self.writer().integer(1),
-            Value::Table(_) if depth == DEPTH_MAX => self.writer().error("ERR reached lua stack limit"),
-            Value::Table(table) => match error_text(value)? {
-                Some(text) => self.writer().error(text),
-                None if self.write_scalar(table)? => {}
-                None => self.write_collection(table, depth + 1)?,
+    /// Appends the reply for `item`, which is nested in `depth` tables.
+    pub(crate) fn write(&mut self, item: Item<'_>, depth: usize) -> Result<()> {
+        match item {
+            Item::String(text) => self.writer().bulk(text),
+            Item::Number(number) => self.writer().integer(truncate(number)),
+            Item::Boolean(value) if self.script_version == Version::Three => self.writer().boolean(value),
+            Item::Boolean(true) => self.writer().integer(1),
+            Item::Table(_) if depth == DEPTH_MAX => self.writer().error("ERR reached lua stack limit"),
+            Item::Table(table) => match self.inspect(table)? {
+                Shape { tag: Some(tag), .. } => self.write_tagged(table, tag, depth)?,
+                Shape { length, .. } => self.write_array(table, length, depth)?,
             },
-            _ => self.writer().null(),
+            Item::Boolean(false) | Item::Nil | Item::Other => self.writer().null(),
         }
         if self.out.len() > self.end_max {
             return Err(Error::runtime("the reply is too long"));
@@ -56,75 +69,131 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Writes `table` if it represents a scalar reply, such as `{ok=...}` or `{double=...}`. Returns whether it wrote a reply.
+    /// Visits the entries of a table, and accounts for that work. Returns their number.
+    fn scan(
+        &self,
+        table: TableItem<'_>,
+        visit: impl FnMut(Item<'_>, Item<'_>) -> Result<()>,
+    ) -> Result<usize> {
+        let count = table.for_each(visit)?;
+        current_run::charge(self.lua, ENTRY_INSTRUCTIONS * (1 + count))?;
+        Ok(count)
+    }
+
+    /// Scans a table for its tag, because a look-up by name would have to create a Lua string.
     #[inline(never)] // Keeps the frames of the recursion small.
-    fn write_scalar(&mut self, table: &Table) -> Result<bool> {
-        let line = |text: &[u8]| String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
-        if let Some(text) = string_field(table, "ok")? {
-            self.writer().simple(&String::from_utf8_lossy(until_zero(&text.as_bytes())));
-        } else if let Some(number) = number_field(table, "double")? {
-            self.writer().double(number);
-        } else if let Some(digits) = string_field(table, "big_number")? {
-            self.writer().big_number(&line(&digits.as_bytes()));
-        } else if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
-            && let Some(name) = string_field(&verbatim, "format")?
-            && let Some(text) = string_field(&verbatim, "string")?
+    fn inspect(&self, table: TableItem<'_>) -> Result<Shape> {
+        let mut tag = None;
+        let mut length = 0;
+        let entries = self.scan(table, |key, value| {
+            match key {
+                Item::Number(index) if index == f64::from(length + 1) => length += 1,
+                _ => tag = self.tag_of(key, value)?.into_iter().chain(tag).min(),
+            }
+            Ok(())
+        })?;
+        // The scan misses the elements that Lua stores out of order.
+        while (length as usize) < entries
+            && table.with_element(length + 1, |element| Ok(!matches!(element, Item::Nil)))?
         {
-            let mut format = [b' '; 3];
-            format.iter_mut().zip(until_zero(&name.as_bytes())).for_each(|(place, letter)| *place = *letter);
-            self.writer().verbatim(format, &text.as_bytes());
-        } else {
-            return Ok(false);
+            length += 1;
         }
-        Ok(true)
+        Ok(Shape { tag, length })
     }
 
-    /// Writes `{map=...}`, `{set=...}` or an array, which ends at its first `nil`.
-    fn write_collection(&mut self, table: &Table, depth: usize) -> Result<()> {
-        if let Value::Table(map) = table.raw_get("map")? {
-            self.start(map.pairs::<bool, bool>().count(), Writer::map)?;
-            map.pairs::<Value, Value>().try_for_each(|pair| {
-                let (key, value) = pair?;
-                self.write(&key, depth)?;
-                self.write(&value, depth)
-            })
-        } else if let Value::Table(set) = table.raw_get("set")? {
-            self.start(set.pairs::<bool, bool>().count(), Writer::set)?;
-            set.pairs::<Value, bool>().try_for_each(|pair| self.write(&pair?.0, depth))
-        } else {
-            let mut count = 0;
-            table.for_each_value(|_: bool| {
-                count += 1;
-                Ok(())
-            })?;
-            self.start(count, Writer::array)?;
-            table.for_each_value(|element| self.write(&element, depth))
-        }
+    fn tag_of(&self, key: Item<'_>, value: Item<'_>) -> Result<Option<Tag>> {
+        let Item::String(name) = key else { return Ok(None) };
+        Ok(match (name, value) {
+            (b"err", Item::String(_)) => Some(Tag::Error),
+            (b"ok", Item::String(_)) => Some(Tag::Status),
+            (b"double", Item::Number(_)) => Some(Tag::Double),
+            (b"big_number", Item::String(_)) => Some(Tag::BigNumber),
+            (b"verbatim_string", Item::Table(fields)) => self.verbatim_format(fields)?.map(|_| Tag::Verbatim),
+            (b"map", Item::Table(_)) => Some(Tag::Map),
+            (b"set", Item::Table(_)) => Some(Tag::Set),
+            _ => None,
+        })
     }
 
-    /// Writes the header of a collection, and accounts for the work on its elements.
-    fn start<'w>(&'w mut self, count: usize, header: fn(&mut Writer<'w>, usize)) -> Result<()> {
-        current_run::charge(self.lua, TABLE_INSTRUCTIONS * (1 + count))?;
+    /// Returns the format of a table `{format=..., string=...}`. Returns `None` unless both fields are strings.
+    fn verbatim_format(&self, fields: TableItem<'_>) -> Result<Option<[u8; 3]>> {
+        let mut format = None;
+        let mut has_text = false;
+        self.scan(fields, |key, value| {
+            match (key, value) {
+                (Item::String(b"format"), Item::String(name)) => {
+                    format = Some(std::array::from_fn(|index| *until_zero(name).get(index).unwrap_or(&b' ')));
+                }
+                (Item::String(b"string"), Item::String(_)) => has_text = true,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(format.filter(|_| has_text))
+    }
+
+    fn write_array(&mut self, table: TableItem<'_>, length: i32, depth: usize) -> Result<()> {
+        self.writer().array(length as usize);
+        (1..=length).try_for_each(|index| table.with_element(index, |element| self.write(element, depth + 1)))
+    }
+
+    /// Writes the value of the field that `tag` stands for.
+    #[inline(never)]
+    fn write_tagged(&mut self, table: TableItem<'_>, tag: Tag, depth: usize) -> Result<()> {
+        let entries = table.for_each(|key, value| match value {
+            _ if self.tag_of(key, value)? != Some(tag) => Ok(()),
+            Item::Table(entries) if tag != Tag::Verbatim => {
+                self.write_entries(entries, tag == Tag::Map, depth + 1)
+            }
+            _ => self.write_scalar(tag, value, depth),
+        });
+        entries.map(drop)
+    }
+
+    /// Writes a table as a map, or its keys as a set.
+    fn write_entries(&mut self, table: TableItem<'_>, is_map: bool, depth: usize) -> Result<()> {
+        let count = self.scan(table, |_, _| Ok(()))?;
+        let header = if is_map { Writer::map } else { Writer::set };
         header(&mut self.writer(), count);
+        let entries = table.for_each(|key, value| {
+            self.write(key, depth)?;
+            if is_map { self.write(value, depth) } else { Ok(()) }
+        });
+        entries.map(drop)
+    }
+
+    #[inline(never)]
+    fn write_scalar(&mut self, tag: Tag, value: Item<'_>, depth: usize) -> Result<()> {
+        match (tag, value) {
+            (Tag::Error, Item::String(text)) => {
+                let text = text_of(text);
+                match text.trim_end_matches(['\r', '\n']) {
+                    text if depth == 0 => self.error = Some(text.into()),
+                    text => self.writer().error(text),
+                }
+            }
+            (Tag::Status, Item::String(text)) => {
+                self.writer().simple(&String::from_utf8_lossy(until_zero(text)))
+            }
+            (Tag::Double, Item::Number(number)) => self.writer().double(number),
+            (Tag::BigNumber, Item::String(digits)) => {
+                self.writer().big_number(&String::from_utf8_lossy(digits).replace(['\r', '\n'], " "));
+            }
+            (Tag::Verbatim, Item::Table(fields)) => {
+                let format = self.verbatim_format(fields)?.expect("the tag requires a format");
+                fields.for_each(|key, value| {
+                    if let (Item::String(b"string"), Item::String(text)) = (key, value) {
+                        self.writer().verbatim(format, text);
+                    }
+                    Ok(())
+                })?;
+            }
+            _ => unreachable!("the tag determines the type of the value"),
+        }
         Ok(())
     }
 
     fn writer(&mut self) -> Writer<'_> {
         Writer::new(self.out, self.version)
     }
-}
-
-fn string_field(table: &Table, name: &str) -> Result<Option<LuaString>> {
-    Ok(match table.raw_get(name)? {
-        Value::String(text) => Some(text),
-        _ => None,
-    })
-}
-
-fn number_field(table: &Table, name: &str) -> Result<Option<f64>> {
-    Ok(match table.raw_get(name)? {
-        Value::Integer(number) => Some(number as f64),
-        Value::Number(number) => Some(number),
-        _ => None,
-    })
 }

@@ -1,40 +1,39 @@
 //! Converts the arguments of `redis.call` into the words of a command.
 
 use crate::errors::raise;
-use mlua::{BorrowedBytes, MultiValue, Result, Value};
+use crate::stack::{Item, Stack};
+use mlua::Result;
 use smallvec::SmallVec;
 use std::ops::Range;
 use wire::resp::{Version, Writer};
 
 /// Commands with at most this many words need no list on the heap.
-const WORDS_INLINE: usize = 12;
+const WORDS_INLINE: usize = 16;
 
-enum Word {
-    String(BorrowedBytes),
-    /// A range of the buffer that holds the texts of all numbers.
-    Number(Range<usize>),
-}
-
-/// Calls `body` with the words for `arguments`. Fails if there are no arguments, or if an argument is neither a string nor a number.
-pub(crate) fn with_words<R>(arguments: &MultiValue, body: impl FnOnce(&[&[u8]]) -> Result<R>) -> Result<R> {
-    if arguments.is_empty() {
+/// Calls `body` with the words for the arguments. Fails if there are no arguments, or if an argument is neither a string nor a number.
+#[inline]
+pub(crate) fn with_words<R>(stack: &Stack<'_>, body: impl FnOnce(&[&[u8]]) -> Result<R>) -> Result<R> {
+    let mut digits = Vec::new();
+    // For each number, the index of its word and the range of its text in `digits`.
+    let mut numbers = SmallVec::<[(usize, Range<usize>); WORDS_INLINE]>::new();
+    let mut words = SmallVec::<[&[u8]; WORDS_INLINE]>::new();
+    for argument in stack.arguments() {
+        match argument {
+            Item::String(text) => words.push(text),
+            Item::Number(number) => {
+                numbers.push((words.len(), append_number(&mut digits, number)));
+                words.push(&[]);
+            }
+            _ => return raise("Lua redis lib command arguments must be strings or integers"),
+        }
+    }
+    if words.is_empty() {
         return raise("Please specify at least one argument for this redis lib call");
     }
-    let mut numbers = Vec::new();
-    let mut words = SmallVec::<[Word; WORDS_INLINE]>::with_capacity(arguments.len());
-    for argument in arguments {
-        words.push(match argument {
-            Value::String(text) => Word::String(text.as_bytes()),
-            Value::Integer(number) => Word::Number(append_number(&mut numbers, *number as f64)),
-            Value::Number(number) => Word::Number(append_number(&mut numbers, *number)),
-            _ => return raise("Lua redis lib command arguments must be strings or integers"),
-        });
+    for (index, range) in &numbers {
+        words[*index] = &digits[range.clone()];
     }
-    let slices = words.iter().map(|word| match word {
-        Word::String(bytes) => &bytes[..],
-        Word::Number(range) => &numbers[range.clone()],
-    });
-    body(&slices.collect::<SmallVec<[&[u8]; WORDS_INLINE]>>())
+    body(&words)
 }
 
 /// Appends a number as text, and returns the range of that text in `buffer`. All digits are kept, whereas Lua's own conversion keeps only

@@ -5,14 +5,18 @@ use crate::conversion::{to_lua, truncate, words::with_words};
 use crate::current_run::{self, BYTES_PER_INSTRUCTION};
 use crate::errors::{ErrorReply, raise};
 use crate::program::sha;
+use crate::stack::{self, Built, Stack, Step};
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 use wire::resp::Version;
 
-/// The version of Redis whose behaviour scripts can expect, as text and as a number with one byte for each part of the version.
-const VERSION: (&str, u32) = ("7.4.0", 0x07_04_00);
+/// The Redis version whose replies and edge cases scripts and clients can expect. They use it to detect features.
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// A simple command takes about as long as this many instructions.
 const COMMAND_INSTRUCTIONS: usize = 50;
+
+/// A command of at most this size does not count toward the memory limit.
+const UNCHECKED_COMMAND_BYTES: usize = 4096;
 
 /// The maximum length of a message in `redis.log`, in bytes. Longer messages are truncated.
 const LOG_BYTES_MAX: usize = 64 * 1024;
@@ -25,8 +29,10 @@ const REPLICATION_MODES: [(&str, u8); 5] =
 pub(super) fn create_base(lua: &Lua) -> Result<Table> {
     let table = lua.create_table_from(LOG_LEVELS.into_iter().zip(0..))?;
     table.raw_set("log", lua.create_function(log)?)?;
-    table.raw_set("REDIS_VERSION", VERSION.0)?;
-    table.raw_set("REDIS_VERSION_NUM", VERSION.1)?;
+    table.raw_set("REDIS_VERSION", REDIS_VERSION)?;
+    let parts =
+        REDIS_VERSION.split('.').map(|part| part.parse::<u32>().expect("the version consists of numbers"));
+    table.raw_set("REDIS_VERSION_NUM", parts.fold(0, |number, part| number << 8 | part))?;
     Ok(table)
 }
 
@@ -36,9 +42,9 @@ pub(super) fn create(lua: &Lua, kind: Kind) -> Result<Table> {
     for (name, mode) in REPLICATION_MODES {
         table.raw_set(name, mode)?;
     }
-    table.raw_set("call", lua.create_function(call)?)?;
-    table.raw_set("pcall", lua.create_function(pcall)?)?;
-    table.raw_set("acl_check_cmd", lua.create_function(acl_check_cmd)?)?;
+    table.raw_set("call", stack::create_function(lua, call)?)?;
+    table.raw_set("pcall", stack::create_function(lua, pcall)?)?;
+    table.raw_set("acl_check_cmd", stack::create_function(lua, acl_check_cmd)?)?;
     table.raw_set("error_reply", lua.create_function(error_reply)?)?;
     table.raw_set("status_reply", lua.create_function(status_reply)?)?;
     table.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
@@ -54,40 +60,40 @@ pub(super) fn create(lua: &Lua, kind: Kind) -> Result<Table> {
     Ok(table)
 }
 
-fn call(lua: &Lua, arguments: MultiValue) -> Result<Value> {
-    with_words(&arguments, |words| {
+fn call(stack: &Stack<'_>, (): ()) -> Result<Built> {
+    let lua = stack.lua;
+    with_words(stack, |words| {
         current_run::with(|mut run| {
             // A script can pass one large string thousands of times, so the size of the command needs a bound of its own.
             let command_bytes = words.iter().map(|word| word.len()).sum();
-            run.check_memory(lua, command_bytes)?;
-            run.charge(lua, COMMAND_INSTRUCTIONS + command_bytes / BYTES_PER_INSTRUCTION)?;
+            if command_bytes > UNCHECKED_COMMAND_BYTES {
+                run.check_memory(lua, command_bytes)?;
+            }
+            run.charge(lua, COMMAND_INSTRUCTIONS + words.len() + command_bytes / BYTES_PER_INSTRUCTION)?;
             let version = run.progress.version;
             let reply = match run.host.call(words, version) {
                 Ok(reply) => reply,
                 Err(interrupt) => return Err(run.interrupt(lua, interrupt)),
             };
-            // Under a memory limit, mlua wraps each allocation in a protected call, which costs more than the allocation. So the limit is
-            // checked only after the conversion.
             let reply_bytes = reply.len();
-            let memory_max = lua.set_memory_limit(0)?;
-            let value = to_lua::reply(lua, reply, version);
-            lua.set_memory_limit(memory_max)?;
-            run.check_memory(lua, 0)?;
+            let value = to_lua::push_reply(stack, reply, version);
             run.charge(lua, reply_bytes / BYTES_PER_INSTRUCTION)?;
             value
         })
     })
 }
 
-fn pcall(lua: &Lua, arguments: MultiValue) -> Result<Value> {
-    call(lua, arguments).or_else(|error| match error.downcast_ref::<ErrorReply>() {
-        Some(reply) => reply.to_table(lua).map(Value::Table),
+fn pcall(stack: &Stack<'_>, (): ()) -> Result<Built> {
+    call(stack, ()).or_else(|error| match error.downcast_ref::<ErrorReply>() {
+        Some(reply) => stack.build(|builder| builder.add_value(reply.to_table(stack.lua)?)),
         None => Err(error),
     })
 }
 
-fn acl_check_cmd(_: &Lua, arguments: MultiValue) -> Result<bool> {
-    with_words(&arguments, |words| current_run::with(|run| run.host.is_permitted(words)).or_else(raise))
+fn acl_check_cmd(stack: &Stack<'_>, (): ()) -> Result<Built> {
+    let is_permitted =
+        with_words(stack, |words| current_run::with(|run| run.host.is_permitted(words)).or_else(raise))?;
+    stack.build(|builder| builder.add(Step::Boolean(is_permitted)))
 }
 
 fn error_reply(lua: &Lua, arguments: MultiValue) -> Result<Table> {
@@ -159,6 +165,7 @@ fn log(lua: &Lua, arguments: MultiValue) -> Result<()> {
             message.extend(separator.into_iter().chain(&text).take(LOG_BYTES_MAX - message.len()));
         }
     }
+    current_run::charge(lua, COMMAND_INSTRUCTIONS + message.len())?;
     current_run::with(|run| run.host.log(level, &message));
     Ok(())
 }

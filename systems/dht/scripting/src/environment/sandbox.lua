@@ -269,16 +269,19 @@ local function record_on_stack(problem)
   return problem
 end
 
--- Calls a script, a function, or the code of a library, which gets no `keys`. Returns whether it succeeded, and its result.
+-- Calls a script, a function, or the code of a library, which gets no `keys`. Returns its result, or raises its error again.
 local function run(body, keys, arguments)
+  local ok, result
   if globals_while_loading then
     environment_metatable.__index = keys and globals or globals_while_loading
-    return xpcall(body, record_on_stack, keys, arguments)
+    ok, result = xpcall(body, record_on_stack, keys, arguments)
+  else
+    globals.KEYS, globals.ARGV = keys, arguments
+    ok, result = xpcall(body, record_on_stack)
+    globals.KEYS, globals.ARGV = false, false
   end
-  globals.KEYS, globals.ARGV = keys, arguments
-  local ok, result = xpcall(body, record_on_stack)
-  globals.KEYS, globals.ARGV = false, false
-  return ok, result
+  if not ok then error(result, 0) end
+  return result
 end
 
 return run

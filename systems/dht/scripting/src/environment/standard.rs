@@ -1,9 +1,10 @@
 //! Replaces the standard functions that would share state between scripts, read a clock, or run for seconds without a check.
 
+use crate::call::{Call, register};
 use crate::conversion::truncate;
 use crate::current_run::{self, BYTES_PER_INSTRUCTION};
 use crate::errors::at_caller;
-use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
+use mlua::{Lua, LuaString, Result, Table};
 
 /// The rate at which `os.clock` converts instructions into seconds. It is roughly the speed of a script that calls functions.
 const INSTRUCTIONS_PER_SECOND: f64 = 1e8;
@@ -18,9 +19,9 @@ const RAND48_LOW_SEED: u64 = 0x330E;
 
 pub(super) fn install(lua: &Lua, globals: &Table) -> Result<()> {
     let math: Table = globals.raw_get("math")?;
-    math.raw_set("random", lua.create_function(random)?)?;
-    math.raw_set("randomseed", lua.create_function(randomseed)?)?;
-    globals.raw_get::<Table>("string")?.raw_set("rep", lua.create_function(rep)?)?;
+    register(lua, &math, "random", random)?;
+    register(lua, &math, "randomseed", randomseed)?;
+    register(lua, &globals.raw_get("string")?, "rep", rep)?;
     globals.raw_set("os", lua.create_table_from([("clock", lua.create_function(clock)?)])?)
 }
 
@@ -35,72 +36,42 @@ fn clock(lua: &Lua, (): ()) -> Result<f64> {
     Ok(current_run::with(|run| run.progress.instructions) as f64 / INSTRUCTIONS_PER_SECOND)
 }
 
-fn random(lua: &Lua, values: MultiValue) -> Result<f64> {
-    let arguments = Arguments { lua, function: "random", values };
+fn random(call: Call<'_>) -> Result<f64> {
+    let int = |position| call.number(position).map(to_int);
     let state = current_run::with(|run| {
         let state = run.progress.random.get_or_insert_with(|| run.host.random_seed());
         *state = state.wrapping_mul(RAND48_MULTIPLIER).wrapping_add(RAND48_INCREMENT) % (1 << 48);
         *state
     });
     let fraction = f64::from((state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
-    let (low, high) = match arguments.values.len() {
+    let (low, high) = match call.arguments.len() {
         0 => return Ok(fraction),
-        1 => (1, arguments.int(1)?),
-        2 => (arguments.int(1)?, arguments.int(2)?),
-        _ => return Err(at_caller(lua, "wrong number of arguments")),
+        1 => (1, int(1)?),
+        2 => (int(1)?, int(2)?),
+        _ => return Err(at_caller(call.lua, "wrong number of arguments")),
     };
     if low > high {
-        return Err(arguments.error(arguments.values.len(), "interval is empty"));
+        return Err(call.bad_argument(call.arguments.len(), "interval is empty"));
     }
     Ok((fraction * f64::from(high.wrapping_sub(low).wrapping_add(1))).floor() + f64::from(low))
 }
 
-fn randomseed(lua: &Lua, values: MultiValue) -> Result<()> {
-    let seed = Arguments { lua, function: "randomseed", values }.int(1)?;
+fn randomseed(call: Call<'_>) -> Result<()> {
+    let seed = to_int(call.number(1)?);
     current_run::with(|run| run.progress.random = Some(u64::from(seed as u32) << 16 | RAND48_LOW_SEED));
     Ok(())
 }
 
 /// Implements `string.rep`, and checks the size of the result before building it. Lua's own function would append single bytes until the
 /// memory is full.
-fn rep(lua: &Lua, values: MultiValue) -> Result<LuaString> {
-    let arguments = Arguments { lua, function: "rep", values };
-    let text = arguments.convert(1, "string", Lua::coerce_string)?.as_bytes();
-    let count = usize::try_from(arguments.int(2)?).unwrap_or(0);
+fn rep(call: Call<'_>) -> Result<LuaString> {
+    let lua = call.lua;
+    let text = call.bytes(1)?;
+    let count = usize::try_from(to_int(call.number(2)?)).unwrap_or(0);
     let length = text.len().saturating_mul(count);
     current_run::with(|mut run| {
         run.check_memory(lua, length)?;
         run.charge(lua, length / BYTES_PER_INSTRUCTION)
     })?;
     lua.create_string(text.repeat(count))
-}
-
-/// The arguments of a standard function, with Lua's messages for wrong ones. Positions start at 1.
-struct Arguments<'a> {
-    lua: &'a Lua,
-    function: &'static str,
-    values: MultiValue,
-}
-
-impl Arguments<'_> {
-    fn int(&self, position: usize) -> Result<i32> {
-        self.convert(position, "number", Lua::coerce_number).map(to_int)
-    }
-
-    fn convert<T>(
-        &self,
-        position: usize,
-        expected: &str,
-        coerce: fn(&Lua, Value) -> Result<Option<T>>,
-    ) -> Result<T> {
-        let value = self.values.get(position - 1);
-        coerce(self.lua, value.cloned().unwrap_or(Value::Nil))?.ok_or_else(|| {
-            let found = value.map_or("no value", Value::type_name).trim_start_matches("light");
-            self.error(position, &format!("{expected} expected, got {found}"))
-        })
-    }
-
-    fn error(&self, position: usize, reason: &str) -> Error {
-        at_caller(self.lua, &format!("bad argument #{position} to '{}' ({reason})", self.function))
-    }
 }

@@ -1,6 +1,6 @@
 //! The `bit` library: bitwise operations on signed 32-bit integers.
 
-use super::call::{Call, register};
+use crate::call::{Call, register};
 use mlua::{Lua, Result, Table};
 
 pub(super) fn create(lua: &Lua) -> Result<Table> {

@@ -6,10 +6,10 @@ mod numbers;
 mod settings;
 mod tokens;
 
-pub(super) use settings::SharedSettings;
+pub(crate) use settings::SharedSettings;
 
-use super::call::{Call, register};
 use super::limits::charge_values;
+use crate::call::{Call, register, register_on_stack};
 use mlua::{Lua, Result, Table, Value};
 
 /// Creating the functions of an instance takes about as long as converting this many values.
@@ -24,9 +24,9 @@ pub(super) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
         encode::encode(call.lua, shared.get(), only_argument(&call)?)
     })?;
     let shared = settings.clone();
-    register(lua, &library, "decode", move |call| {
+    register_on_stack(lua, &library, "decode", move |call, stack| {
         only_argument(&call)?;
-        decode::decode(call.lua, shared.get(), &call.bytes(1)?)
+        decode::decode(stack, shared.get(), &call.bytes(1)?)
     })?;
     register(lua, &library, "new", |call| {
         charge_values(call.lua, INSTANCE_COST_VALUES)?;

@@ -1,11 +1,11 @@
 //! Bounds the time, memory and nesting of the libraries. Lua's own limits cover neither the work nor the buffers of native code.
 
-use super::call::error;
+use crate::call::error;
 use crate::current_run;
 use mlua::{Lua, LuaString, Result};
 
 /// The deepest nesting of tables that is encoded or decoded. The limit bounds the recursion of the JSON encoder. It also bounds the number
-/// of references that a conversion holds, because `mlua` allows only about 8,000. This value is also the default depth limit of `cjson`,
+/// of references that an encoder holds, because `mlua` allows only about 8,000. This value is also the default depth limit of `cjson`,
 /// which a script can lower but not raise.
 pub(super) const NESTING_MAX: usize = 1000;
 
@@ -23,9 +23,6 @@ const CHECK_INTERVAL_BYTES: usize = 16 << 10;
 
 /// Most results fit in this capacity, so they need a single allocation.
 const INITIAL_CAPACITY_BYTES: usize = 256;
-
-/// An upper bound for the Lua memory that one decoded byte allocates. The worst case is an empty table as the key of a growing table.
-const DECODED_BYTES_PER_BYTE_MAX: usize = 256;
 
 /// Converting one value takes about as long as this many Lua instructions.
 const INSTRUCTIONS_PER_VALUE: usize = 8;
@@ -49,26 +46,6 @@ fn free_memory(lua: &Lua) -> Result<usize> {
     let limit = lua.set_memory_limit(0)?;
     lua.set_memory_limit(limit)?;
     Ok(if limit == 0 { usize::MAX } else { limit.saturating_sub(lua.used_memory()) })
-}
-
-/// Runs a decoder. If decoding `input_bytes` bytes cannot reach the memory limit, the limit is disabled during the call.
-///
-/// That is faster, because with a limit `mlua` makes a protected call for each string, table and assignment, and each protected call
-/// allocates two closures.
-pub(super) fn run_decoder<T>(
-    lua: &Lua,
-    input_bytes: usize,
-    decoder: impl FnOnce() -> Result<T>,
-) -> Result<T> {
-    // Add `used_memory` as a margin, because Lua may double the size of the table in which it interns all strings.
-    let needed = input_bytes.saturating_mul(DECODED_BYTES_PER_BYTE_MAX).saturating_add(lua.used_memory());
-    if needed > free_memory(lua)? {
-        return decoder();
-    }
-    let limit = lua.set_memory_limit(0)?;
-    let result = decoder();
-    lua.set_memory_limit(limit)?;
-    result
 }
 
 /// The buffer of an encoder. It needs limits because shared tables can make the output exponentially larger than the input.

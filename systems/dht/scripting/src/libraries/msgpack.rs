@@ -3,16 +3,18 @@
 mod decode;
 mod encode;
 
-use super::call::register;
+use crate::call::{register, register_on_stack};
 use mlua::{Lua, Result, Table};
 
 pub(super) fn create(lua: &Lua) -> Result<Table> {
     let library = lua.create_table_from([("_NAME", "cmsgpack"), ("_VERSION", "lua-cmsgpack 0.4.0")])?;
     register(lua, &library, "pack", encode::pack)?;
-    register(lua, &library, "unpack", |call| decode::unpack(&call, 0, 0))?;
-    register(lua, &library, "unpack_one", |call| decode::unpack(&call, 1, call.integer_or(2, 0)?))?;
-    register(lua, &library, "unpack_limit", |call| {
-        decode::unpack(&call, call.integer(2)?, call.integer_or(3, 0)?)
+    register_on_stack(lua, &library, "unpack", |call, stack| decode::unpack(&call, stack, 0, 0))?;
+    register_on_stack(lua, &library, "unpack_one", |call, stack| {
+        decode::unpack(&call, stack, 1, call.integer_or(2, 0)?)
+    })?;
+    register_on_stack(lua, &library, "unpack_limit", |call, stack| {
+        decode::unpack(&call, stack, call.integer(2)?, call.integer_or(3, 0)?)
     })?;
     Ok(library)
 }

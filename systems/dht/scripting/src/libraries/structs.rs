@@ -11,8 +11,8 @@
 //! | `s` | a string that ends with a zero byte |
 //! | `x` | a byte of padding |
 
-use super::call::{Call, error, register};
 use super::limits::{Output, RESULTS_MAX, charge_bytes, charge_values};
+use crate::call::{Call, error, register};
 use crate::conversion::truncate;
 use crate::errors::until_zero;
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};

@@ -5,12 +5,16 @@ mod json;
 mod limits;
 mod random;
 
+use super::SharedSettings;
 use mlua::{Error, Lua, MultiValue, Value};
 
 /// Creates a state with the libraries, and with `hex` and `unhex` to convert binary strings.
 fn new_state() -> Lua {
     let lua = Lua::new();
-    for (name, library) in super::create(&lua).unwrap() {
+    let settings = SharedSettings::default();
+    lua.set_app_data(settings.clone());
+    crate::stack::install(&lua).unwrap();
+    for (name, library) in super::create(&lua, &settings).unwrap() {
         lua.globals().set(name, library).unwrap();
     }
     let helpers = "
@@ -42,7 +46,7 @@ fn evaluate(lua: &Lua, code: &str) -> String {
 fn check(cases: &[(&str, &str)]) {
     let lua = new_state();
     for (code, expected) in cases {
-        super::reset(&lua);
+        lua.app_data_ref::<SharedSettings>().unwrap().reset();
         assert_eq!(evaluate(&lua, code), *expected, "{code}");
     }
 }

@@ -24,6 +24,7 @@ fn interrupt_cannot_be_caught() {
         "pcall(redis.call, 'interrupt')",
         "pcall(string.rep, 'x', 1e7)",
         "for i = 1, 100 do collectgarbage() end",
+        "redis.log(0, ('x'):rep(6e4))",
         "local function tree(n) for i = 1, n do coroutine.wrap(tree)(n - 1) end end tree(50)",
         "do local t = {} t[1], t[2] = t, t return t end",
     ] {
@@ -142,8 +143,7 @@ fn command_can_have_thousands_of_words() {
         ))
     };
     assert_eq!(count("i", 7999), ":7999");
-    assert!(count("'w' .. i", 7999).starts_with("-ERR"));
-    assert_eq!(count("'w' .. i", 7950), ":7950");
+    assert_eq!(count("'w' .. i", 7999), ":7999");
 }
 
 #[test]

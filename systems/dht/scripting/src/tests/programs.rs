@@ -114,6 +114,12 @@ fn log_joins_and_bounds_its_arguments() {
 }
 
 #[test]
+fn array_reply_is_ordered_however_lua_stores_it() {
+    let body = "local t = {name = 1} for i = 5, 1, -1 do t[i] = i end t[7] = 7 return t";
+    assert_eq!(Session::default().eval(body), "*5 :1 :2 :3 :4 :5");
+}
+
+#[test]
 fn panic_of_the_host_passes_through_the_script() {
     let mut session = Session::default();
     for body in [

@@ -2,12 +2,14 @@
 
 use super::settings::{ARRAY_MARKER, Settings};
 use super::tokens::{Token, Tokens};
-use crate::libraries::call::error;
-use crate::libraries::limits::{NESTING_MAX, USUAL_DEPTH, charge_bytes, charge_values, run_decoder};
-use mlua::{Error, Lua, Result, Table, Value};
+use crate::call::error;
+use crate::libraries::limits::{NESTING_MAX, USUAL_DEPTH, charge_bytes, charge_values};
+use crate::stack::{Builder, Built, Stack, Step};
+use mlua::{Error, Lua, LuaString, Result, Table};
 use smallvec::SmallVec;
 
-pub(super) fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value> {
+pub(super) fn decode(stack: &Stack<'_>, settings: Settings, text: &[u8]) -> Result<Built> {
+    let lua = stack.lua;
     if let [0, _, ..] | [_, 0, ..] = text {
         return Err(error(lua, "JSON parser does not support UTF-16 or UTF-32"));
     }
@@ -22,13 +24,14 @@ pub(super) fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value
             .then(|| lua.create_table_from([(ARRAY_MARKER, true)]))
             .transpose()?,
     };
-    run_decoder(lua, text.len(), || decoder.read_document())
+    stack.build(|builder| decoder.read_document(builder))
 }
 
 /// The place of the next value in a table that is still open.
 enum Slot {
     Index(usize),
-    Key(Value),
+    /// The key is the builder's last value.
+    Key,
 }
 
 struct Decoder<'a> {
@@ -38,50 +41,48 @@ struct Decoder<'a> {
     array_metatable: Option<Table>,
 }
 
-impl Decoder<'_> {
-    fn read_document(&mut self) -> Result<Value> {
-        let mut open = SmallVec::<[(Table, Slot); USUAL_DEPTH]>::new();
+impl<'a> Decoder<'a> {
+    fn read_document(&mut self, builder: &mut Builder<'_, 'a>) -> Result<()> {
+        let mut open = SmallVec::<[Slot; USUAL_DEPTH]>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
             charge_values(self.lua, 1)?;
-            let mut value = match token {
-                Token::Scalar(value) => value,
-                Token::ArrayBegin | Token::ObjectBegin => {
-                    let is_array = matches!(token, Token::ArrayBegin);
-                    let table = self.create_table(is_array, open.len() + 1)?;
-                    token = self.tokens.read()?;
-                    if !token.closes(is_array) {
-                        open.push((
-                            table,
-                            if is_array { Slot::Index(1) } else { self.read_key(&mut token)? },
-                        ));
-                        continue;
-                    }
-                    Value::Table(table)
+            if let Token::ArrayBegin | Token::ObjectBegin = token {
+                let is_array = matches!(token, Token::ArrayBegin);
+                self.add_table(builder, is_array, open.len() + 1)?;
+                token = self.tokens.read()?;
+                if !token.closes(is_array) {
+                    open.push(if is_array { Slot::Index(1) } else { self.read_key(builder, &mut token)? });
+                    continue;
                 }
-                _ => return Err(self.unexpected("value", &token)),
-            };
+            } else {
+                self.add_scalar(builder, &token)?;
+            }
             // Store the value, and then each table that ends after it.
-            while let Some((table, slot)) = open.last_mut() {
-                match slot {
-                    Slot::Index(index) => table.raw_seti(*index, value)?,
-                    Slot::Key(key) => table.raw_set(&*key, value)?,
-                }
-                if let Some(first) = self.read_next_entry(slot)? {
+            while let Some(slot) = open.last_mut() {
+                builder.add(match slot {
+                    Slot::Index(index) => Step::SetElement(*index),
+                    Slot::Key => Step::SetEntry,
+                })?;
+                if let Some(first) = self.read_next_entry(builder, slot)? {
                     token = first;
                     continue 'values;
                 }
-                value = Value::Table(open.pop().expect("a table is open").0);
+                open.pop();
             }
             return match self.tokens.read()? {
-                Token::End => Ok(value),
+                Token::End => Ok(()),
                 token => Err(self.unexpected("the end", &token)),
             };
         }
     }
 
     /// Advances `slot` to the next entry, and returns the first token of its value. Returns `None` at the end of the table.
-    fn read_next_entry(&mut self, slot: &mut Slot) -> Result<Option<Token>> {
+    fn read_next_entry(
+        &mut self,
+        builder: &mut Builder<'_, 'a>,
+        slot: &mut Slot,
+    ) -> Result<Option<Token<'a>>> {
         let is_array = matches!(slot, Slot::Index(_));
         let mut token = match self.tokens.read()? {
             Token::Comma => self.tokens.read()?,
@@ -91,25 +92,33 @@ impl Decoder<'_> {
         };
         *slot = match slot {
             Slot::Index(index) => Slot::Index(*index + 1),
-            Slot::Key(_) => self.read_key(&mut token)?,
+            Slot::Key => self.read_key(builder, &mut token)?,
         };
         Ok(Some(token))
     }
 
     /// Takes the key from `token`, skips the colon, and leaves the first token of the value in `token`.
-    fn read_key(&mut self, token: &mut Token) -> Result<Slot> {
-        let key = match token {
-            Token::Scalar(key @ Value::String(_)) => std::mem::take(key),
-            _ => return Err(self.unexpected("object key string", token)),
-        };
+    fn read_key(&mut self, builder: &mut Builder<'_, 'a>, token: &mut Token<'a>) -> Result<Slot> {
+        if !matches!(token, Token::Scalar(Step::String(_)) | Token::Unescaped(_)) {
+            return Err(self.unexpected("object key string", token));
+        }
+        self.add_scalar(builder, token)?;
         *token = match self.tokens.read()? {
             Token::Colon => self.tokens.read()?,
             token => return Err(self.unexpected("colon", &token)),
         };
-        Ok(Slot::Key(key))
+        Ok(Slot::Key)
     }
 
-    fn create_table(&self, is_array: bool, depth: usize) -> Result<Table> {
+    fn add_scalar(&self, builder: &mut Builder<'_, 'a>, token: &Token<'a>) -> Result<()> {
+        match token {
+            Token::Scalar(step) => builder.add(*step),
+            Token::Unescaped(text) => builder.add_value(LuaString::wrap(text)),
+            _ => Err(self.unexpected("value", token)),
+        }
+    }
+
+    fn add_table(&self, builder: &mut Builder<'_, 'a>, is_array: bool, depth: usize) -> Result<()> {
         if depth > self.depth_max {
             let position = self.tokens.position();
             return Err(error(
@@ -117,15 +126,16 @@ impl Decoder<'_> {
                 format_args!("Found too many nested data structures ({depth}) at character {position}"),
             ));
         }
-        let table = self.lua.create_table()?;
-        if is_array && self.array_metatable.is_some() {
-            table.set_metatable(self.array_metatable.clone())?;
+        if !is_array || self.array_metatable.is_none() {
+            return builder.add(Step::Table(0, 0));
         }
-        Ok(table)
+        let table = self.lua.create_table()?;
+        table.set_metatable(self.array_metatable.clone())?;
+        builder.add_value(table)
     }
 
     #[cold]
-    fn unexpected(&self, expected: &str, found: &Token) -> Error {
+    fn unexpected(&self, expected: &str, found: &Token<'_>) -> Error {
         error(
             self.lua,
             format_args!(

@@ -5,7 +5,7 @@
 
 use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
-use crate::libraries::call::{error, type_name};
+use crate::call::{error, type_name};
 use crate::libraries::limits::{NESTING_MAX, Output, charge_values};
 use crate::libraries::tables::{Indexes, indexes};
 use mlua::{Error, Lua, LuaString, Result, Table, Value};

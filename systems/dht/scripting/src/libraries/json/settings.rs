@@ -1,7 +1,7 @@
 //! The settings of `cjson` and their functions. Each function applies the arguments that are not nil, and returns the resulting values.
 
+use crate::call::{Call, register};
 use crate::errors::until_zero;
-use crate::libraries::call::{Call, register};
 use crate::libraries::limits::NESTING_MAX;
 use mlua::{IntoLua, IntoLuaMulti, Lua, Result, Table, Value};
 use std::ops::RangeInclusive;
@@ -14,14 +14,14 @@ const PRECISION_MAX: usize = 14;
 const INTEGER_MAX: usize = i32::MAX as usize;
 
 /// The treatment of NaN and the infinities by the encoder.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum InvalidNumbers {
     Refuse,
     Allow,
     Null,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
     /// An array is too sparse if its highest index exceeds both `sparse_safe` and its number of entries times this ratio. Zero disables the
     /// check.
@@ -60,11 +60,12 @@ impl Default for Settings {
 }
 
 /// The settings that the functions of one instance of `cjson` share. The mutex is never contended, but a Lua state must be `Send`.
-#[derive(Clone, Default)]
-pub(in crate::libraries) struct SharedSettings(Arc<Mutex<Settings>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedSettings(Arc<Mutex<Settings>>);
 
 impl SharedSettings {
-    pub(in crate::libraries) fn reset(&self) {
+    /// Restores the settings that a script has changed.
+    pub(crate) fn reset(&self) {
         *self.lock() = Settings::default();
     }
 

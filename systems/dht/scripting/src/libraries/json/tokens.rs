@@ -2,23 +2,26 @@
 
 use super::numbers;
 use crate::errors::until_zero;
-use mlua::{Lua, Result, Value};
+use crate::stack::Step;
+use mlua::{Lua, Result};
 
-pub(super) enum Token {
+pub(super) enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
     Colon,
     Comma,
-    /// A string, a number, a boolean or null.
-    Scalar(Value),
+    /// A string without escapes, a number, a boolean or null.
+    Scalar(Step<'a>),
+    /// A string whose escapes have been replaced.
+    Unescaped(Vec<u8>),
     End,
     /// The input is malformed for the given reason.
     Invalid(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     /// Returns whether the token ends an array, or an object if `is_array` is false.
     pub(super) fn closes(&self, is_array: bool) -> bool {
         matches!((self, is_array), (Self::ArrayEnd, true) | (Self::ObjectEnd, false))
@@ -33,9 +36,9 @@ impl Token {
             Self::ArrayEnd => "T_ARR_END",
             Self::Colon => "T_COLON",
             Self::Comma => "T_COMMA",
-            Self::Scalar(Value::String(_)) => "T_STRING",
-            Self::Scalar(Value::Number(_)) => "T_NUMBER",
-            Self::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
+            Self::Scalar(Step::String(_)) | Self::Unescaped(_) => "T_STRING",
+            Self::Scalar(Step::Number(_)) => "T_NUMBER",
+            Self::Scalar(Step::Boolean(_)) => "T_BOOLEAN",
             Self::Scalar(_) => "T_NULL",
             Self::End => "T_END",
             Self::Invalid(reason) => reason,
@@ -50,21 +53,12 @@ pub(super) struct Tokens<'a> {
     /// The length of `rest` at the start of the last token, or at the error in it.
     marked_len: usize,
     allows_nonstandard_numbers: bool,
-    /// The current string, if it contains escapes. Other strings are not copied.
-    unescaped: Vec<u8>,
 }
 
 impl<'a> Tokens<'a> {
     pub(super) fn new(lua: &'a Lua, text: &'a [u8], allows_nonstandard_numbers: bool) -> Self {
         let rest = until_zero(text);
-        Self {
-            lua,
-            len: rest.len(),
-            rest,
-            marked_len: rest.len(),
-            allows_nonstandard_numbers,
-            unescaped: Vec::new(),
-        }
+        Self { lua, len: rest.len(), rest, marked_len: rest.len(), allows_nonstandard_numbers }
     }
 
     /// Returns the position of the last token, or of the error in it. The first byte has position 1.
@@ -73,14 +67,14 @@ impl<'a> Tokens<'a> {
     }
 
     /// Reads the next token. Fails only if Lua is out of memory.
-    pub(super) fn read(&mut self) -> Result<Token> {
+    pub(super) fn read(&mut self) -> Result<Token<'a>> {
         while let [b' ' | b'\t' | b'\n' | b'\r', rest @ ..] = self.rest {
             self.rest = rest;
         }
         self.marked_len = self.rest.len();
         let (token, len) = match self.rest {
             [] => (Token::End, 0),
-            [b'"', ..] => return self.read_string(),
+            [b'"', ..] => return Ok(self.read_string()),
             [b'{', ..] => (Token::ObjectBegin, 1),
             [b'}', ..] => (Token::ObjectEnd, 1),
             [b'[', ..] => (Token::ArrayBegin, 1),
@@ -88,9 +82,9 @@ impl<'a> Tokens<'a> {
             [b':', ..] => (Token::Colon, 1),
             [b',', ..] => (Token::Comma, 1),
             [b'-' | b'0'..=b'9', ..] => return self.read_number(),
-            text if text.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
-            text if text.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
-            text if text.starts_with(b"null") => (Token::Scalar(Value::NULL), 4),
+            text if text.starts_with(b"true") => (Token::Scalar(Step::Boolean(true)), 4),
+            text if text.starts_with(b"false") => (Token::Scalar(Step::Boolean(false)), 5),
+            text if text.starts_with(b"null") => (Token::Scalar(Step::Null), 4),
             text if self.allows_nonstandard_numbers && numbers::is_nonstandard(text) => {
                 return self.read_number();
             }
@@ -100,41 +94,39 @@ impl<'a> Tokens<'a> {
         Ok(token)
     }
 
-    fn read_number(&mut self) -> Result<Token> {
+    fn read_number(&mut self) -> Result<Token<'a>> {
         if (self.allows_nonstandard_numbers || !numbers::is_nonstandard(self.rest))
             && let Some((number, len)) = numbers::parse_prefix(self.lua, self.rest)?
         {
             self.rest = &self.rest[len..];
-            return Ok(Token::Scalar(Value::Number(number)));
+            return Ok(Token::Scalar(Step::Number(number)));
         }
         Ok(Token::Invalid("invalid number"))
     }
 
-    fn read_string(&mut self) -> Result<Token> {
+    fn read_string(&mut self) -> Token<'a> {
         self.rest = &self.rest[1..];
-        self.unescaped.clear();
+        let mut unescaped = Vec::new();
         loop {
             let (plain, rest) =
                 self.rest.split_at(memchr::memchr2(b'"', b'\\', self.rest).unwrap_or(self.rest.len()));
             if let [b'"', rest @ ..] = rest {
                 self.rest = rest;
-                let bytes = if self.unescaped.is_empty() {
-                    plain
-                } else {
-                    self.unescaped.extend_from_slice(plain);
-                    &self.unescaped
-                };
-                return Ok(Token::Scalar(Value::String(self.lua.create_string(bytes)?)));
+                if unescaped.is_empty() {
+                    return Token::Scalar(Step::String(plain));
+                }
+                unescaped.extend_from_slice(plain);
+                return Token::Unescaped(unescaped);
             }
             match read_escape(rest) {
                 Ok((character, len)) => {
-                    self.unescaped.extend_from_slice(plain);
-                    self.unescaped.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+                    unescaped.extend_from_slice(plain);
+                    unescaped.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                     self.rest = &rest[len..];
                 }
                 Err(reason) => {
                     self.marked_len = rest.len();
-                    return Ok(Token::Invalid(reason));
+                    return Token::Invalid(reason);
                 }
             }
         }

@@ -3,16 +3,15 @@
 //! Tables grow one entry at a time, as in Redis. Allocating them at their final size would change the order of their keys and the length
 //! of arrays that contain nil. It would also trust a count that the input merely announces.
 
-use crate::libraries::call::{Call, error};
-use crate::libraries::limits::{
-    NESTING_MAX, RESULTS_MAX, USUAL_DEPTH, charge_bytes, charge_values, run_decoder,
-};
-use mlua::{Error, Lua, MultiValue, Result, Table, Value};
+use crate::call::{Call, error};
+use crate::libraries::limits::{NESTING_MAX, RESULTS_MAX, USUAL_DEPTH, charge_bytes, charge_values};
+use crate::stack::{Builder, Built, Stack, Step};
+use mlua::{Lua, Result};
 use smallvec::SmallVec;
 
 /// Decodes up to `limit` values from the first argument, starting at `offset`. The values are preceded by the next offset, or by -1 at the
 /// end of the input. If `limit` and `offset` are both zero, all values are returned without an offset.
-pub(super) fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
+pub(super) fn unpack(call: &Call<'_>, stack: &Stack<'_>, limit: i64, offset: i64) -> Result<Built> {
     let lua = call.lua;
     let input = call.bytes(1)?;
     let (len, shown_offset) = (input.len(), offset as i32);
@@ -27,47 +26,34 @@ pub(super) fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiVa
         return Err(error(lua, format_args!("Start offset {shown_offset} greater than input length {len}.")));
     };
 
-    let is_whole = limit == 0 && offset == 0;
     let mut decoder = Decoder { lua, rest };
-    let mut values = run_decoder(lua, rest.len(), || {
-        decoder.read_values(if is_whole { usize::MAX } else { limit as usize })
-    })?;
-    if !is_whole {
-        values.push_front(Value::Integer(if decoder.rest.is_empty() {
-            -1
-        } else {
-            (len - decoder.rest.len()) as i64
-        }));
-    }
-    Ok(values)
+    stack.build(|builder| {
+        if limit == 0 && offset == 0 {
+            return decoder.read_values(builder, usize::MAX);
+        }
+        decoder.read_values(builder, limit as usize)?;
+        let next_offset = if decoder.rest.is_empty() { -1.0 } else { (len - decoder.rest.len()) as f64 };
+        builder.add(Step::Number(next_offset))?;
+        builder.add(Step::MoveToFront)
+    })
 }
 
 /// A table that has not received all its values yet.
 struct OpenTable {
-    table: Table,
     is_map: bool,
     /// The number of values that the header announces. The keys of a map count as values.
     count: usize,
     received: usize,
-    /// The key of a map whose value comes next.
-    key: Value,
 }
 
 impl OpenTable {
-    fn push(&mut self, value: Value) -> Result<()> {
+    /// Stores the builder's last value, unless it is a key whose value comes next.
+    fn receive(&mut self, builder: &mut Builder<'_, '_>) -> Result<()> {
         self.received += 1;
-        if !self.is_map {
-            return self.table.raw_seti(self.received, value);
-        }
-        if self.received % 2 == 1 {
-            self.key = value;
-            return Ok(());
-        }
-        // In Redis these errors come from Lua itself, so they have no location.
-        match &self.key {
-            Value::Nil => Err(Error::runtime("table index is nil")),
-            Value::Number(number) if number.is_nan() => Err(Error::runtime("table index is NaN")),
-            key => self.table.raw_set(key, value),
+        match (self.is_map, self.received % 2) {
+            (false, _) => builder.add(Step::SetElement(self.received)),
+            (true, 0) => builder.add(Step::SetEntry),
+            (true, _) => Ok(()),
         }
     }
 }
@@ -78,37 +64,38 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    fn read_values(&mut self, limit: usize) -> Result<MultiValue> {
-        let mut values = MultiValue::new();
-        while !self.rest.is_empty() && values.len() < limit {
-            if values.len() == RESULTS_MAX {
+    fn read_values(&mut self, builder: &mut Builder<'_, 'a>, limit: usize) -> Result<()> {
+        let mut count = 0;
+        while !self.rest.is_empty() && count < limit {
+            if count == RESULTS_MAX {
                 let message = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
                 return Err(error(self.lua, message));
             }
-            values.push_back(self.read_value()?);
+            self.read_value(builder)?;
+            count += 1;
         }
-        Ok(values)
+        Ok(())
     }
 
-    fn read_value(&mut self) -> Result<Value> {
+    fn read_value(&mut self, builder: &mut Builder<'_, 'a>) -> Result<()> {
         let mut open = SmallVec::<[OpenTable; USUAL_DEPTH]>::new();
         loop {
             charge_values(self.lua, 1)?;
-            let value = match open.last() {
-                Some(last) if last.received == last.count => {
-                    Value::Table(open.pop().expect("a table is open").table)
-                }
-                _ => match self.read_bytes(1)?[0] {
+            if open.last().is_some_and(|last| last.received == last.count) {
+                open.pop();
+            } else {
+                match self.read_bytes(1)?[0] {
                     tag @ (0x80..=0x9f | 0xdc..=0xdf) => {
                         open.push(self.open_table(tag, open.len() + 1)?);
+                        builder.add(Step::Table(0, 0))?;
                         continue;
                     }
-                    tag => self.read_scalar(tag)?,
-                },
-            };
+                    tag => builder.add(self.read_scalar(tag)?)?,
+                }
+            }
             match open.last_mut() {
-                Some(parent) => parent.push(value)?,
-                None => return Ok(value),
+                Some(parent) => parent.receive(builder)?,
+                None => return Ok(()),
             }
         }
     }
@@ -120,23 +107,23 @@ impl<'a> Decoder<'a> {
         let entries = if tag < 0xa0 { u64::from(tag & 0xf) } else { self.read_unsigned(2 << (tag & 1))? };
         let is_map = matches!(tag, 0x80..=0x8f | 0xde | 0xdf);
         let count = entries as usize * if is_map { 2 } else { 1 };
-        Ok(OpenTable { table: self.lua.create_table()?, is_map, count, received: 0, key: Value::Nil })
+        Ok(OpenTable { is_map, count, received: 0 })
     }
 
-    fn read_scalar(&mut self, tag: u8) -> Result<Value> {
+    fn read_scalar(&mut self, tag: u8) -> Result<Step<'a>> {
         Ok(match tag {
-            0x00..=0x7f | 0xe0..=0xff => Value::Integer(i64::from(tag as i8)),
+            0x00..=0x7f | 0xe0..=0xff => Step::Number(f64::from(tag as i8)),
             0xa0..=0xbf => self.read_string(u64::from(tag & 0x1f))?,
-            0xc0 => Value::Nil,
-            0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
-            0xca => Value::Number(f64::from(f32::from_bits(self.read_unsigned(4)? as u32))),
-            0xcb => Value::Number(f64::from_bits(self.read_unsigned(8)?)),
+            0xc0 => Step::Nil,
+            0xc2 | 0xc3 => Step::Boolean(tag == 0xc3),
+            0xca => Step::Number(f64::from(f32::from_bits(self.read_unsigned(4)? as u32))),
+            0xcb => Step::Number(f64::from_bits(self.read_unsigned(8)?)),
             // As in Redis, an unsigned integer of 2^63 or more becomes negative.
-            0xcc..=0xcf => Value::Integer(self.read_unsigned(1 << (tag - 0xcc))? as i64),
+            0xcc..=0xcf => Step::Number(self.read_unsigned(1 << (tag - 0xcc))? as i64 as f64),
             0xd0..=0xd3 => {
                 let size = 1 << (tag - 0xd0);
                 let unused_bits = 64 - 8 * size;
-                Value::Integer((self.read_unsigned(size)? << unused_bits) as i64 >> unused_bits)
+                Step::Number(((self.read_unsigned(size)? << unused_bits) as i64 >> unused_bits) as f64)
             }
             0xd9..=0xdb => {
                 let len = self.read_unsigned(1 << (tag - 0xd9))?;
@@ -146,10 +133,10 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    fn read_string(&mut self, len: u64) -> Result<Value> {
+    fn read_string(&mut self, len: u64) -> Result<Step<'a>> {
         let bytes = self.read_bytes(len as usize)?;
         charge_bytes(self.lua, bytes.len())?;
-        self.lua.create_string(bytes).map(Value::String)
+        Ok(Step::String(bytes))
     }
 
     fn read_unsigned(&mut self, size: usize) -> Result<u64> {

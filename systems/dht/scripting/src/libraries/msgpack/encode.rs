@@ -1,6 +1,6 @@
 //! Encodes Lua values as MessagePack, each in its shortest form.
 
-use crate::libraries::call::Call;
+use crate::call::Call;
 use crate::libraries::limits::{Output, charge_values};
 use crate::libraries::tables::indexes;
 use mlua::{Lua, LuaString, Result, Table, Value};

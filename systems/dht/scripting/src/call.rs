@@ -2,6 +2,7 @@
 
 use crate::conversion::truncate;
 use crate::errors::at_caller;
+use crate::stack::{self, Built, Stack};
 use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use std::fmt::Display;
 
@@ -10,13 +11,13 @@ use std::fmt::Display;
 const MESSAGE_CHARS_MAX: usize = 512;
 
 /// One call of a native function. Positions of arguments start at 1.
-pub(super) struct Call<'a> {
-    pub(super) lua: &'a Lua,
-    pub(super) arguments: MultiValue,
+pub(crate) struct Call<'a> {
+    pub(crate) lua: &'a Lua,
+    pub(crate) arguments: MultiValue,
 }
 
 /// Adds a native function to a library.
-pub(super) fn register<R: IntoLuaMulti>(
+pub(crate) fn register<R: IntoLuaMulti>(
     lua: &Lua,
     library: &Table,
     name: &str,
@@ -25,14 +26,27 @@ pub(super) fn register<R: IntoLuaMulti>(
     library.raw_set(name, lua.create_function(move |lua, arguments| function(Call { lua, arguments }))?)
 }
 
+/// Like [`register`], for a function that builds its results on the stack.
+pub(crate) fn register_on_stack(
+    lua: &Lua,
+    library: &Table,
+    name: &str,
+    function: impl Fn(Call<'_>, &Stack<'_>) -> Result<Built> + Send + 'static,
+) -> Result<()> {
+    let function = stack::create_function(lua, move |stack, arguments| {
+        function(Call { lua: stack.lua, arguments }, stack)
+    });
+    library.raw_set(name, function?)
+}
+
 impl Call<'_> {
     /// Returns an argument, unless it is absent or nil.
-    pub(super) fn optional(&self, position: usize) -> Option<&Value> {
+    pub(crate) fn optional(&self, position: usize) -> Option<&Value> {
         self.arguments.get(position - 1).filter(|value| !value.is_nil())
     }
 
     /// Returns an argument that is a number, or a string that contains a number.
-    pub(super) fn number(&self, position: usize) -> Result<f64> {
+    pub(crate) fn number(&self, position: usize) -> Result<f64> {
         let number = match self.optional(position) {
             Some(Value::Integer(integer)) => Some(*integer as f64),
             Some(value) => self.lua.coerce_number(value.clone())?,
@@ -42,17 +56,17 @@ impl Call<'_> {
     }
 
     /// Returns a numeric argument without its fraction.
-    pub(super) fn integer(&self, position: usize) -> Result<i64> {
+    pub(crate) fn integer(&self, position: usize) -> Result<i64> {
         self.number(position).map(truncate)
     }
 
     /// Like [`Self::integer`], but returns `default` if the argument is absent or nil.
-    pub(super) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
+    pub(crate) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
         self.optional(position).map_or(Ok(default), |_| self.integer(position))
     }
 
     /// Returns an argument that is a string or a number, as a string.
-    pub(super) fn bytes(&self, position: usize) -> Result<BorrowedBytes> {
+    pub(crate) fn bytes(&self, position: usize) -> Result<BorrowedBytes> {
         let string = match self.optional(position) {
             Some(value) => self.lua.coerce_string(value.clone())?,
             None => None,
@@ -62,7 +76,7 @@ impl Call<'_> {
 
     /// Returns the error for an invalid argument. The error uses the name by which the script called the function.
     #[cold]
-    pub(super) fn bad_argument(&self, position: usize, reason: impl Display) -> Error {
+    pub(crate) fn bad_argument(&self, position: usize, reason: impl Display) -> Error {
         let names = self.lua.inspect_stack(0, |frame| {
             let names = frame.names();
             (names.name.map(String::from), names.name_what == Some("method"))
@@ -85,12 +99,12 @@ impl Call<'_> {
 
 /// Returns an error whose message begins with the script's name and line, if Lua code has called the running function directly.
 #[cold]
-pub(super) fn error(lua: &Lua, message: impl Display) -> Error {
+pub(crate) fn error(lua: &Lua, message: impl Display) -> Error {
     at_caller(lua, &format!("{message:.MESSAGE_CHARS_MAX$}", message = message.to_string()))
 }
 
 /// Returns the name that Lua's `type` gives a value.
-pub(super) fn type_name(value: &Value) -> &'static str {
+pub(crate) fn type_name(value: &Value) -> &'static str {
     match value.type_name() {
         "integer" => "number",
         "lightuserdata" | "error" | "other" => "userdata",
