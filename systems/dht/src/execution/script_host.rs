@@ -23,8 +23,9 @@ use scripting::{Failure, Host, Interrupt, Library, Program, Script, TICK_INSTRUC
 use std::sync::Arc;
 use wire::resp::Version;
 
-/// The work that scripts may do on a core before they are moved to a pool thread, in Lua instructions. That much work takes about 10 ms.
-pub(super) const BUDGET: u64 = 2_000_000;
+/// The work that scripts may do on a core before they are moved to a pool thread, in Lua instructions. That much work takes about 5 ms,
+/// which is half the time after which the runtime reports a stall.
+pub(super) const BUDGET: u64 = 1_000_000;
 /// The work that one command is assumed to cause, besides its bytes.
 const CALL_COST: u64 = 100;
 /// This many bytes of a command's words or reply count as one instruction.
@@ -247,10 +248,11 @@ impl ScriptHost<'_, '_, '_> {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         let Environment { limits, admission, .. } = self.environment;
-        if command.keys_of(words).any(|key| key.len() > limits.key_max) {
+        let longest = words.iter().map(|word| word.len()).max().unwrap_or(0);
+        if longest > limits.key_max && command.keys_of(words).any(|key| key.len() > limits.key_max) {
             return Err(Error::key_too_long(limits.key_max));
         }
-        if words.iter().any(|word| word.len() > limits.value_max) {
+        if longest > limits.value_max {
             return Err(Error::VALUE_TOO_LONG);
         }
         if self.keyspace.has_other_nodes

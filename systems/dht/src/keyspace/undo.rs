@@ -18,14 +18,13 @@ impl Keyspace<'_> {
 
     /// Keeps the changes since [`begin_undo`](Self::begin_undo), if it was called.
     pub(crate) fn commit(&mut self) {
-        let saved = self.journal.undo.take().into_iter().flat_map(|undo| undo.keys.into_values());
-        for object in saved.filter_map(|saved| saved.entry.flatten()?.into_object()) {
-            self.stores[0].discard(object);
-        }
+        // The copies need not be freed in steps. A copy shares its unchanged chunks with the original, which is either still in use or
+        // already waits to be freed. It alone owns only the chunks that the commands have changed, or would have freed themselves.
+        self.journal.undo = None;
     }
 
-    /// Restores the keys and the journal to their state at [`begin_undo`](Self::begin_undo). Returns false, and does nothing, if the changes
-    /// have been committed.
+    /// Restores the keys and the journal to their state at [`begin_undo`](Self::begin_undo). Returns false, and does nothing, if the
+    /// changes have been committed.
     pub(crate) fn roll_back(&mut self) -> bool {
         let Some(Undo { keys, start }) = self.journal.undo.take() else { return false };
         for ((database, name), saved) in keys {

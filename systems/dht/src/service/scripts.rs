@@ -33,6 +33,10 @@ impl Dht {
     ) {
         let batch = &mut self.scripts;
         if batch.count == 0 && self.engine.can_execute_script(&request, slots) {
+            // The entry of the first key is loaded into the CPU cache while the interpreter starts.
+            if let (Some(store), Some(slot)) = (self.engine.store(), slots.first()) {
+                store.databases.table(request.database).prefetch(&[store.locate(*slot, request.words[3])]);
+            }
             let start = self.clients.writer.buffer.end();
             match self.engine.execute_script(&request, name, &mut self.clients.writer.buffer) {
                 Ok(must_wait) => {
