@@ -7,6 +7,14 @@ use wire::Outcome;
 use wire::cluster_auth::{Challenge, End, Key, PROOF};
 use wire::link::{self, Hello, Refusal};
 
+/// What a link is used for. The dialler announces it in the `core` field of its hello.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    Messages = 0,
+    /// The dialler sends only its [stall message](crate::Peers::with_stall_message).
+    Stalls = 1,
+}
+
 #[derive(Debug)]
 pub(crate) struct Handshake {
     end: End,
@@ -18,16 +26,27 @@ impl Handshake {
     /// Begins a handshake. The dialler's hello is appended to `output`.
     pub(crate) fn begin(
         end: End,
+        purpose: Purpose,
         system: &'static str,
         version: u16,
         challenge: Challenge,
         output: &mut Vec<u8>,
     ) -> Self {
-        let ours = Hello { system, version, node: 0, core: 0, challenge: Some(challenge) };
+        let ours = Hello { system, version, node: 0, core: purpose as u16, challenge: Some(challenge) };
         if end == End::Dialler {
             link::write_hello(output, &ours);
         }
         Self { end, ours, theirs: None }
+    }
+
+    /// Returns the purpose that the dialler has announced.
+    pub(crate) fn purpose(&self) -> Purpose {
+        let dialler = if self.end == End::Dialler { Some(self.ours) } else { self.theirs };
+        if dialler.is_some_and(|hello| hello.core == Purpose::Stalls as u16) {
+            Purpose::Stalls
+        } else {
+            Purpose::Messages
+        }
     }
 
     /// Consumes the other end's part of the handshake, and appends the answer to `output`. Returns the agreed version once the handshake is

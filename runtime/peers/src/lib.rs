@@ -13,7 +13,7 @@ mod handshake;
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
-use handshake::Handshake;
+use handshake::{Handshake, Purpose};
 use machine::{Address, ConnId, Context, Dial, Input};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -64,7 +64,9 @@ pub struct Peers {
     /// A hash state that has absorbed the secret. Each challenge is the hash of the secret and the number of the handshake.
     challenges: Sha256,
     handshakes: u64,
-    targets: BTreeMap<Address, Target>,
+    /// The stall message with its length prefix, if there is one.
+    stall_frame: Option<Box<[u8]>>,
+    targets: BTreeMap<(Address, Purpose), Target>,
     links: BTreeMap<ConnId, Link>,
 }
 
@@ -80,6 +82,7 @@ struct Target {
 struct Link {
     address: Address,
     end: End,
+    purpose: Purpose,
     /// `None` once the link is up.
     handshake: Option<Box<Handshake>>,
     silent_ticks: u32,
@@ -98,18 +101,35 @@ impl Peers {
             key,
             challenges,
             handshakes: 0,
+            stall_frame: None,
             targets: BTreeMap::new(),
             links: BTreeMap::new(),
         }
     }
 
+    /// Makes the other nodes receive `message` repeatedly while this core is stuck in a long event, so that they can distinguish a busy node from
+    /// a dead one. It travels on an extra link to each address, for which no [`Event::Up`] is reported. See `Context::send_when_stalled`.
+    #[must_use]
+    pub fn with_stall_message(self, message: &[u8]) -> Self {
+        Self { stall_frame: Some([&(message.len() as u32).to_be_bytes(), message].concat().into()), ..self }
+    }
+
+    /// Restarts the timeout of a link, because its node is known to be running.
+    pub fn keep_alive(&mut self, link: ConnId) {
+        self.links.get_mut(&link).into_iter().for_each(|link| link.silent_ticks = 0);
+    }
+
     /// Replaces the addresses to which links are kept. Host names are resolved at each dial. A link to a removed address stays up until either
     /// end closes it, but is not dialled again.
     pub fn set_addresses(&mut self, addresses: &[Address], cx: &mut impl Context) {
-        self.targets.retain(|address, _| addresses.contains(address));
-        for address in addresses {
-            if !self.targets.contains_key(address) {
-                self.dial(address.clone(), cx);
+        self.targets.retain(|(address, _), _| addresses.contains(address));
+        let purposes = [Some(Purpose::Messages), self.stall_frame.as_ref().map(|_| Purpose::Stalls)];
+        for target in addresses
+            .iter()
+            .flat_map(|address| purposes.into_iter().flatten().map(|purpose| (address.clone(), purpose)))
+        {
+            if !self.targets.contains_key(&target) {
+                self.dial(target, cx);
             }
         }
     }
@@ -119,7 +139,7 @@ impl Peers {
         if self.links.values().filter(|link| link.handshake.is_some()).count() >= HANDSHAKES_MAX {
             return cx.abort(conn);
         }
-        self.add(conn, from, End::Acceptor, cx);
+        self.add(conn, (from, Purpose::Messages), End::Acceptor, cx);
     }
 
     /// Returns whether a connection is one of these links.
@@ -149,9 +169,18 @@ impl Peers {
             match result {
                 Ok(version) => {
                     let version = version?;
-                    link.handshake = None;
-                    self.targets.get_mut(&link.address).into_iter().for_each(|target| target.failures = 0);
-                    return Some(Event::Up { version });
+                    (link.purpose, link.handshake) = (handshake.purpose(), None);
+                    self.targets
+                        .get_mut(&(link.address.clone(), link.purpose))
+                        .into_iter()
+                        .for_each(|target| target.failures = 0);
+                    if link.purpose == Purpose::Messages {
+                        return Some(Event::Up { version });
+                    }
+                    if link.end == End::Dialler {
+                        cx.send_when_stalled(conn, self.stall_frame.as_deref());
+                    }
+                    return self.read(conn, input, cx);
                 }
                 Err(why) => why,
             }
@@ -188,7 +217,11 @@ impl Peers {
     pub fn close(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(link) = self.links.remove(&conn) else { return };
         cx.abort(conn);
-        if let Some(target) = self.targets.get_mut(&link.address).filter(|target| target.link == Some(conn)) {
+        if let Some(target) = self
+            .targets
+            .get_mut(&(link.address.clone(), link.purpose))
+            .filter(|target| target.link == Some(conn))
+        {
             *target = Target {
                 link: None,
                 failures: (target.failures + 1).min(REDIAL_TICKS_MAX),
@@ -202,8 +235,10 @@ impl Peers {
         let mut silent = Vec::new();
         for conn in self.links.keys().copied().collect::<Vec<_>>() {
             let link = self.links.get_mut(&conn).expect("the link was just listed");
-            link.silent_ticks += 1;
-            link.idle_ticks += 1;
+            // The dialler of a link for stalls sends no keep-alive messages. It still receives them, so it notices when the link fails.
+            let is_for_stalls = link.purpose == Purpose::Stalls;
+            link.silent_ticks += u32::from(!(is_for_stalls && link.end == End::Acceptor));
+            link.idle_ticks += u32::from(!(is_for_stalls && link.end == End::Dialler));
             if link.silent_ticks > SILENT_TICKS_MAX {
                 self.close(conn, cx);
                 silent.push(conn);
@@ -220,21 +255,29 @@ impl Peers {
         silent
     }
 
-    fn dial(&mut self, address: Address, cx: &mut impl Context) {
-        let conn = cx.dial(Dial { to: address.clone(), from: None, tls: None, by: cx.now() + DIAL_TIMEOUT });
-        self.targets.entry(address.clone()).or_default().link = Some(conn);
-        self.add(conn, address, End::Dialler, cx);
+    fn dial(&mut self, target: (Address, Purpose), cx: &mut impl Context) {
+        let conn = cx.dial(Dial { to: target.0.clone(), from: None, tls: None, by: cx.now() + DIAL_TIMEOUT });
+        self.targets.entry(target.clone()).or_default().link = Some(conn);
+        self.add(conn, target, End::Dialler, cx);
     }
 
-    fn add(&mut self, conn: ConnId, address: Address, end: End, cx: &mut impl Context) {
+    fn add(&mut self, conn: ConnId, (address, purpose): (Address, Purpose), end: End, cx: &mut impl Context) {
         self.handshakes += 1;
         let challenge = self.challenges.clone().chain_update(self.handshakes.to_le_bytes()).finalize().into();
         let mut output = Vec::new();
-        let handshake = Handshake::begin(end, self.system, *self.versions.end(), challenge, &mut output);
+        let handshake =
+            Handshake::begin(end, purpose, self.system, *self.versions.end(), challenge, &mut output);
         cx.write(conn, &output);
         self.links.insert(
             conn,
-            Link { address, end, handshake: Some(Box::new(handshake)), silent_ticks: 0, idle_ticks: 0 },
+            Link {
+                address,
+                end,
+                purpose,
+                handshake: Some(Box::new(handshake)),
+                silent_ticks: 0,
+                idle_ticks: 0,
+            },
         );
     }
 }

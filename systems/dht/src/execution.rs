@@ -5,6 +5,7 @@
 //! This layer has no access to sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
 
 pub(crate) mod blocking;
+pub(crate) mod checks;
 mod durability;
 mod exec;
 mod executor;
@@ -52,6 +53,7 @@ use crate::protocol::reply::Reply;
 use crate::replication::Replica;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
+use checks::CheckSteps;
 use durability::HeldReplies;
 use exports::Exports;
 use locks::Locks;
@@ -114,6 +116,7 @@ pub(crate) struct Engine {
     /// Present on every core of a replicated node.
     pub(crate) replicated: Option<Box<Replicated>>,
     snapshot: SnapshotCopy,
+    check_steps: CheckSteps,
     exports: Exports,
     recovery: Recovery,
     recovered: Summary,
@@ -155,6 +158,7 @@ impl Engine {
             replica: None,
             replicated: None,
             snapshot: SnapshotCopy::default(),
+            check_steps: CheckSteps::default(),
             exports: Exports::default(),
             recovery: Recovery::default(),
             recovered: Summary::default(),
@@ -322,6 +326,9 @@ impl Engine {
                 Some(replica) => replica.on_input(from, input, cx),
                 None => self.sequencer().on_input(from, input, cx),
             },
+            Shipment::CheckPoint { cutoff, term } => {
+                self.replica.iter_mut().for_each(|replica| replica.on_check_point(cutoff, term, cx))
+            }
             Shipment::Directive(directive) => self.on_directive(directive, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Topic(change) => self.on_topic_change(from, change),

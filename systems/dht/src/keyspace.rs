@@ -6,6 +6,7 @@
 
 pub(crate) mod apply;
 mod blocking;
+pub(crate) mod checksum;
 mod collections;
 pub(crate) mod databases;
 pub(crate) mod directory;

@@ -121,6 +121,8 @@ pub enum FromSequencer {
     },
     /// All cores have drained, and all data that the durability level requires has been handed to the runtime.
     Stopped,
+    /// The receiver is to begin a checksum on all cores, with this cutoff in microseconds.
+    BeginCheck(u64),
     /// The state of the cluster has changed.
     View(Box<View>),
     /// The receiver may serve as the leader until this time of the monotonic clock, in nanoseconds.
@@ -134,6 +136,8 @@ pub enum FromSequencer {
 pub enum ToReplica {
     /// The sender needs a new lease.
     RequestLease,
+    /// The checksum of the sender's keys. `check` is its cutoff in microseconds.
+    Checksum { check: u64, sum: u64 },
     /// The sender has carried out the directive of this round.
     Settled { round: u64 },
 }

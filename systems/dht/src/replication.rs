@@ -10,6 +10,7 @@
 
 pub(crate) mod administration;
 mod checkpoints;
+mod checks;
 pub(crate) mod directive;
 mod handover;
 mod install;
@@ -34,6 +35,7 @@ use crate::membership::view::View;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
 use crate::timer::Timer;
 use checkpoints::SnapshotPoint;
+use checks::Checks;
 use consensus::{Group, Replay};
 use core::time::Duration;
 use directive::Directives;
@@ -67,6 +69,7 @@ pub(crate) struct Replica {
     pub(crate) directives: Directives,
     snapshots: Snapshots,
     point: SnapshotPoint,
+    checks: Checks,
     transfers: Vec<Transfer>,
     install: Option<Install>,
     log_state: LogState,
@@ -112,6 +115,7 @@ impl Replica {
             directives: Directives::default(),
             snapshots: Snapshots::new(config, recovered),
             point: SnapshotPoint::None,
+            checks: Checks::default(),
             transfers: Vec::new(),
             install: None,
             log_state: LogState::Open,
@@ -168,6 +172,7 @@ impl Replica {
                 peers::Event::Message([protocol::RAFT, message @ ..]) => {
                     self.on_raft_message(conn, message, cx)
                 }
+                peers::Event::Message([protocol::BUSY, process @ ..]) => self.on_busy(process, cx),
                 peers::Event::Message(message) => match Control::decode(message) {
                     Some(control) => self.on_control(conn, control, cx),
                     None => self.close_link(conn, cx),
@@ -187,6 +192,13 @@ impl Replica {
             Control::Snapshot { number, part } => self.on_snapshot_part(conn, number, part, cx),
             Control::SnapshotReceived { number, bytes } => self.on_snapshot_received(conn, number, bytes, cx),
             Control::SnapshotDeclined { number } => self.on_snapshot_declined(conn, number, cx),
+        }
+    }
+
+    /// Treats a member as alive although its core 0 cannot answer at the moment.
+    fn on_busy(&mut self, process: &[u8], cx: &impl DhtContext) {
+        if let Some(node) = self.links.keep_alive(process).filter(|_| !self.is_suspended()) {
+            self.group.on_busy(cx.now(), NodeId(node));
         }
     }
 
@@ -236,6 +248,7 @@ impl Replica {
     pub(crate) fn on_message(&mut self, message: ToReplica) {
         self.has_work = true;
         match message {
+            ToReplica::Checksum { check, sum } => self.on_checksum(check, sum),
             ToReplica::RequestLease => self.leases.is_wanted = true,
             ToReplica::Settled { round } => self.on_settled(round),
         }
@@ -283,6 +296,7 @@ impl Replica {
         }
         self.tick_joining(cx);
         self.tick_transfers(cx);
+        self.tick_checks(cx);
         self.reconfigure(cx);
         self.publish_view(cx);
     }

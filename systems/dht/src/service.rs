@@ -27,6 +27,7 @@ use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
 use crate::config::settings::Settings;
 use crate::execution::Engine;
+use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
 use crate::keyspace::export::ExportId;
 use crate::log::SEQUENCER;
@@ -271,9 +272,12 @@ impl Service for Dht {
         self.deliver_own_shipments(cx);
     }
 
-    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
+    fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
         self.engine.advance_time(cx.wall_time());
-        self.engine.on_long_script_done(result, cx);
+        match ticket {
+            CHECK_WORK => self.engine.on_check_work_done(result),
+            _ => self.engine.on_long_script_done(result, cx),
+        }
         self.deliver_own_shipments(cx);
     }
 
@@ -332,6 +336,7 @@ impl Service for Dht {
             Some(Timer::Pause) => self.set_pause(None, cx),
             Some(Timer::Waits) => self.clients.on_wait_timer(cx),
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
+            Some(Timer::CheckStep) => self.engine.on_check_timer(),
             Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
             Some(Timer::Leaderless) => self.on_leaderless_timer(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
@@ -383,6 +388,9 @@ impl Dht {
                 self.on_snapshot_ended(error, took_ms, cx);
             }
             FromSequencer::SnapshotBegan => _ = self.snapshots.began_at.get_or_insert(cx.now()),
+            FromSequencer::BeginCheck(cutoff) => {
+                self.engine.submit_check(machine::WallTime::from_micros(cutoff))
+            }
             FromSequencer::View(view) => self.on_view(*view, cx),
             FromSequencer::Lease { until } => self
                 .engine

@@ -38,10 +38,12 @@ pub(crate) enum Timer {
     Replica,
     /// Ends the wait of clients for a leader.
     Leaderless,
+    /// Hashes the next keys for the comparison with the other nodes.
+    CheckStep,
 }
 
 impl Timer {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -59,6 +61,7 @@ impl Timer {
         Self::LongScript,
         Self::Replica,
         Self::Leaderless,
+        Self::CheckStep,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -43,6 +43,19 @@ impl Group {
         self.raft().report_unreachable(id);
     }
 
+    /// Reports that `node` is running, but is too busy to send its messages. This postpones an election if `node` is the leader, and keeps a
+    /// leader from stepping down for lack of responses from `node`.
+    pub fn on_busy(&mut self, now: Instant, node: NodeId) {
+        self.catch_up(now);
+        let Some(id) = self.member_of(node).filter(|id| *id != self.id) else { return };
+        let raft = &mut self.raft().raft;
+        if raft.leader_id == id {
+            raft.election_elapsed = 0;
+        } else if let Some(progress) = raft.mut_prs().get_mut(id) {
+            progress.recent_active = true;
+        }
+    }
+
     /// Advances the group's clock. Call it at or after [`next_wake`](Self::next_wake).
     pub fn on_timer(&mut self, now: Instant) {
         self.catch_up(now);

@@ -26,6 +26,8 @@ pub struct Replication {
     pub election_timeout: Duration,
     /// The bytes of recent log entries that stay in memory. A node that has missed more than this gets a snapshot. The default is 64 MiB.
     pub tail_bytes: usize,
+    /// The interval at which the nodes compare checksums of their data, or zero for never. The default is one hour.
+    pub check_interval: Duration,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,
 }
@@ -42,6 +44,7 @@ impl Replication {
             join: Vec::new(),
             election_timeout: Duration::from_millis(250),
             tail_bytes: 64 * 1024 * 1024,
+            check_interval: Duration::from_secs(3600),
             inform: None,
         }
     }

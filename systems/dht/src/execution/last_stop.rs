@@ -40,6 +40,7 @@ impl Engine {
         let Collected { transaction, stores, .. } = &mut collected;
         match &transaction.purpose {
             Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, *start),
+            Purpose::BeginCheck(cutoff) => self.begin_check_on(stores, *cutoff),
             Purpose::BeginExport(id) => self.begin_export_on(stores, *id),
             Purpose::Wait(token) if token.is_abandoned() => {}
             Purpose::Wait(token) => self.begin_wait(transaction, token, stores),

@@ -13,7 +13,7 @@ use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::ReplyTo;
 use crate::replication::directive::Directive;
-use machine::{ConnId, CoreId, Parcel, ShardInfo};
+use machine::{ConnId, CoreId, Parcel, ShardInfo, WallTime};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -41,6 +41,11 @@ pub(crate) enum Shipment {
     Tracking(Box<TrackingMessage>),
     Log(LogInput),
     Directive(Directive),
+    /// The leader's checksum includes the effects of all earlier batches, and of no later batch.
+    CheckPoint {
+        cutoff: WallTime,
+        term: u64,
+    },
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
 }
@@ -142,6 +147,7 @@ impl Shipment {
                 Self::Topic(change) => change.name.len(),
                 Self::Release(_)
                 | Self::EndStrictOrder
+                | Self::CheckPoint { .. }
                 | Self::Tracking(_)
                 | Self::Blocked(..)
                 | Self::LongScript(_)

@@ -5,6 +5,7 @@
 
 use super::Engine;
 use crate::config::replication::Replication;
+use crate::execution::checks::begin_check;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
 use crate::keyspace::apply::apply_on_follower;
@@ -129,6 +130,7 @@ impl Engine {
     pub(crate) fn enable_replication(&mut self, config: &Replication) {
         self.recovery.tail_bytes = if self.shard.core == SEQUENCER { config.tail_bytes } else { 0 };
         self.replicated = Some(Box::default());
+        self.store.iter_mut().for_each(|store| store.programs.are_scripts_replicated = true);
         self.apply_role();
     }
 
@@ -199,6 +201,7 @@ impl Engine {
             }
         }
         self.run_directives(cx);
+        self.continue_check(cx);
         if let Some(state) = self.replicated.as_mut().filter(|state| state.lease.renewal == Renewal::Needed) {
             state.lease.renewal = Renewal::Requested;
             cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease));
@@ -229,6 +232,7 @@ impl Engine {
                     self.journal.changes += u64::from(!effects.is_empty());
                     self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));
                 }
+                Directive::BeginCheck { cutoff } => begin_check(store, cutoff),
                 Directive::Clear => store.clear(),
                 Directive::BeginSnapshot { number, is_urgent } => {
                     self.begin_follower_snapshot(SnapshotStart { number, is_urgent }, cx)

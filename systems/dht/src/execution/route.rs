@@ -168,6 +168,12 @@ impl Transaction {
         transaction
     }
 
+    pub(super) fn for_check(cutoff: WallTime, shard: ShardInfo) -> Box<Self> {
+        let mut transaction = Self::new(Purpose::BeginCheck(cutoff), shard.core, Access::Store);
+        transaction.stops = shard.all_cores().map(Stop::new).collect();
+        transaction
+    }
+
     pub(super) fn for_export(id: ExportId, cores: impl Iterator<Item = CoreId>) -> Box<Self> {
         let mut transaction = Self::new(Purpose::BeginExport(id), id.home, Access::Store);
         transaction.stops = cores.map(Stop::new).collect();

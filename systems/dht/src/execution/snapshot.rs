@@ -4,7 +4,7 @@
 use super::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
-use crate::keyspace::effect::write_library;
+use crate::keyspace::effect::{Effect, write_library};
 use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
@@ -16,8 +16,8 @@ use core::time::Duration;
 use machine::{LogPosition, StorageEvent};
 
 /// The maximum entries and bytes that one step copies. A step takes some tens of microseconds, so that requests behind it hardly wait.
-const STEP_ENTRIES: usize = 128;
-const STEP_BYTES: usize = 32 * 1024;
+pub(super) const STEP_ENTRIES: usize = 128;
+pub(super) const STEP_BYTES: usize = 32 * 1024;
 /// The pause between steps, which leaves clients nearly all of the core's time and copies some 500,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_micros(250);
 /// The chunks that a core may send before the sequencer grants more.
@@ -61,9 +61,13 @@ impl SnapshotCopy {
 
 fn begin_copy(store: &mut Store) {
     let mut output = Effects::default();
-    // All stores have the same libraries, so only the first one copies them.
+    // All stores have the same libraries and scripts, so only the first one copies them.
     if store.core == SEQUENCER {
         store.programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
+        store
+            .programs
+            .replicated_scripts()
+            .for_each(|script| Effect::AddScript(&script.body).write(&mut output.effects));
     }
     store.end_snapshot();
     store.snapshot = Some(Box::new(Snapshot::new(output)));

@@ -89,6 +89,8 @@ pub(super) enum Purpose {
     },
     BeginSnapshot(SnapshotStart),
     BeginExport(ExportId),
+    /// Begins a checksum with this cutoff.
+    BeginCheck(WallTime),
 }
 
 /// How a transaction avoids seeing a later write of a pipeline without an earlier one.

@@ -5,6 +5,7 @@ use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
+use scripting::Script;
 use state::{Expiry, Value};
 
 /// An upper bound on the length of a logged string, whatever `--max-value` was when the log was written.
@@ -49,6 +50,15 @@ fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, 
             Effect::AddLibrary(encoded) => keyspace.add_library(&effect::libraries::decode(encoded)?.into()),
             Effect::RemoveLibrary(name) => _ = keyspace.remove_library(name),
             Effect::FlushLibraries => keyspace.flush_libraries(),
+            Effect::AddScript(body) => keyspace.load_script(
+                &Script {
+                    sha: scripting::sha(body),
+                    body: body.into(),
+                    flags: scripting::script_flags(body).ok()?,
+                }
+                .into(),
+            ),
+            Effect::FlushScripts => keyspace.flush_scripts(),
             effect => key.map_or(Some(()), |key| apply_to_key(effect, key, &mut keyspace))?,
         }
     }
@@ -87,6 +97,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,
         Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
+        Effect::AddScript(_) | Effect::FlushScripts => return None,
     }
     Some(())
 }

@@ -70,6 +70,9 @@ pub(crate) enum Effect<'a> {
     /// Removes the function library of this name.
     RemoveLibrary(&'a [u8]),
     FlushLibraries,
+    /// Adds the script with this source code. Scripts are logged only on a replicated node.
+    AddScript(&'a [u8]),
+    FlushScripts,
 }
 
 // These numbers are stored on disk, so they never change.
@@ -91,6 +94,8 @@ const REMOVE_EQUAL: u8 = 15;
 const ADD_LIBRARY: u8 = 64;
 const REMOVE_LIBRARY: u8 = 65;
 const FLUSH_LIBRARIES: u8 = 66;
+const ADD_SCRIPT: u8 = 67;
+const FLUSH_SCRIPTS: u8 = 68;
 
 impl<'a> Effect<'a> {
     /// Always inlined, because most callers know the variant.
@@ -130,6 +135,8 @@ impl<'a> Effect<'a> {
             Self::AddLibrary(encoded) => write(&[ADD_LIBRARY], &[], &[encoded], into),
             Self::RemoveLibrary(name) => write(&[REMOVE_LIBRARY], &[], &[name], into),
             Self::FlushLibraries => into.push(FLUSH_LIBRARIES),
+            Self::AddScript(body) => write(&[ADD_SCRIPT], &[], &[body], into),
+            Self::FlushScripts => into.push(FLUSH_SCRIPTS),
         }
     }
 
@@ -165,6 +172,8 @@ impl<'a> Effect<'a> {
             ADD_LIBRARY => Self::AddLibrary(reader.bytes()?),
             REMOVE_LIBRARY => Self::RemoveLibrary(reader.bytes()?),
             FLUSH_LIBRARIES => Self::FlushLibraries,
+            ADD_SCRIPT => Self::AddScript(reader.bytes()?),
+            FLUSH_SCRIPTS => Self::FlushScripts,
             kind @ 16..=19 => Self::OnSet(SetEffect::read(kind, &mut reader)?),
             kind @ 20..=31 => Self::OnSortedSet(SortedSetEffect::read(kind, &mut reader)?),
             kind @ 32..=63 => Self::OnStream(StreamEffect::read(kind, &mut reader)?),
@@ -238,6 +247,8 @@ mod tests {
             Effect::AddLibrary(b"encoded"),
             Effect::RemoveLibrary(b"name"),
             Effect::FlushLibraries,
+            Effect::AddScript(b"return 1"),
+            Effect::FlushScripts,
         ];
         for effect in effects {
             let mut bytes = Vec::new();

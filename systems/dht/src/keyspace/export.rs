@@ -8,7 +8,7 @@ use crate::keyspace::snapshot::{Output, SharedValue};
 use crate::values::ValueRef;
 use machine::{CoreId, WallTime};
 use state::table::Object;
-use state::{Entry, Slot, View};
+use state::{Entry, Slot};
 use std::collections::VecDeque;
 
 /// A chunk is closed once it has this many bytes.
@@ -40,10 +40,7 @@ pub(crate) struct LargeKey {
 
 impl LargeKey {
     pub(crate) fn value(&self) -> ValueRef<'_> {
-        match &self.value {
-            SharedValue::String(blob) => ValueRef::String(View::Blob(blob)),
-            SharedValue::Collection(kind, object) => ValueRef::of_object(*kind, &**object),
-        }
+        self.value.as_ref()
     }
 
     pub(crate) fn into_object(self) -> Option<Box<dyn Object>> {

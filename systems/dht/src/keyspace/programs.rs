@@ -16,6 +16,8 @@ pub(crate) struct Programs {
     /// The scripts of EVAL, each with the time of its last use on this store, in microseconds.
     pub(super) evictable: BTreeMap<Sha, (Arc<Script>, u64)>,
     pub(crate) libraries: Libraries,
+    /// Whether the scripts of SCRIPT LOAD are part of the log and of snapshots.
+    pub(crate) are_scripts_replicated: bool,
 }
 
 impl Programs {
@@ -46,6 +48,16 @@ impl Programs {
 
     pub(crate) fn script_count(&self) -> usize {
         self.loaded.len() + self.evictable.len()
+    }
+
+    pub(crate) fn replicated_scripts(&self) -> impl Iterator<Item = &Arc<Script>> {
+        self.loaded.values().filter(|_| self.are_scripts_replicated)
+    }
+
+    pub(super) fn clear_scripts(&mut self) {
+        self.loaded.clear();
+        self.evictable.clear();
+        self.interpreter.forget_scripts();
     }
 
     pub(crate) fn clear_libraries(&mut self) {

@@ -1,6 +1,8 @@
-//! Changes the cached scripts of all stores. Scripts are not data, so these changes are not logged.
+//! Changes the cached scripts of all stores. A replicated node logs SCRIPT LOAD and SCRIPT FLUSH, so that loaded scripts survive a failover.
+//! Other changes are not logged.
 
 use super::Keyspace;
+use crate::keyspace::effect::Effect;
 use crate::keyspace::programs::Programs;
 use scripting::{Script, Sha};
 use std::sync::Arc;
@@ -16,6 +18,9 @@ impl Keyspace<'_> {
 
     /// Adds a script that is never evicted. The keyspace must have the stores of all cores.
     pub(crate) fn load_script(&mut self, script: &Arc<Script>) {
+        if self.programs().are_scripts_replicated && !self.programs().loaded.contains_key(&script.sha) {
+            self.journal.record_for_all(1, &Effect::AddScript(&script.body));
+        }
         for store in self.stores.iter_mut() {
             store.programs.evictable.remove(&script.sha);
             store.programs.loaded.insert(script.sha, script.clone());
@@ -47,10 +52,9 @@ impl Keyspace<'_> {
 
     /// Removes all scripts. The keyspace must have the stores of all cores.
     pub(crate) fn flush_scripts(&mut self) {
-        for store in self.stores.iter_mut() {
-            store.programs.loaded.clear();
-            store.programs.evictable.clear();
-            store.programs.interpreter.forget_scripts();
+        if self.programs().replicated_scripts().next().is_some() {
+            self.journal.record_for_all(1, &Effect::FlushScripts);
         }
+        self.stores.iter_mut().for_each(|store| store.programs.clear_scripts());
     }
 }

@@ -5,14 +5,15 @@
 //! together, and the scan later skips them all. A large collection is first duplicated, which is cheap because the duplicate shares its
 //! chunks, and is then written in steps too. When a database is flushed, the snapshot takes over its whole table.
 //!
-//! The [`Output`] decides the format: [`Effects`] for the server's own snapshots, or an [export](super::export).
+//! The [`Output`] decides the format: [`Effects`] for the server's own snapshots, an [export](super::export), or a
+//! [checksum](super::checksum).
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::effect::{self, Effect};
 use crate::values::hash::Hash;
 use crate::values::list::{End, List, ListRef};
-use crate::values::{Type, downcast_mut};
+use crate::values::{Type, ValueRef, downcast_mut};
 use machine::{Blob, WallTime};
 use state::table::{EntryLocation, Object};
 use state::{Entry, Slot, Table, View};
@@ -40,6 +41,13 @@ impl SharedValue {
                 Some(Self::Collection(kind, object.duplicate()))
             }
             _ => None,
+        }
+    }
+
+    pub(super) fn as_ref(&self) -> ValueRef<'_> {
+        match self {
+            Self::String(blob) => ValueRef::String(View::Blob(blob)),
+            Self::Collection(kind, object) => ValueRef::of_object(*kind, &**object),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
@@ -50,6 +51,8 @@ pub(crate) struct Store {
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
     /// The snapshots that clients are reading.
     pub(crate) exports: Vec<Snapshot<Backlog>>,
+    /// The checksum that is being computed, if there is one.
+    pub(crate) check: Option<Box<Snapshot<Checksum>>>,
     pub(crate) counters: Counters,
     pub(super) random: Rng,
     /// The hash seed for the tables of large hashes.
@@ -109,6 +112,7 @@ impl Store {
             programs: Programs::default(),
             snapshot: None,
             exports: Vec::new(),
+            check: None,
             counters: Counters::default(),
             random: seed.stream("samples"),
             hash_seed: seed.stream("fields").next_u64(),
@@ -135,7 +139,9 @@ impl Store {
     /// Lets the snapshots in progress copy a key before it changes.
     #[inline]
     pub(super) fn preserve(&mut self, database: u8, location: EntryLocation) {
-        if (self.snapshot.is_some() || !self.exports.is_empty()) && self.slots.contains(location.slot()) {
+        if (self.snapshot.is_some() || self.check.is_some() || !self.exports.is_empty())
+            && self.slots.contains(location.slot())
+        {
             self.preserve_in_snapshots(database, location);
         }
     }
@@ -145,6 +151,7 @@ impl Store {
         let table = self.databases.table(database);
         self.snapshot.iter_mut().for_each(|snapshot| snapshot.preserve(database, table, location));
         self.exports.iter_mut().for_each(|export| export.preserve(database, table, location));
+        self.check.iter_mut().for_each(|check| check.preserve(database, table, location));
     }
 
     /// Whether a hash may have fields that expire.
@@ -191,13 +198,15 @@ impl Store {
         self.field_expiries[usize::from(database)] = FieldExpiries::default();
         self.snapshot.iter_mut().for_each(|snapshot| snapshot.adopt(database, &table));
         self.exports.iter_mut().for_each(|export| export.adopt(database, &table));
+        self.check.iter_mut().for_each(|check| check.adopt(database, &table));
         self.garbage.add_table(table);
     }
 
-    /// Removes all keys and function libraries, before a snapshot is loaded.
+    /// Removes all keys, function libraries and scripts, before a snapshot is loaded.
     pub(crate) fn clear(&mut self) {
         self.databases.numbers().for_each(|database| self.flush(database));
         self.programs.clear_libraries();
+        self.programs.clear_scripts();
     }
 
     pub(super) fn swap(&mut self, one: u8, other: u8) {
@@ -211,12 +220,20 @@ impl Store {
         self.field_expiries.swap(usize::from(one), usize::from(other));
         self.snapshot.iter_mut().for_each(|snapshot| snapshot.swap(one, other));
         self.exports.iter_mut().for_each(|export| export.swap(one, other));
+        self.check.iter_mut().for_each(|check| check.swap(one, other));
     }
 
     /// Ends the snapshot in progress, whether or not it is complete.
     pub(crate) fn end_snapshot(&mut self) {
         if let Some(snapshot) = self.snapshot.take() {
             self.garbage.add_snapshot(*snapshot);
+        }
+    }
+
+    /// Ends the checksum in progress, whether or not it is complete.
+    pub(crate) fn end_check(&mut self) {
+        if let Some(check) = self.check.take() {
+            self.garbage.add_snapshot(*check);
         }
     }
 

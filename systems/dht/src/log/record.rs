@@ -10,11 +10,12 @@ const MIDDLE_PIECE: u8 = 130;
 const LAST_PIECE: u8 = 131;
 /// This kind is followed by the number of the snapshot in eight bytes, and no effects.
 const SNAPSHOT_START: u8 = 132;
-/// The last three kinds exist only on a [replicated](super::replicated) node. This one is followed by a record of the Raft group.
+/// The last four kinds exist only on a [replicated](super::replicated) node. This one is followed by a record of the Raft group.
 pub(crate) const GROUP: u8 = 133;
 pub(crate) const MEMBERSHIP: u8 = 134;
-/// This kind appears only inside an entry of the Raft group.
+/// These two kinds appear only inside an entry of the Raft group.
 pub(crate) const ROSTER: u8 = 135;
+pub(crate) const CHECK: u8 = 136;
 
 /// A record without effects.
 pub(crate) const EMPTY: &[u8] = &[WHOLE];

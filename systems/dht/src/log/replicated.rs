@@ -1,10 +1,10 @@
 //! The log of a replicated node.
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group is the time of the leader in eight bytes,
-//! followed by either a [record](super::record) of effects or a new roster. A snapshot has a membership record and the state of the group, in
+//! followed by a [record](super::record) of effects, a new roster, or the mark of a checksum. A snapshot has a membership record and the state of the group, in
 //! addition to the data.
 
-use crate::log::record::{GROUP, MEMBERSHIP, ROSTER, Record, RecordReader};
+use crate::log::record::{CHECK, GROUP, MEMBERSHIP, ROSTER, Record, RecordReader};
 use crate::membership::roster::{FOUNDER, Roster};
 use crate::protocol::archive;
 use consensus::Replay;
@@ -55,11 +55,19 @@ pub(crate) fn roster_entry(now: WallTime, roster: &Roster) -> Vec<u8> {
     entry(now, &[&[ROSTER][..], &archive::encode(roster)].concat())
 }
 
+pub(crate) fn check_entry(now: WallTime, cutoff: WallTime) -> Vec<u8> {
+    entry(now, &[&[CHECK][..], &cutoff.micros().to_le_bytes()].concat())
+}
+
 /// The change that a committed entry makes.
 #[derive(Debug)]
 pub(crate) enum Committed<'a> {
     Effects(&'a [u8]),
     Roster,
+    /// The nodes compute checksums of their data as of this entry.
+    Check {
+        cutoff: WallTime,
+    },
     /// The data already include the entry, or it is a piece of a record that is still incomplete.
     Nothing,
 }
@@ -95,6 +103,11 @@ impl EntryReader {
         }
         if index <= state.data_index {
             return Some(Committed::Nothing);
+        }
+        if let [CHECK, cutoff @ ..] = record {
+            return Some(Committed::Check {
+                cutoff: WallTime::from_micros(u64::from_le_bytes(cutoff.try_into().ok()?)),
+            });
         }
         match self.pieces.read(record)? {
             Record::Effects(effects) => {

@@ -29,6 +29,8 @@ pub struct MemberView {
     /// Whether this node has a link to the member, or is the member.
     pub is_reachable: bool,
     pub is_disk_full: bool,
+    /// The member's checksum differed from this node's in the last comparison.
+    pub has_different_data: bool,
     /// The index of the last log entry that the member is known to have. On a follower, the values of other members may be a second old.
     pub index: u64,
 }

@@ -9,9 +9,6 @@ use crate::log::replicated;
 use crate::message::DhtContext;
 use crate::replication::directive::Directive;
 
-/// A snapshot does not begin while more bytes than this are uncommitted, because it would have to copy them in one step.
-const UNCOMMITTED_MAX: usize = 64 * 1024 * 1024;
-
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SnapshotPoint {
     None,
@@ -49,11 +46,7 @@ impl Replica {
             return;
         }
         self.point = SnapshotPoint::None;
-        if self
-            .leadership
-            .as_ref()
-            .is_some_and(|leadership| leadership.uncommitted_bytes() <= UNCOMMITTED_MAX)
-        {
+        if self.leadership.as_ref().is_some_and(|leadership| !leadership.is_behind()) {
             self.propose_records(true, cx);
             self.drive(cx);
         }

@@ -12,6 +12,8 @@ pub(crate) enum Directive {
     Clear,
     /// Begin the copy for a snapshot on a follower.
     BeginSnapshot { number: u64, is_urgent: bool },
+    /// Begin a checksum on a follower.
+    BeginCheck { cutoff: WallTime },
     /// Until this time, the data are recent enough for clients that have sent READONLY.
     Fresh { until: Instant },
     /// Execute the commands of clients, and report `Settled` at once.

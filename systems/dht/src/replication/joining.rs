@@ -200,6 +200,7 @@ impl Replica {
             seen_from,
             is_disk_full: self.is_disk_full,
             applied: self.group.applied(),
+            checksum: self.checks.result,
         };
         self.links.send(conn, &Control::Status(Box::new(status)), cx);
     }

@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 const SMALL_ENTRIES_MAX: usize = 2;
 /// The most bytes that are proposed in one turn, so that a large record does not delay heartbeats.
 const TURN_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The corresponding limit for the turn in which a snapshot or a checksum begins.
+const STEP_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
@@ -52,6 +54,11 @@ impl Leadership {
     /// The bytes of effects that have been executed, but not committed.
     pub(super) fn uncommitted_bytes(&self) -> usize {
         self.bytes + self.record.len()
+    }
+
+    /// Whether too much is uncommitted to be proposed, or copied into a snapshot, in one step.
+    pub(super) fn is_behind(&self) -> bool {
+        self.uncommitted_bytes() > STEP_BYTES_MAX
     }
 
     /// Whether every effect that has been executed is in the log.

@@ -5,7 +5,7 @@ use crate::config::replication::Replication;
 use crate::membership::roster::Endpoint;
 use crate::message::DhtContext;
 use crate::protocol::archive;
-use crate::replication::protocol::{CONTROL, Control, RAFT, Status, VERSIONS};
+use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};
 use machine::ConnId;
 use peers::Peers;
 use std::collections::BTreeMap;
@@ -42,8 +42,10 @@ impl Links {
             None if ip.is_unspecified() => String::new(),
             None => ip.to_string(),
         };
+        let busy = [&[BUSY][..], &process_id(replication).to_le_bytes()].concat();
         Self {
-            peers: Peers::new("dht", VERSIONS, replication.key.clone(), &replication.secret),
+            peers: Peers::new("dht", VERSIONS, replication.key.clone(), &replication.secret)
+                .with_stall_message(&busy),
             endpoint: Endpoint {
                 host,
                 port: config.resp.map_or(0, |at| at.port()),
@@ -71,6 +73,18 @@ impl Links {
 
     pub(super) fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.up.values().filter_map(|link| link.status.as_ref())
+    }
+
+    /// Keeps the links to a process from timing out. Returns the number of its node, if that is a member.
+    pub(super) fn keep_alive(&mut self, process: &[u8]) -> Option<u16> {
+        let mut node = None;
+        for (conn, link) in &self.up {
+            if link.status.as_ref().is_some_and(|status| status.process.to_le_bytes() == process) {
+                self.peers.keep_alive(*conn);
+                node = node.or(link.node);
+            }
+        }
+        node
     }
 
     pub(super) fn send_raft(&mut self, node: u16, message: &consensus::Message, cx: &mut impl DhtContext) {

@@ -1,4 +1,4 @@
-//! The messages between nodes. Each is one byte for its kind, followed by an rkyv archive.
+//! The messages between nodes. Each is one byte for its kind, usually followed by an rkyv archive.
 //!
 //! The layout of an archive is fixed within a protocol version. A release that changes one adds a version to [`VERSIONS`], and keeps using the
 //! old layout on links that have agreed on the old version.
@@ -17,6 +17,8 @@ pub(super) const VERSIONS: RangeInclusive<u16> = 1..=1;
 pub(super) const RAFT: u8 = 1;
 /// The kind of a [`Control`].
 pub(super) const CONTROL: u8 = 2;
+/// The kind of the message that a node sends while its core 0 is busy with a long command. It is followed by the node's process number.
+pub(super) const BUSY: u8 = 3;
 
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) enum Control {
@@ -74,4 +76,6 @@ pub(super) struct Status {
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
     pub(super) applied: u64,
+    /// The sender's last complete check, and its checksum in that check.
+    pub(super) checksum: Option<(u64, u64)>,
 }

@@ -73,6 +73,7 @@ impl Replica {
                 let effects = effects.into();
                 self.directives.push(Directive::Apply { effects, time: self.cluster_time() });
             }
+            Some(Committed::Check { cutoff }) => self.on_check_entry(cutoff, cx.now()),
             Some(Committed::Roster) => self.on_roster_changed(cx),
             Some(Committed::Nothing) => {}
             None => self.fail(

@@ -28,6 +28,7 @@ impl Replica {
                     true => Standing::Voter,
                     false => Standing::Learner,
                 },
+                has_different_data: self.checks.different.contains(&member.node),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.is_disk_full
