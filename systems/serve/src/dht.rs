@@ -7,7 +7,9 @@ pub mod limits;
 mod listeners;
 mod loading;
 pub mod nodes_file;
+mod picked_ports;
 mod redis_options;
+mod replication;
 pub mod static_nodes;
 
 use crate::auth;
@@ -23,9 +25,11 @@ use limits::LimitOptions;
 pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
 use loading::Loading;
+use picked_ports::PickedPorts;
 use reactor::log::Keeping;
 use reactor::{ExitError, RecoveryScope};
 use redis_options::RedisOptions;
+use replication::ReplicationOptions;
 use static_nodes::This;
 
 #[derive(Parser)]
@@ -58,16 +62,18 @@ struct Serve {
     #[command(flatten)]
     ports: PortOptions,
     /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
-    /// standalone Redis, for clients that would otherwise switch to cluster mode
-    #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", default_value = "yes", value_name = "yes|no", action = ArgAction::Set,
+    /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes, or no with --key-file]
+    #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
-    cluster_enabled: bool,
+    cluster_enabled: Option<bool>,
     /// Execute the commands of a pipeline one after another, as a single Redis does, instead of in parallel on their
     /// cores. Pipelines are then much slower
     #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
     strict_pipelines: bool,
     #[command(flatten)]
     cluster: static_nodes::Options,
+    #[command(flatten)]
+    replication: ReplicationOptions,
     #[command(flatten)]
     limits: LimitOptions,
     #[command(flatten)]
@@ -96,13 +102,31 @@ impl Serve {
 
     /// Refuses options that contradict each other. `is_on_ring` is true if this node shares the keys with others.
     fn check(&self, has_nodes: bool, is_on_ring: bool) -> Result<(), ExitError> {
-        let conflict = if is_on_ring && !self.cluster_enabled {
+        let conflict = if is_on_ring && self.cluster_enabled == Some(false) {
             "--placement ring redirects clients to the node that has a key, and only cluster clients follow: leave \
              out --cluster-enabled no"
         } else if is_on_ring && self.redis.acl_users.is_some() && self.limits.auth_file.is_none() {
             "nodes cannot authenticate to each other with `user` lines: use --auth-file"
         } else if (has_nodes || self.cluster.prompt) && !self.ports.has_tcp() {
             "--nodes and --prompt need TCP, which --port none turns off"
+        } else {
+            return Ok(());
+        };
+        Err(ExitError::misuse(conflict.to_owned()))
+    }
+
+    /// Refuses options that contradict `--key-file`.
+    fn check_replicated(&self) -> Result<(), ExitError> {
+        let conflict = if self.common.data.is_none() {
+            "a replicated node needs a data directory: set one with --data DIR"
+        } else if self.cluster.nodes.is_some() {
+            "--nodes divides the keys among nodes, while --key-file gives every node all keys: use only one of them"
+        } else if self.cluster_enabled == Some(true) {
+            "a replicated node presents itself as a standalone Redis: leave out --cluster-enabled yes"
+        } else if self.ports.core_port.is_some() {
+            "the cores of a replicated node have no ports of their own: leave out --core-port"
+        } else if !self.ports.has_tcp() {
+            "replication needs TCP, which --port none turns off"
         } else {
             return Ok(());
         };
@@ -120,11 +144,29 @@ impl Serve {
         }
     }
 
-    /// Returns the value of `--durability`. The default is `batch` with a data directory and `memory` without one.
+    /// Returns the value of `--durability`. The default is `batch` with a data directory and `memory` without one. A replicated node always
+    /// uses `sync`.
     ///
     /// # Errors
-    /// Status 2 if the chosen durability needs a data directory and there is none.
+    /// Status 2 if the chosen durability needs a data directory and there is none, or if it contradicts `--key-file`.
     fn durability(&self) -> Result<Durability, ExitError> {
+        if self.replication.is_enabled() {
+            const WHY: &str = "a replicated node syncs every write to disk";
+            match self.limits.durability {
+                None | Some(Durability::Sync) => {}
+                // Nearly every redis.conf has `appendfsync everysec`, and a stronger guarantee breaks nothing.
+                Some(_) if self.redis.redis_files.is_some() => {
+                    logs::say(
+                        Level::Warn,
+                        &format!("{WHY}, as with `appendfsync always`, so the weaker setting is ignored"),
+                    );
+                }
+                Some(weaker) => {
+                    return Err(ExitError::misuse(format!("{WHY}: leave out --durability {}", weaker.name())));
+                }
+            }
+            return Ok(Durability::Sync);
+        }
         match (self.limits.durability, &self.common.data) {
             (Some(args), Some(_)) | (Some(args @ Durability::Memory), None) => Ok(args),
             (None, Some(_)) => Ok(Durability::Batch),
@@ -165,7 +207,11 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
     }
+    if args.replication.is_enabled() {
+        args.check_replicated()?;
+    }
     let durability = args.durability()?;
+    let key = args.replication.key()?;
     let this = args.cluster.this(common.listen, args.ports.frame_port.unwrap_or(FRAME_PORT))?;
     let nodes = this.as_ref().map(This::sharing).unwrap_or_default();
     args.check(this.is_some(), !nodes.is_empty())?;
@@ -177,9 +223,15 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     doctor::before_start(count, args.limits.max_clients as usize)?;
     let announce = args.limits.cluster_announce;
     // Cluster clients address nodes by their TCP ports.
-    let cluster_enabled = args.cluster_enabled && args.ports.has_tcp();
+    let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none()) && args.ports.has_tcp();
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
-    let mut listeners = args.ports.bind(&ports, common.listen, guard, this.as_ref(), core_count)?;
+    let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
+    let mut listeners = match &mut picked {
+        Some(picked) => {
+            args.ports.bind_replicated(&ports, common.listen, guard, args.replication.link_port, picked)?
+        }
+        None => args.ports.bind(&ports, common.listen, guard, this.as_ref(), core_count)?,
+    };
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;
     args.warn_of_data_loss();
@@ -203,15 +255,18 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         terminate: Some(reactor::terminate),
         warn: Some(|sentence| logs::say(Level::Warn, sentence)),
     };
-    let loading = Loading::new(&config);
     let resp_addresses = [&[listeners.resp], &config.core_ports[..]].concat();
-    let mut plan = common.runtime("dht", FullConfig::new(config, args.redis.settings()), addresses);
+    let mut config = FullConfig::new(config, args.redis.settings());
+    config.replication =
+        key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
+    let loading = Loading::new(&config);
+    let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
     let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
-    let temporary = redis_files.load(plan.node, &plan.config.base)?;
+    let temporary = redis_files.load(plan.node, &plan.config.base, args.replication.joins())?;
     plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));
     plan.recovery = RecoveryScope::All;
     plan.log_version = ::dht::LOG_VERSION;
@@ -222,6 +277,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let prompt_at = listeners.frame.filter(|_| args.cluster.prompt);
     let credentials = args.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     plan.on_ready = Box::new(move || {
+        picked.iter().for_each(PickedPorts::save);
         logs::ready(&ready);
         if let Some(frame) = prompt_at {
             client::start_in_server(frame, this, credentials);

@@ -16,6 +16,8 @@ pub mod doctor;
 #[cfg(feature = "faas")]
 pub mod faas;
 pub mod http;
+#[cfg(any(feature = "dht", feature = "scheduler"))]
+mod key_file;
 pub mod logs;
 pub mod options;
 pub mod ports;

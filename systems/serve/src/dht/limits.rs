@@ -58,7 +58,7 @@ pub struct LimitOptions {
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
     pub stall_threshold: Duration,
     /// Which acknowledged writes survive a crash (a kill or a power failure); batch and sync require --data [default:
-    /// batch with --data, otherwise memory]
+    /// sync with --key-file, batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub durability: Option<Durability>,
     /// Size of a write-ahead log segment. Two segments are created at the first start-up

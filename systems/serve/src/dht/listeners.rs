@@ -1,12 +1,13 @@
 //! The ports and the Unix socket of `dht serve`.
 
+use super::picked_ports::PickedPorts;
 use super::redis_options::RedisOptions;
 use super::static_nodes::This;
 use crate::ports::{self, Guard, Ports};
 use clap::Args;
 use reactor::{ExitError, ListenAddresses};
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 
 /// The default port for RESP.
 const PORT: u16 = 6379;
@@ -16,6 +17,12 @@ pub(crate) const FRAME_PORT: u16 = 5050;
 const CORE_PORT: u16 = 7000;
 /// The default port for the status page and metrics.
 const METRICS_PORT: u16 = 9121;
+/// The default distance from a replicated node's RESP port to its link port.
+const LINK_OFFSET: u16 = 10_000;
+/// The lowest port that needs no privileges.
+const UNPRIVILEGED_MIN: u16 = 1024;
+/// The number of attempts to find a free port whose default link port is free too.
+const PICK_ATTEMPTS: usize = 100;
 
 /// The value of `--port`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,14 +38,16 @@ pub(super) struct PortOptions {
     /// --frame-port or --metrics-port explicitly [default: 6379, or the port in --nodes]
     #[arg(long, env = "RINGWISE_PORT", value_name = "PORT", value_parser = resp_port)]
     port: Option<RespPort>,
-    /// Port for the framed text protocol [default: 5050, or a free port with --port 0]
+    /// Port for the framed text protocol [default: 5050, or a free port with --port 0; with --key-file, it shifts with
+    /// --port]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
     pub(super) frame_port: Option<u16>,
     /// Port of the first core, for Redis cluster clients; further cores use consecutive ports [default: 7000, or free ports
     /// with --port 0]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
-    core_port: Option<u16>,
-    /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0]
+    pub(super) core_port: Option<u16>,
+    /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0; with --key-file, it
+    /// shifts with --port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
 }
@@ -50,6 +59,7 @@ pub(super) struct Listeners {
     pub(super) cores: Vec<SocketAddr>,
     pub(super) frame: Option<SocketAddr>,
     pub(super) metrics: Option<SocketAddr>,
+    pub(super) links: Option<SocketAddr>,
     unix: Option<String>,
 }
 
@@ -79,6 +89,7 @@ impl PortOptions {
                     cores: Vec::new(),
                     frame,
                     metrics,
+                    links: None,
                     unix: None,
                 });
             }
@@ -95,8 +106,76 @@ impl PortOptions {
         let core_port = self.core_port.unwrap_or(if overlaps { 0 } else { default(CORE_PORT) });
         let cores = ports.bind_each("core", listen, core_port, core_count, guard)?;
         let metrics = bind("metrics", self.metrics_port.unwrap_or(default(METRICS_PORT)))?;
-        Ok(Listeners { resp, cores, frame: Some(frame), metrics: Some(metrics), unix: None })
+        Ok(Listeners { resp, cores, frame: Some(frame), metrics: Some(metrics), links: None, unix: None })
     }
+
+    /// Binds the TCP ports of a replicated node. All defaults depend on `--port`, so that several nodes can run on one machine.
+    pub(super) fn bind_replicated(
+        &self,
+        ports: &Ports,
+        listen: IpAddr,
+        guard: Guard,
+        link_port: Option<u16>,
+        picked: &mut PickedPorts,
+    ) -> Result<Listeners, ExitError> {
+        let given = if let Some(RespPort::Number(port)) = self.port { port } else { PORT };
+        // If `port` is 0, this tries the port of the previous run, and then the result of `pick`.
+        let mut bind = |name, port: u16, guard, pick: &dyn Fn() -> u16| {
+            let bind = |port| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
+            if port != 0 {
+                return bind(port);
+            }
+            let at =
+                picked.get(name).and_then(|previous| bind(previous).ok()).map_or_else(|| bind(pick()), Ok)?;
+            picked.set(name, at.port());
+            Ok(at)
+        };
+        let resp = bind("resp", given, guard, &|| free_port_with_link_port(listen).unwrap_or(0))?;
+        let link_port = link_port.or(link_port_of(resp.port())).ok_or_else(|| {
+            ExitError::misuse(format!(
+                "--port {} plus 10000 exceeds 65535: choose a lower port, or set --link-port",
+                resp.port()
+            ))
+        })?;
+        let links = bind("link", link_port, Guard::Key(true), &|| 0)?;
+        let frame = bind("frame", self.frame_port.unwrap_or(shifted(FRAME_PORT, given)), guard, &|| 0)?;
+        let metrics =
+            bind("metrics", self.metrics_port.unwrap_or(shifted(METRICS_PORT, given)), guard, &|| 0)?;
+        let all = [resp, links, frame, metrics];
+        if let Some(at) = all.iter().find(|at| all.iter().filter(|other| other == at).count() > 1) {
+            let sentence = format!(
+                "port {} has two uses: --port, --link-port, --frame-port and --metrics-port must differ",
+                at.port()
+            );
+            return Err(ExitError::misuse(sentence));
+        }
+        Ok(Listeners {
+            resp,
+            cores: Vec::new(),
+            frame: Some(frame),
+            metrics: Some(metrics),
+            links: Some(links),
+            unix: None,
+        })
+    }
+}
+
+/// Returns the default link port of the node with this RESP port.
+pub(super) fn link_port_of(port: u16) -> Option<u16> {
+    port.checked_add(LINK_OFFSET)
+}
+
+/// Moves a default port by as much as `resp` differs from the default RESP port. Returns 0, for a free port, if `resp` is 0 or the result is
+/// out of range.
+fn shifted(default: u16, resp: u16) -> u16 {
+    let port = u16::try_from(i32::from(default) + i32::from(resp) - i32::from(PORT));
+    port.ok().filter(|port| resp != 0 && *port >= UNPRIVILEGED_MIN).unwrap_or(0)
+}
+
+/// Finds a free port whose default link port is free too, so that `--join` needs no link port for this node.
+fn free_port_with_link_port(listen: IpAddr) -> Option<u16> {
+    let probe = |port| Some(TcpListener::bind((listen, port)).ok()?.local_addr().ok()?.port());
+    (0..PICK_ATTEMPTS).filter_map(|_| probe(0)).find(|port| link_port_of(*port).and_then(probe).is_some())
 }
 
 impl Listeners {
@@ -126,6 +205,7 @@ impl fmt::Display for Listeners {
             ("cores", (!self.cores.is_empty()).then(|| ports::listed(&self.cores))),
             ("frame", self.frame.map(|at| at.to_string())),
             ("metrics", self.metrics.map(|at| at.to_string())),
+            ("links", self.links.map(|at| at.to_string())),
             ("unixsocket", self.unix.clone()),
         ];
         let fields = fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
@@ -138,4 +218,18 @@ fn resp_port(text: &str) -> Result<RespPort, String> {
         return Ok(RespPort::None);
     }
     text.parse().map(RespPort::Number).map_err(|_| "expected a port from 0 to 65535, or none".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_ports_shift_with_the_resp_port() {
+        for (resp, frame, metrics) in
+            [(6379, 5050, 9121), (6381, 5052, 9123), (0, 0, 0), (2000, 0, 4742), (65_000, 63_671, 0)]
+        {
+            assert_eq!((shifted(FRAME_PORT, resp), shifted(METRICS_PORT, resp)), (frame, metrics));
+        }
+    }
 }

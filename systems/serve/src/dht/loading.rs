@@ -5,7 +5,7 @@
 //! connection that has set any of these is therefore closed when loading ends, and its client reconnects.
 
 use crate::logs::{self, Level};
-use dht::Config;
+use dht::FullConfig;
 use dht::auth::Users;
 use reactor::StandIn;
 use std::time::Duration;
@@ -31,6 +31,8 @@ const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"
 pub(super) struct Loading {
     users: Users,
     databases: i64,
+    /// A replicated node is never the leader while it loads its data.
+    is_replica: bool,
     loaded_bytes: u64,
     /// When the next progress message is due, measured from the start of loading.
     log_at: Duration,
@@ -45,8 +47,10 @@ pub(super) struct Session {
 }
 
 impl Loading {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(full: &FullConfig) -> Self {
+        let config = &full.base;
         Self {
+            is_replica: full.replication.is_some(),
             users: config.users.clone(),
             databases: if config.nodes.is_empty() { config.limits.databases.into() } else { 1 },
             loaded_bytes: 0,
@@ -135,7 +139,7 @@ impl Loading {
             return Err(NOAUTH);
         }
         session.version = version;
-        write_hello(&mut Writer::new(output, version));
+        write_hello(&mut Writer::new(output, version), if self.is_replica { "replica" } else { "master" });
         Ok(())
     }
 
@@ -143,14 +147,15 @@ impl Loading {
         format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n\
              # Persistence\r\nloading:1\r\nasync_loading:0\r\nloading_loaded_bytes:{}\r\n\r\n\
-             # Replication\r\nrole:master\r\n",
-            self.loaded_bytes
+             # Replication\r\nrole:{}\r\n",
+            self.loaded_bytes,
+            if self.is_replica { "slave" } else { "master" }
         )
     }
 }
 
-fn write_hello(writer: &mut Writer<'_>) {
-    let texts = [("server", "redis"), ("version", REDIS_VERSION), ("mode", "standalone"), ("role", "master")];
+fn write_hello(writer: &mut Writer<'_>, role: &str) {
+    let texts = [("server", "redis"), ("version", REDIS_VERSION), ("mode", "standalone"), ("role", role)];
     let numbers = [("proto", if writer.version() == Version::Three { 3 } else { 2 }), ("id", 0)];
     let write_texts = |writer: &mut Writer<'_>, pairs: &[(&str, &str)]| {
         for (name, text) in pairs {

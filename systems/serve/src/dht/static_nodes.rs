@@ -19,7 +19,7 @@ pub struct Options {
     /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have
     /// "resp", its RESP port, and "cores", its number of cores (default 1)
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
-    nodes: Option<PathBuf>,
+    pub(super) nodes: Option<PathBuf>,
     /// This node's ID in --nodes. By default, the server uses the entry whose address matches --listen and --frame-port
     #[arg(long, env = "RINGWISE_ID", value_name = "N", requires = "nodes")]
     id: Option<u16>,

@@ -67,7 +67,7 @@ const WITHOUT_OPTION: &str = "
 
 /// A misspelling of these settings is an error, because ignoring it would leave the server unprotected or lose data.
 const CRITICAL: &[&str] =
-    &["appendfsync", "appendonly", "auth-file", "requirepass", "unixsocket", "unixsocketperm"];
+    &["appendfsync", "appendonly", "auth-file", "key-file", "requirepass", "unixsocket", "unixsocketperm"];
 
 /// The hidden option that locates the files of Redis. [`read`] always sets this option, so its presence also shows that the configuration
 /// came from a redis.conf.
@@ -237,14 +237,16 @@ fn refusal(name: &str, value: &str) -> Option<&'static str> {
         "import-mode" if value == "yes" => "expiry and eviction cannot be suspended",
         "include" | "user" => "only a redis.conf can have this setting; for users, see auth-file",
         "min-replicas-to-write" | "min-slaves-to-write" if value != "0" => {
-            "dht has no replicas, so it would acknowledge writes that have only one copy"
+            "the number of replicas cannot be set; with --key-file, a majority of the nodes stores each write"
         }
         "rdma-port" if value != "0" => "RDMA is not supported",
         "rename-command" => "commands cannot be renamed or disabled, so every client could use this one",
         "replicaof" | "slaveof" if !matches!(value, "" | "no one") => {
-            "replication is not supported; copy the keys with dht export and dht import"
+            "dht cannot be a replica of Redis; copy the keys with dht export and dht import, and replicate them with --key-file and --join"
         }
-        "sentinel" => "dht cannot run as a Sentinel",
+        "sentinel" => {
+            "dht needs no separate Sentinel; with --key-file, every node answers Sentinel's clients"
+        }
         "tls-port" if value != "0" => "TLS is not supported; put a TLS proxy in front of this server",
         "unixsocketgroup" if !value.is_empty() => {
             "the socket's group cannot be set; put the socket in a setgid directory of that group"

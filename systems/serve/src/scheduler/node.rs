@@ -78,14 +78,6 @@ pub(super) fn line(line: &str) {
     let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
-/// Reads the key that the nodes of a cluster share.
-fn key(path: &Path) -> Result<Key, ExitError> {
-    let wrong = |why: String| ExitError::misuse(format!("{}: {why}", path.display()));
-    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    Key::new(bytes.trim_ascii())
-        .ok_or_else(|| wrong("it is too short for a key: put 32 random bytes there".into()))
-}
-
 pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
@@ -106,7 +98,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     ports.check("--cluster", me.link.ip(), link_guard)?;
     args.refuse_open_links()?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
-    let key = args.key_file.as_deref().map(key).transpose()?;
+    let key = args.key_file.as_deref().map(crate::key_file::read).transpose()?;
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
     };

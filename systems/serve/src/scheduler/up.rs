@@ -14,7 +14,6 @@ use clap::Args;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
 use scheduler::{ClientPage, ClientPageConfig, NodeKind};
-use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -150,17 +149,9 @@ impl DataDirectory {
 
     /// Returns the path of the cluster's key file, and creates the file on first use. Only the file's owner can read it.
     fn key(&self) -> Result<PathBuf, ExitError> {
-        use std::os::unix::fs::OpenOptionsExt as _;
         let path = self.dir.join("cluster.key");
-        let wrong = |error: std::io::Error| ExitError::unreadable(format!("{}: {error}", path.display()));
-        if path.exists() {
-            return Ok(path);
-        }
-        let random: [u8; 32] = options::random().map_err(wrong)?;
-        let text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        let mut options = std::fs::OpenOptions::new();
-        let file = options.write(true).create_new(true).mode(0o600).open(&path);
-        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(wrong)?;
+        crate::key_file::create_if_missing(&path)
+            .map_err(|error| ExitError::unreadable(format!("{}: {error}", path.display())))?;
         Ok(path)
     }
 

@@ -30,10 +30,19 @@ impl<'a> RedisFiles<'a> {
     /// Loads Redis's files if the server is starting for the first time, and otherwise warns that they are not loaded.
     ///
     /// A server without a data directory loads the files at every start-up, as Redis does. In that case, this function returns a
-    /// temporary directory with the converted data, from which the server must recover.
-    pub(in crate::dht) fn load(&self, node: NodeId, config: &Config) -> Result<Option<TempDir>, ExitError> {
-        let Some(path) = self.current().filter(|_| self.settings.is_some() && config.nodes.is_empty()) else {
+    /// temporary directory with the converted data, from which the server must recover. A node that `joins` a cluster gets its data
+    /// from that cluster instead.
+    pub(in crate::dht) fn load(
+        &self,
+        node: NodeId,
+        config: &Config,
+        joins: bool,
+    ) -> Result<Option<TempDir>, ExitError> {
+        let Some(path) =
+            self.current().filter(|_| self.settings.is_some() && config.nodes.is_empty() && !joins)
+        else {
             self.warn(match self.settings {
+                _ if joins => "a node with --join gets its data from the cluster",
                 None => "the server has no redis.conf",
                 Some(_) if config.nodes.is_empty() => "Redis would not load it with this value of appendonly",
                 Some(_) => "the keys are divided among several nodes",

@@ -1,0 +1,187 @@
+//! The options that make `dht serve` a node of a replicated cluster.
+
+use super::listeners::link_port_of;
+use crate::logs::{self, Level};
+use crate::{key_file, options, values};
+use clap::Args;
+use dht::Replication;
+use machine::Address;
+use reactor::ExitError;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use wire::cluster_auth::Key;
+
+/// The accepted values of `--election-timeout`. With a shorter timeout, ordinary scheduling delays would cause elections.
+const ELECTION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(60);
+
+/// The smallest value of `--replication-backlog`. The backlog must hold several log entries of the largest size.
+const BACKLOG_MIN: usize = 1 << 20;
+
+#[derive(Args)]
+pub(super) struct ReplicationOptions {
+    /// Replicate the data among the nodes that have this secret key. The first node creates the file if it is missing.
+    /// Requires --data, and implies --durability sync and --cluster-enabled no
+    #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Join the cluster of the node with this address. PORT is its --port; add @LINKPORT if it has a --link-port. Without
+    /// this option, a new node creates a cluster. Repeatable
+    #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
+    join: Vec<Address>,
+    /// Port for links from the other nodes of a replicated cluster [default: --port plus 10000]
+    #[arg(long, env = "RINGWISE_LINK_PORT", value_name = "PORT")]
+    pub(super) link_port: Option<u16>,
+    /// Host name or address at which other nodes and Sentinel clients reach this node [default: the --listen address; for a
+    /// wildcard such as 0.0.0.0, the local address of the first link]
+    #[arg(long, env = "RINGWISE_ADVERTISE", value_name = "HOST", value_parser = advertised_host)]
+    advertise: Option<Box<str>>,
+    /// A follower starts an election after one to two of these timeouts without a message from the leader. It must be the
+    /// same on all nodes, and well above the round-trip time
+    #[arg(long, env = "RINGWISE_ELECTION_TIMEOUT", default_value = "250ms", value_parser = election_timeout)]
+    election_timeout: Duration,
+    /// Amount of recent writes that stays in memory for other nodes. A node that has missed more gets a copy of all data
+    #[arg(long, env = "RINGWISE_REPLICATION_BACKLOG", default_value = "64mb", value_name = "BYTES", value_parser = backlog)]
+    replication_backlog: usize,
+}
+
+impl ReplicationOptions {
+    pub(super) fn is_enabled(&self) -> bool {
+        self.key_file.is_some()
+    }
+
+    pub(super) fn joins(&self) -> bool {
+        !self.join.is_empty()
+    }
+
+    /// Returns the cluster's key, or `None` if the node is not replicated.
+    ///
+    /// # Errors
+    /// Status 2 if the key is unusable, or if an option needs a key and there is none.
+    pub(super) fn key(&self) -> Result<Option<Key>, ExitError> {
+        let Some(path) = &self.key_file else {
+            let given = [
+                ("--join", self.joins()),
+                ("--link-port", self.link_port.is_some()),
+                ("--advertise", self.advertise.is_some()),
+            ];
+            return match given.into_iter().find(|(_, is_given)| *is_given) {
+                Some((option, _)) => Err(ExitError::misuse(format!(
+                    "{option} is for replication, which needs --key-file FILE"
+                ))),
+                None => Ok(None),
+            };
+        };
+        self.provide_key_file(path)
+            .map_err(|why| ExitError::misuse(format!("--key-file {}: {why}", path.display())))?;
+        key_file::read(path).map(Some)
+    }
+
+    /// Creates a missing key file, unless the node joins another machine, which cannot have the new key. Nodes on one machine share the file,
+    /// and may start in any order.
+    fn provide_key_file(&self, path: &Path) -> Result<(), String> {
+        if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
+            return Err("the file does not exist: copy it from the node that --join names".to_owned());
+        }
+        if key_file::create_if_missing(path).map_err(|error| format!("cannot create the file: {error}"))? {
+            logs::say(
+                Level::Info,
+                &format!("created a new cluster key in {}; every node needs this file", path.display()),
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the configuration of a node whose link port is bound at `links`.
+    pub(super) fn config(&self, key: Key, links: SocketAddr) -> Result<Replication, ExitError> {
+        let secret = options::random()
+            .map_err(|error| ExitError::machine(format!("cannot read random bytes: {error}")))?;
+        let mut config = Replication::new(key, secret, links);
+        config.host = self.advertise.clone();
+        config.join = self.join.clone();
+        config.election_timeout = self.election_timeout;
+        config.tail_bytes = self.replication_backlog;
+        config.inform = Some(|sentence| logs::say(Level::Info, sentence));
+        Ok(config)
+    }
+}
+
+fn is_on_this_machine(address: &Address) -> bool {
+    match address {
+        Address::Ip(at) => at.ip().to_canonical().is_loopback(),
+        Address::Name(name, _) => name.eq_ignore_ascii_case("localhost"),
+        Address::Unix(_) => true,
+    }
+}
+
+/// Parses `HOST:PORT[@LINKPORT]`, and returns the address of that node's link port.
+fn link_address(text: &str) -> Result<Address, String> {
+    let (node, link_port) = text.split_once('@').map_or((text, None), |(node, port)| (node, Some(port)));
+    let link_port = |port: u16| match link_port {
+        Some(given) => {
+            given.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("{given:?} is not a port"))
+        }
+        None => link_port_of(port).ok_or_else(|| {
+            format!("port {port} plus 10000 exceeds 65535: add the node's link port, as in {node}@16379")
+        }),
+    };
+    match values::address(node)? {
+        Address::Ip(mut at) => {
+            at.set_port(link_port(at.port())?);
+            Ok(Address::Ip(at))
+        }
+        Address::Name(host, port) => Ok(Address::Name(host, link_port(port)?)),
+        Address::Unix(_) => Err(format!("{text:?} is not HOST:PORT")),
+    }
+}
+
+/// Parses an IP address or a host name. A name is not resolved, because its address may change.
+fn advertised_host(text: &str) -> Result<Box<str>, String> {
+    match text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => Err("other nodes cannot connect to a wildcard address".to_owned()),
+        Ok(ip) => Ok(ip.to_string().into()),
+        Err(_) => values::host_name(text),
+    }
+}
+
+fn election_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = values::span(text)?;
+    ELECTION_TIMEOUTS
+        .contains(&timeout)
+        .then_some(timeout)
+        .ok_or_else(|| "it must be between 50ms and 60s".to_owned())
+}
+
+fn backlog(text: &str) -> Result<usize, String> {
+    let size = values::size(text)?;
+    (size >= BACKLOG_MIN).then_some(size).ok_or_else(|| "it must be at least 1mb".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn join_names_the_link_port_of_a_node() {
+        for (text, expected) in [
+            ("127.0.0.1:6379", "127.0.0.1:16379"),
+            ("[::1]:6380", "[::1]:16380"),
+            ("db-1.example:6379", "db-1.example:16379"),
+            ("db:60000@7", "db:7"),
+        ] {
+            assert_eq!(link_address(text).map(|address| address.to_string()).as_deref(), Ok(expected));
+        }
+        for wrong in ["db", "db:60000", "db:6379@", "db:6379@0", "::1:6379"] {
+            assert!(link_address(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn advertise_takes_a_name_or_a_specific_address() {
+        assert_eq!(advertised_host("[::1]").as_deref(), Ok("::1"));
+        assert_eq!(advertised_host("db-1").as_deref(), Ok("db-1"));
+        for wrong in ["0.0.0.0", "::", "db:6379", ""] {
+            assert!(advertised_host(wrong).is_err(), "{wrong}");
+        }
+    }
+}
