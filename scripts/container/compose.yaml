@@ -1,6 +1,6 @@
 # Runs all programs, reachable only from this machine: scripts/package --only images, then docker compose up
 #
-#   redis-cli set apples 5           the hash table
+#   redis-cli set apples 5           the hash table, as three replicated nodes at the ports 6379, 6380 and 6381
 #   curl localhost:5000/             the balancer, in front of three demo replicas
 #   http://localhost:8000/ui/        functions
 #   http://localhost:3001/           jobs
@@ -20,8 +20,25 @@ services:
   dht:
     <<: *ringwise
     image: ringwise-dht
+    # The first node creates the key file, and the others are restarted if they look for it too early. A container's address can
+    # change, so the nodes announce their names.
+    command: serve --key-file /key/cluster.key --advertise dht
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:9121:9121"]
-    volumes: ["dht:/data"]
+    volumes: ["dht:/data", "dht-key:/key"]
+  dht-2:
+    <<: *ringwise
+    image: ringwise-dht
+    command: serve --key-file /key/cluster.key --advertise dht-2 --join dht:6379
+    ports: ["127.0.0.1:6380:6379", "127.0.0.1:9122:9121"]
+    volumes: ["dht-2:/data", "dht-key:/key"]
+    depends_on: [dht]
+  dht-3:
+    <<: *ringwise
+    image: ringwise-dht
+    command: serve --key-file /key/cluster.key --advertise dht-3 --join dht:6379
+    ports: ["127.0.0.1:6381:6379", "127.0.0.1:9123:9121"]
+    volumes: ["dht-3:/data", "dht-key:/key"]
+    depends_on: [dht]
   replica:
     <<: *ringwise
     image: ringwise-replica
@@ -52,4 +69,4 @@ services:
     command: run redis://dht:6379
     profiles: [load]
 
-volumes: { dht: {}, faas: {}, scheduler: {} }
+volumes: { dht: {}, dht-2: {}, dht-3: {}, dht-key: {}, faas: {}, scheduler: {} }
