@@ -45,6 +45,8 @@ TRANSACTION_SHARE = 0.08
 ONE_FAMILY_SHARE = 0.6
 ONLY_FAMILY = os.environ.get("RINGWISE_FAMILY")
 # The reference has no cluster support, so these commands are compared with the standalone dht only.
+# A Redis server does not have these commands, so there is nothing to compare them with.
+OWN_COMMANDS = ("replication", "sentinel")
 CLUSTER_COMMANDS = ("cluster", "asking", "readonly", "readwrite", "replicaof", "slaveof")
 QUIET = ("--log-level", "error")
 # The limits of the dht, which the reference is given too.
@@ -367,7 +369,8 @@ def main():
     one_core = Server("--cores", str(min(os.sched_getaffinity(0))), "--cluster-enabled", "no", *QUIET)
     with Server(*QUIET) as default, one_core as standalone:
         with Wire(default.resp) as wire:
-            ungenerated = sorted(_command_table.listed(wire) - set(COMMANDS))
+            unknown = _command_table.listed(wire) - set(COMMANDS)
+        ungenerated = sorted(name for name in unknown if name.partition("|")[0] not in OWN_COMMANDS)
         problems += [f"{name} is in COMMAND LIST, but no requests are generated for it" for name in ungenerated]
         for reference in servers:
             problems += compare(reference, {False: default, True: standalone}, seeds, report, covered)

@@ -11,10 +11,14 @@ const DEFAULT: &str = "[default: ";
 pub(crate) fn render(mut command: Command) -> String {
     command.build();
     let mut text = format!("## {}\n\n{}\n", command.get_name(), sentence(&about(&command)));
-    for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help") {
-        text.push_str(&section(sub));
-    }
+    text.push_str(&sections(&command));
     text
+}
+
+/// Renders the visible subcommands, each followed by its own subcommands.
+fn sections(command: &Command) -> String {
+    let visible = command.get_subcommands().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help");
+    visible.map(|sub| section(sub) + &sections(sub)).collect()
 }
 
 fn section(command: &Command) -> String {

@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod client;
+mod cluster;
 pub mod exchange;
 pub mod limits;
 mod listeners;
@@ -45,6 +46,8 @@ enum Action {
     Serve(Box<Serve>),
     /// Interactive client for one server or a list of nodes; also reads commands from a pipe
     Client(client::Options),
+    /// Show or change the members of a replicated cluster
+    Cluster(cluster::Options),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor,
     /// Check that a data directory is readable, and summarize its contents
@@ -162,7 +165,10 @@ impl Serve {
                     );
                 }
                 Some(weaker) => {
-                    return Err(ExitError::misuse(format!("{WHY}: leave out --durability {}", weaker.name())));
+                    return Err(ExitError::misuse(format!(
+                        "{WHY}: leave out --durability {}",
+                        weaker.name()
+                    )));
                 }
             }
             return Ok(Durability::Sync);
@@ -192,6 +198,7 @@ pub fn main() -> ! {
     options::run("dht", |cli: Cli| match cli.what {
         Action::Serve(args) => serve(&args),
         Action::Client(args) => client::run(&args),
+        Action::Cluster(args) => cluster::run(&args),
         Action::Check(args) => check::run(&args),
         Action::Export(args) => exchange::export::run(&args),
         Action::Import(args) => exchange::import::run(&args),

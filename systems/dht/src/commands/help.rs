@@ -91,6 +91,21 @@ pub(super) const CONFIG: &[&str] = &[
     "    Prints this help.",
 ];
 
+pub(super) const REPLICATION: &[&str] = &[
+    "REPLICATION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "STATUS",
+    "    Return this node's view of the cluster as JSON.",
+    "REMOVE <node>",
+    "    Begin to remove the member with this number.",
+    "TRANSFER [<node>]",
+    "    Begin to make another member the leader.",
+    "RECOVER",
+    "    After a lost majority, start a new cluster with this node's data. This can",
+    "    lose acknowledged writes.",
+    "HELP",
+    "    Prints this help.",
+];
+
 pub(super) const SLOWLOG: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "GET [<count>]",

@@ -6,7 +6,7 @@ use crate::commands::help;
 use crate::commands::keys::{INSPECTS_SECOND, describe_entry};
 use crate::commands::row::*;
 use crate::commands::server_command::{
-    FixedReply, InfoSections, LatencyQuery, Query, ServerCommand, SnapshotRequest,
+    ClusterChange, FixedReply, InfoSections, LatencyQuery, Query, ServerCommand, SnapshotRequest,
 };
 use crate::commands::server_replication::{NO_REPLICAS, replconf, wait, waitaof};
 use crate::keyspace::Keyspace;
@@ -67,6 +67,13 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("psync", -3, SNAPSHOT | NO_MULTI, |_| Err(NO_REPLICAS), "Is refused."),
     on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC."),
     on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
+    container("replication", "Administers a replicated cluster."),
+    on_server("replication|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::REPLICATION)), HELP),
+    on_server("replication|recover", 2, OPERATOR | NO_MULTI, |_| query(Query::ChangeCluster(ClusterChange::Recover)),
+        "Starts a new cluster with this node's data after a lost majority, which can lose writes."),
+    on_server("replication|remove", 3, OPERATOR | NO_MULTI, remove_member, "Begins to remove a member."),
+    on_server("replication|status", 2, OPERATOR | NO_MULTI, |_| query(Query::ClusterStatus), "Returns this node's view of the cluster as JSON."),
+    on_server("replication|transfer", -2, OPERATOR | NO_MULTI, transfer_leadership, "Begins to make another member the leader."),
     on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| Ok(ServerCommand::Role), "Reports a master without replicas.").in_categories(DANGEROUS),
     on_server("save", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::Save)), "Writes a snapshot and waits for it, while other clients are served."),
     on_server("shutdown", -1, OPERATOR | NO_MULTI | ALLOW_BUSY, shutdown, "Stops the server."),
@@ -126,6 +133,22 @@ fn config_set(args: Args<'_>) -> Result<ServerCommand<'_>> {
         return Err(Error::arity("config|set"));
     }
     Ok(ServerCommand::ConfigSet(args))
+}
+
+/// `REPLICATION REMOVE node`.
+fn remove_member(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    query(Query::ChangeCluster(ClusterChange::Remove(member_number(&args)?)))
+}
+
+/// `REPLICATION TRANSFER [node]`.
+fn transfer_leadership(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    args.check_subcommand_length(2, "REPLICATION")?;
+    let to = (args.len() > 1).then(|| member_number(&args)).transpose()?;
+    query(Query::ChangeCluster(ClusterChange::Transfer(to)))
+}
+
+fn member_number(args: &Args<'_>) -> Result<u16> {
+    u16::try_from(args.integer(1)?).map_err(|_| "ERR value is out of range for the number of a node".into())
 }
 
 /// The number of entries that SLOWLOG GET returns by default.

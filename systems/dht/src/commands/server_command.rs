@@ -231,6 +231,10 @@ pub enum Query {
     Latency(LatencyQuery),
     /// The last survey of the keys, for the status page.
     KeySurvey,
+    /// REPLICATION STATUS, which only core 0 answers.
+    ClusterStatus,
+    /// Core 0 begins the change, or answers with the reason why it cannot.
+    ChangeCluster(ClusterChange),
 }
 
 impl Query {

@@ -7,7 +7,7 @@ use crate::stats::core_stats::CoreStats;
 use machine::NodeId;
 
 impl Replica {
-    fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         let (voters, progress) = (self.group.members().voters, self.group.progress());
         let members = self.roster().members.iter().map(|member| {
             let is_me = member.node == self.me();

@@ -84,7 +84,12 @@ impl Results {
                 reply.count(self.count as usize)
             }
             Query::KillClients { .. } if self.count == 0 => return Err("ERR No such client".into()),
+            Query::ClusterStatus => reply.resp().bulk(self.text.as_bytes()),
+            Query::ChangeCluster(_) if !self.text.is_empty() => {
+                return Err(format!("ERR {}", self.text).into());
+            }
             Query::KillClients { .. }
+            | Query::ChangeCluster(_)
             | Query::ResetStats
             | Query::Configure(_)
             | Query::Pause(_)
@@ -110,6 +115,9 @@ impl Dht {
             && let Some(user) = filter.user.as_ref().filter(|user| !self.config.users.has(user))
         {
             return Err(format!("ERR No such user '{user}'").into());
+        }
+        if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_)) && self.replication.is_none() {
+            return Err("ERR this server is not replicated: start it with --key-file".into());
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
         results.add(self.answer(&query, cx));
@@ -215,6 +223,18 @@ impl Dht {
             }
             Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
             Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
+            Query::ClusterStatus => {
+                return QueryResult::Text(
+                    self.engine.replica.iter().map(|replica| replica.view().status_json()).collect(),
+                );
+            }
+            Query::ChangeCluster(change) => {
+                if let Some(Err(why)) =
+                    self.engine.replica.as_mut().map(|replica| replica.administer(*change, cx))
+                {
+                    return QueryResult::Text(why);
+                }
+            }
             Query::Pause(pause) => self.set_pause(*pause, cx),
             Query::ResetSlowlog => stats.slowlog.events.clear(),
             Query::ResetStats => {

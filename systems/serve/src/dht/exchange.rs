@@ -1,7 +1,7 @@
 //! `dht export` and `dht import`, which move keys between servers. An export is a file of RESP commands, which Redis's
 //! own tools can load. The import also reads the snapshots and append-only files of Redis and Valkey.
 
-mod connection;
+pub(super) mod connection;
 pub mod export;
 pub mod import;
 mod marker;

@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The time allowed for connecting to one address of a host, before the next is tried.
+/// The longest time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time allowed for one read or write.
@@ -22,7 +22,7 @@ const WRITE_BUFFER: usize = 256 * 1024;
 trait Socket: Read + Write {}
 impl<T: Read + Write> Socket for T {}
 
-pub(super) struct Connection {
+pub(in crate::dht) struct Connection {
     address: String,
     socket: BufWriter<Box<dyn Socket>>,
     received: Vec<u8>,
@@ -32,18 +32,29 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to HOST, HOST:PORT or the path of a Unix socket, and authenticates if there is an `auth_file`.
-    /// Fails if the server does not accept commands, for example because it needs a password or is still loading.
-    pub(super) fn open(address: &str, auth_file: Option<&Path>) -> Result<Self, ExitError> {
+    /// Connects to HOST, HOST:PORT or the path of a Unix socket, and authenticates if there is an `auth_file`. `timeout` applies to each read
+    /// and write.
+    pub(in crate::dht) fn connect(
+        address: &str,
+        auth_file: Option<&Path>,
+        timeout: Duration,
+    ) -> Result<Self, ExitError> {
         let is_complete = address.contains('/') || has_port(address);
         let address = if is_complete { address.to_owned() } else { format!("{address}:6379") };
-        let socket = dial(&address)
+        let socket = dial(&address, timeout)
             .map_err(|error| ExitError::unreadable(format!("cannot reach a server at {address}: {error}")))?;
         let socket = BufWriter::with_capacity(WRITE_BUFFER, socket);
         let mut connection = Self { address, socket, received: Vec::new(), used: 0, replies: replies() };
         if let Some(file) = auth_file {
             connection.authenticate(file)?;
         }
+        Ok(connection)
+    }
+
+    /// Like [`connect`](Self::connect), but fails if the server does not accept commands, for example because it needs a password or is still
+    /// loading.
+    pub(super) fn open(address: &str, auth_file: Option<&Path>) -> Result<Self, ExitError> {
+        let mut connection = Self::connect(address, auth_file, IO_TIMEOUT)?;
         match connection.call(&[b"PING"], error_text)? {
             // A user who may not send PING may still be allowed to read or write keys.
             Some(error) if !error.starts_with("NOPERM") => {
@@ -66,7 +77,7 @@ impl Connection {
     }
 
     /// Sends one request, waits for its reply, and returns the result of `convert`.
-    pub(super) fn call<T>(
+    pub(in crate::dht) fn call<T>(
         &mut self,
         words: &[&[u8]],
         convert: impl FnMut(Reply<'_>) -> T,
@@ -131,21 +142,21 @@ impl Connection {
 }
 
 /// Connects to a Unix socket, or to the first address of a host that accepts the connection.
-fn dial(address: &str) -> io::Result<Box<dyn Socket>> {
+fn dial(address: &str, timeout: Duration) -> io::Result<Box<dyn Socket>> {
     if address.contains('/') {
         let socket = UnixStream::connect(address)?;
-        socket.set_read_timeout(Some(IO_TIMEOUT))?;
-        socket.set_write_timeout(Some(IO_TIMEOUT))?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
         return Ok(Box::new(socket));
     }
-    let socket = connect(address.to_socket_addrs()?, CONNECT_TIMEOUT)?;
-    socket.set_read_timeout(Some(IO_TIMEOUT))?;
-    socket.set_write_timeout(Some(IO_TIMEOUT))?;
+    let socket = connect(address.to_socket_addrs()?, timeout.min(CONNECT_TIMEOUT))?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
     Ok(Box::new(socket))
 }
 
 /// Returns the text of an error reply.
-pub(super) fn error_text(reply: Reply<'_>) -> Option<String> {
+pub(in crate::dht) fn error_text(reply: Reply<'_>) -> Option<String> {
     match reply {
         Reply::Error(words) => Some(String::from_utf8_lossy(words).into_owned()),
         _ => None,

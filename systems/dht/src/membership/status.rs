@@ -1,0 +1,37 @@
+//! The reply to `REPLICATION STATUS`. `dht cluster` of another release may read it, so its fields are never renamed or removed.
+
+use crate::membership::view::{MemberView, Standing, View};
+use serde_json::json;
+
+impl View {
+    pub(crate) fn status_json(&self) -> String {
+        let member = |member: &MemberView| {
+            json!({
+                "node": member.node,
+                "address": member.endpoint.to_string(),
+                "link_port": member.endpoint.link_port,
+                "role": match member.standing {
+                    Standing::Voter if self.leader == Some(member.node) => "leader",
+                    Standing::Voter => "follower",
+                    Standing::Learner => "learner",
+                    Standing::Leaving => "leaving",
+                },
+                "reachable": member.is_reachable,
+                "disk_full": member.is_disk_full,
+                "data_differs": member.has_different_data,
+                "index": member.index,
+            })
+        };
+        let status = json!({
+            // Many JSON parsers would round a number of 64 bits.
+            "cluster": format!("{:016x}", self.cluster),
+            "node": self.node,
+            "leader": self.leader,
+            "term": self.term,
+            "elections": self.elections,
+            "committed": self.committed,
+            "members": self.members.iter().map(member).collect::<Vec<_>>(),
+        });
+        status.to_string()
+    }
+}

@@ -1,0 +1,199 @@
+//! The reply to `REPLICATION STATUS`, and the conclusions that the operator needs from it.
+
+use super::failed;
+use reactor::ExitError;
+use serde::{Deserialize, Serialize};
+use std::fmt::Write as _;
+
+/// The number of log entries by which a member may lag and still count as up to date. Under load, some entries are always in flight.
+const LAG_MAX: u64 = 1000;
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Status {
+    pub(super) cluster: String,
+    /// The node whose view this is, or 0 if that node has no cluster yet.
+    pub(super) node: u16,
+    pub(super) leader: Option<u16>,
+    term: u64,
+    committed: u64,
+    pub(super) members: Vec<Member>,
+    /// The fields that only `--json` shows.
+    #[serde(flatten)]
+    rest: serde_json::Map<String, serde_json::Value>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Member {
+    pub(super) node: u16,
+    pub(super) address: String,
+    role: String,
+    pub(super) reachable: bool,
+    disk_full: bool,
+    data_differs: bool,
+    index: u64,
+    #[serde(flatten)]
+    rest: serde_json::Map<String, serde_json::Value>,
+}
+
+impl Member {
+    fn is_voter(&self) -> bool {
+        matches!(&*self.role, "leader" | "follower")
+    }
+
+    fn can_store(&self) -> bool {
+        self.reachable && !self.disk_full
+    }
+}
+
+impl Status {
+    pub(super) fn is_from_leader(&self) -> bool {
+        self.leader == Some(self.node)
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    pub(super) fn require_leader(&self) -> Result<(), ExitError> {
+        let sentence = match self.node {
+            _ if self.has_leader() => return Ok(()),
+            0 => "the node has not joined a cluster yet: see its log",
+            _ => {
+                "the cluster has no leader: start a majority of its voters, or see `dht cluster recover --help` if they are lost for good"
+            }
+        };
+        Err(failed(sentence.to_owned()))
+    }
+
+    pub(super) fn member(&self, node: u16) -> Option<&Member> {
+        self.members.iter().find(|member| member.node == node)
+    }
+
+    /// Returns the number of the member with this number or address.
+    pub(super) fn find(&self, name: &str) -> Result<u16, ExitError> {
+        // A member that is leaving may have the same address as its replacement, which comes later in the list.
+        let found =
+            self.members.iter().rfind(|member| member.address == name || name.parse() == Ok(member.node));
+        found.map(|member| member.node).ok_or_else(|| {
+            let all: Vec<_> = self.members.iter().map(|member| self.name(member.node)).collect();
+            failed(format!("the cluster has no node {name}; its members are: {}", all.join(", ")))
+        })
+    }
+
+    pub(super) fn name(&self, node: u16) -> String {
+        self.member(node)
+            .map_or_else(|| "the node".to_owned(), |member| format!("node {node} at {}", member.address))
+    }
+
+    fn lag(&self, member: &Member) -> u64 {
+        self.committed.saturating_sub(member.index)
+    }
+
+    /// Returns how many more voters may fail, or `None` if the cluster cannot accept writes now.
+    fn tolerated_failures(&self) -> Option<usize> {
+        let voters = || self.members.iter().filter(|member| member.is_voter());
+        let majority = voters().count() / 2 + 1;
+        self.leader.and(voters().filter(|member| member.can_store()).count().checked_sub(majority))
+    }
+
+    /// Whether the cluster survives a failure, and all members are up to date.
+    pub(super) fn is_healthy(&self) -> bool {
+        let is_settled = |member: &Member| {
+            member.can_store()
+                && !member.data_differs
+                && member.role != "leaving"
+                && member.index > 0
+                && self.lag(member) <= LAG_MAX
+        };
+        self.tolerated_failures() > Some(0) && self.members.iter().all(is_settled)
+    }
+
+    pub(super) fn summary(&self) -> String {
+        match self.tolerated_failures() {
+            None if self.has_leader() => {
+                "The cluster cannot accept writes, because no majority can store them.".to_owned()
+            }
+            None => "The cluster has no leader, and refuses commands.".to_owned(),
+            Some(0) if self.members.len() < 3 => {
+                "The cluster is serving, but needs three nodes to survive a failure.".to_owned()
+            }
+            Some(0) => "The cluster is serving, but cannot survive a failure now.".to_owned(),
+            Some(1) => "The cluster is serving, and survives the failure of any one node.".to_owned(),
+            Some(count) => format!("The cluster is serving, and survives the failure of any {count} nodes."),
+        }
+    }
+
+    pub(super) fn table(&self) -> String {
+        if self.members.is_empty() {
+            return "The node has no cluster.".to_owned();
+        }
+        let width = self.members.iter().map(|member| member.address.len()).fold("ADDRESS".len(), usize::max);
+        let mut text =
+            format!("Cluster {}, term {}, as seen by {}\n", self.cluster, self.term, self.name(self.node));
+        let mut row = |node: &str, address: &str, role: &str, state: &str, lag: &str| {
+            let _ = writeln!(text, "{node:<4}  {address:<width$}  {role:<8}  {state:<11}  {lag}");
+        };
+        row("NODE", "ADDRESS", "ROLE", "STATE", "LAG");
+        for member in &self.members {
+            let state = match member {
+                Member { reachable: false, .. } => "unreachable",
+                Member { data_differs: true, .. } => "DIFFERS",
+                Member { disk_full: true, .. } => "disk full",
+                Member { index: 0, .. } => "syncing",
+                Member { .. } => "up",
+            };
+            let lag = if member.reachable { self.lag(member).to_string() } else { "-".to_owned() };
+            row(&member.node.to_string(), &member.address, &member.role, state, &lag);
+        }
+        text + &self.summary()
+    }
+
+    pub(super) fn json(&self) -> String {
+        let mut json = serde_json::json!(self);
+        json["serving"] = self.tolerated_failures().is_some().into();
+        json["healthy"] = self.is_healthy().into();
+        json["tolerated_failures"] = self.tolerated_failures().unwrap_or(0).into();
+        format!("{json:#}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// Each word is a role. The suffix `!` marks an unreachable member, and `~` a member that lags far behind.
+    fn status(roles: &str) -> Status {
+        let member = |(node, word): (u16, &str)| {
+            json!({
+                "node": node, "address": format!("db:{node}"), "role": word.trim_end_matches(['!', '~']),
+                "reachable": !word.ends_with('!'), "disk_full": false, "data_differs": false,
+                "index": if word.ends_with('~') { 1 } else { 5000 },
+            })
+        };
+        let members: Vec<_> = (1..).zip(roles.split(' ')).map(member).collect();
+        let leader = roles.starts_with("leader").then_some(1);
+        let status = json!({"cluster": "c", "node": 1, "leader": leader, "term": 1, "committed": 5000, "members": members});
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn only_reachable_voters_count_towards_tolerated_failures() {
+        for (roles, tolerated, is_healthy) in [
+            ("leader", Some(0), false),
+            ("leader learner learner", Some(0), false),
+            ("leader follower follower", Some(1), true),
+            ("leader follower follower~", Some(1), false),
+            ("leader follower follower!", Some(0), false),
+            ("leader follower follower follower follower!", Some(1), false),
+            ("leader follower! follower!", None, false),
+            ("follower follower follower", None, false),
+        ] {
+            assert_eq!(
+                (status(roles).tolerated_failures(), status(roles).is_healthy()),
+                (tolerated, is_healthy),
+                "{roles}"
+            );
+        }
+    }
+}
