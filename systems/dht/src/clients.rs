@@ -5,6 +5,8 @@ mod client_limits;
 mod forwarding;
 mod pace;
 mod pause;
+pub(crate) mod pipe;
+mod piping;
 mod pubsub;
 mod reply_order;
 pub(crate) mod session;
@@ -30,6 +32,7 @@ use client_info::ClientInfo;
 use client_limits::{ClientCounts, IDLE_INTERVAL, reject};
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Input, Instant, Piece, ShardInfo};
+use pipe::Origin;
 use reply_order::ReplyWriter;
 use session::Session;
 use sessions::Sessions;
@@ -183,7 +186,7 @@ impl Clients {
             return false;
         }
         let has_to_wait = self.is_blocked(session) || session.pace.has_read_enough(input.bytes().len());
-        if has_to_wait && session.wait.is_some() && input.bytes().len() < INPUT_DURING_WAIT_MAX {
+        if has_to_wait && session.may_wait_long() && input.bytes().len() < INPUT_DURING_WAIT_MAX {
             session.has_unread = true;
         } else if has_to_wait {
             session.pause(cx);
@@ -349,8 +352,12 @@ impl Clients {
         self.writer.end_event(&mut session, cx);
         session.is_at_barrier &= session.is_pipelining();
         if session.is_finished(self.is_shutting_down) {
+            self.send_farewell(&session, cx);
             cx.close(session.conn);
             return self.sessions.remove(session);
+        }
+        if session.pipe.is_some() {
+            self.regulate_pipe(&mut session, cx);
         }
         if session.is_paused && session.can_resume(&self.limits) && !self.is_held_up(&session) {
             self.try_resume(&mut session, cx);
@@ -400,6 +407,7 @@ impl Clients {
             let is_idle = !session.awaits_replies() && session.waiting.is_empty();
             is_idle
                 && !session.is_node
+                && session.origin == Origin::Direct
                 && !session.is_subscribed()
                 && now.since(session.last_request_at) > idle_max
         });
@@ -426,7 +434,10 @@ impl Clients {
         let killed = self
             .sessions
             .conns(|session| session.info.is_old_enough(filter, cx.now()) && session.matches(filter));
-        killed.iter().for_each(|conn| self.disconnect(*conn, cx));
+        for conn in &killed {
+            self.announce_kill(*conn, cx);
+            self.disconnect(*conn, cx);
+        }
         killed.len()
     }
 

@@ -22,6 +22,7 @@ mod keys;
 mod lcs;
 mod lists;
 mod long_replies;
+pub(crate) mod needs;
 mod pops;
 mod pubsub;
 mod random_elements;

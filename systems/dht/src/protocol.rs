@@ -9,3 +9,4 @@ pub mod framed_text;
 pub(crate) mod glob_pattern;
 pub(crate) mod monitor_line;
 pub(crate) mod reply;
+pub(crate) mod reply_counter;

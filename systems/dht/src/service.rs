@@ -9,9 +9,12 @@ mod exports;
 mod framed;
 mod invalidations;
 mod pause;
+mod pipes;
+mod preamble;
 mod pubsub;
 mod queries;
 mod reading;
+mod routing;
 mod scripts;
 mod server_commands;
 mod shutdown;
@@ -190,7 +193,7 @@ impl Service for Dht {
             return self.on_other_bytes(conn, input, cx);
         };
         self.engine.advance_time(cx.wall_time());
-        self.check_access(cx.now());
+        self.check_access(&mut session, cx.now());
         let is_framed = session.is_framed();
         self.engine.stats.slow_request.begin(conn, input.bytes(), is_framed);
         if is_framed {
@@ -210,6 +213,9 @@ impl Service for Dht {
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
+        if let Some(session) = self.clients.take_by_link(conn) {
+            return self.clients.retry_request(session, cx);
+        }
         let is_node = !self.clients.on_writable(conn, cx)
             && !self.metrics_server.on_writable(conn, cx)
             && self.nodes.on_writable(conn);
@@ -338,7 +344,8 @@ impl Service for Dht {
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
             Some(Timer::CheckStep) => self.engine.on_check_timer(),
             Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
-            Some(Timer::Leaderless) => self.on_leaderless_timer(cx),
+            Some(Timer::Access) => self.retry_waiting(cx),
+            Some(Timer::OutdatedPipes) => self.end_outdated_links(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
         }
     }
@@ -410,6 +417,9 @@ impl Dht {
 
     /// Handles the end of a connection to another node.
     fn on_other_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        if let Some(session) = self.clients.take_by_link(conn) {
+            return self.end_link(session, None, cx);
+        }
         match self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
             Some(replica) => replica.close_link(conn, cx),
             None => self.on_node_closed(conn, cx),
@@ -418,6 +428,9 @@ impl Dht {
 
     /// Handles the bytes of a connection that is not a client's.
     fn on_other_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
+        if let Some(session) = self.clients.take_by_link(conn) {
+            return self.on_link_bytes(session, input, cx);
+        }
         if let Some(replica) = self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
             return replica.on_bytes(conn, input, cx);
         }

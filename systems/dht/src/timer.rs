@@ -36,14 +36,16 @@ pub(crate) enum Timer {
     LongScript,
     /// Drives the Raft group and the links to the other members.
     Replica,
-    /// Ends the wait of clients for a leader.
-    Leaderless,
+    /// Retries the requests that wait for a leader or a lease.
+    Access,
+    /// Ends the pipes to a former leader.
+    OutdatedPipes,
     /// Hashes the next keys for the comparison with the other nodes.
     CheckStep,
 }
 
 impl Timer {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 19] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -60,7 +62,8 @@ impl Timer {
         Self::Pause,
         Self::LongScript,
         Self::Replica,
-        Self::Leaderless,
+        Self::Access,
+        Self::OutdatedPipes,
         Self::CheckStep,
     ];
 

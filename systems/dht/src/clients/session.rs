@@ -8,9 +8,11 @@ use super::Port;
 use crate::clients::client_info::ClientInfo;
 use crate::clients::forwarding::Forwarding;
 use crate::clients::pace::Pace;
+use crate::clients::pipe::{Origin, Pipe};
 use crate::clients::subscribers::Subscriptions;
 use crate::clients::tracking::{Mode, Tracking};
 use crate::clients::waiting_replies::WaitingReplies;
+use crate::commands::needs::is_sentinel_topic;
 use crate::commands::request::RequestTracking;
 use crate::commands::row::Command;
 use crate::commands::server_command::{Acknowledgements, ClientFilter, ReplyMode, SyncOptions};
@@ -48,15 +50,24 @@ pub(crate) struct Session {
     /// Bytes that are still to be read after the shutdown has begun.
     unread_at_shutdown: usize,
     /// The client will send nothing more.
-    pub(super) is_read_closed: bool,
+    pub(crate) is_read_closed: bool,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
     /// One of the client's transactions or blocking commands is running. No request is read, because it could overtake the running one.
     pub(crate) is_in_transaction: bool,
     /// The client's next request must not overtake a SAVE or a CONFIG SET, so none is read until all replies have arrived.
     pub(crate) is_at_barrier: bool,
-    /// The next request waits until this node may serve it, or knows the leader.
+    /// The next request waits until this node may serve it, or until the pipe can take it.
     pub(crate) awaits_access: bool,
+    /// The time since which requests have waited in vain for a leader or a lease.
+    pub(crate) unserved_since: Option<Instant>,
+    /// On a follower, the requests that have been forwarded to the leader.
+    pub(crate) pipe: Option<Box<Pipe>>,
+    pub(crate) origin: Origin,
+    /// The client has sent READONLY.
+    pub(crate) accepts_stale_reads: bool,
+    /// The client has sent SENTINEL.
+    pub(crate) is_sentinel_client: bool,
     /// The client is another node. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_node: bool,
     pub(crate) is_at_core_port: bool,
@@ -174,6 +185,11 @@ impl Session {
             is_in_transaction: false,
             is_at_barrier: false,
             awaits_access: false,
+            unserved_since: None,
+            pipe: None,
+            origin: Origin::Direct,
+            accepts_stale_reads: false,
+            is_sentinel_client: false,
             is_node: false,
             is_at_core_port: port == Port::Core,
             must_authenticate: false,
@@ -206,6 +222,11 @@ impl Session {
     #[inline]
     pub(crate) fn is_framed(&self) -> bool {
         matches!(self.protocol, Protocol::FramedText)
+    }
+
+    /// Changes the protocol of a pipe whose client uses framed text.
+    pub(crate) fn use_framed_text(&mut self) {
+        self.protocol = Protocol::FramedText;
     }
 
     /// Returns the RESP limits if short requests may be parsed ahead. That requires an authenticated client and no partly read request.
@@ -333,6 +354,7 @@ impl Session {
     /// Executes RESET, which restores the state of a new connection.
     pub(crate) fn reset(&mut self, must_authenticate: bool) {
         self.database = 0;
+        self.accepts_stale_reads = false;
         self.set_version(Version::Two);
         self.reply_mode = ReplyMode::On;
         self.info.name = Box::default();
@@ -352,6 +374,10 @@ impl Session {
     #[inline]
     pub(super) fn end_reading(&mut self, before: usize, unread: usize) {
         self.unread = unread;
+        // After a refusal, the next request gets its own time to wait, unless it has been waiting too.
+        if !self.has_unread {
+            self.unserved_since = None;
+        }
         self.forwarding.end_reading();
         self.pace.end_event(before - unread);
         // Unless the session was blocked, the remaining bytes are an incomplete request.
@@ -404,11 +430,23 @@ impl Session {
 
     /// Whether the session has state that is valid only while this node is the leader.
     pub(crate) fn depends_on_leader(&self) -> bool {
-        self.multi.is_some() || !self.watched.is_empty() || self.is_subscribed() || self.tracking.is_some()
+        let is_local = |name: &Arc<[u8]>| is_sentinel_topic(name, self.is_sentinel_client);
+        let has_topics = self
+            .subscriptions
+            .as_ref()
+            .is_some_and(|all| !TopicKind::ALL.iter().all(|kind| all[*kind].iter().all(is_local)));
+        self.multi.is_some() || !self.watched.is_empty() || has_topics || self.tracking.is_some()
     }
 
     pub(crate) fn awaits_replies(&self) -> bool {
-        self.is_in_transaction || !self.replies.is_idle()
+        self.is_in_transaction
+            || !self.replies.is_idle()
+            || self.pipe.as_ref().is_some_and(|pipe| pipe.is_busy())
+    }
+
+    /// Whether the client's command may be blocked, here or on the leader.
+    pub(super) fn may_wait_long(&self) -> bool {
+        self.wait.is_some() || (self.awaits_access && self.pipe.as_ref().is_some_and(|pipe| pipe.may_block()))
     }
 
     /// Whether further input is discarded.

@@ -7,7 +7,7 @@ use crate::execution::transaction::WatchedKeys;
 use crate::keyspace::waiters::Waiter;
 use machine::{ConnId, Instant};
 use state::table::Object;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The sessions of a core, indexed by [`ConnId::index`].
@@ -21,6 +21,10 @@ pub(super) struct Sessions {
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
     /// The tracking states of removed sessions, whose prefixes are still registered.
     pub(super) abandoned_tracking: Vec<(ConnId, Box<Tracking>)>,
+    /// Maps the connection of each pipe's link to the connection of its client.
+    pub(super) link_owners: BTreeMap<ConnId, ConnId>,
+    /// The links of removed sessions, which have yet to be closed.
+    pub(super) abandoned_links: Vec<ConnId>,
     /// The timeouts of blocked clients.
     pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
     /// The clients in WAITAOF, each with the batch that must become durable.
@@ -85,6 +89,10 @@ impl Sessions {
             self.abandoned_watches.push((session.conn, session.watched));
         }
         self.abandoned_tracking.extend(session.tracking.map(|tracking| (session.conn, tracking)));
+        if let Some(link) = session.pipe.and_then(|pipe| pipe.link) {
+            self.link_owners.remove(&link.conn);
+            self.abandoned_links.push(link.conn);
+        }
         self.len -= 1;
     }
 

@@ -1,114 +1,115 @@
-//! Decides whether a core of a replicated node may execute a client's request.
+//! Follows the role of a replicated node, and keeps the requests that it can neither execute nor forward at the moment.
 //!
-//! The leader executes a request only if it holds a lease when it reads the request. Otherwise the request stays in the connection's input until
-//! the role or the lease changes. If the node has been unable to serve for a while, requests are refused instead.
+//! Such a request stays in its connection's input. It is [routed](super::routing) again when the view or the lease changes, and at growing
+//! intervals. It is refused if the client has waited for too long, or if the node has been without a leader for that long.
 
 use super::Dht;
+use super::preamble::Token;
+use crate::clients::pipe::{Phase, Pipe};
 use crate::clients::session::Session;
-use crate::commands::row::{Command, Handler};
-use crate::commands::table;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::protocol::errors::Error;
 use crate::timer::Timer;
+use core::time::Duration;
 use machine::{ConnId, Instant};
+use std::collections::BTreeSet;
 
 /// Requests wait for this many election timeouts before they are refused, which is enough for two elections.
 const PATIENCE_TIMEOUTS: u32 = 6;
-
-const NO_LEADER: Error = Error::new(
-    "CLUSTERDOWN this node cannot reach a majority of the cluster, and has not executed the command",
-);
+/// The interval between attempts is a quarter of the time since the wait or the view began, within these bounds.
+const RETRY_MIN: Duration = Duration::from_millis(1);
+const RETRY_MAX: Duration = Duration::from_millis(100);
+/// How long the pipes to a former leader may deliver their last replies after its successor is known.
+const HANDOVER_GRACE: Duration = Duration::from_millis(50);
+/// How long pipes stay open while no leader is known. The same leader may become reachable again.
+const LEADERLESS_GRACE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 pub(super) struct Access {
-    /// The requests of the current event need the checks of this module.
-    pub(super) is_restricted: bool,
-    /// The clients whose next request is postponed.
-    waiting: Vec<ConnId>,
-    patience: Patience,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Patience {
-    /// No request has had to wait since this core last served one.
-    #[default]
-    Unused,
-    /// The timer must be set at the end of the turn.
-    Begun,
-    Running,
-    Exhausted,
+    /// The requests of the current event must be routed one by one, because this core has no lease or their client has a pipe.
+    pub(super) needs_routing: bool,
+    pub(super) token: Token,
+    /// The clients that wait for a leader or a lease.
+    waiting: BTreeSet<ConnId>,
+    retry_at: Option<Instant>,
+    /// The time at which the leader last changed, or became unknown.
+    leader_changed_at: Instant,
 }
 
 impl Dht {
+    /// # Panics
+    /// Panics if the node is not replicated.
+    pub(super) fn view(&self) -> &View {
+        &self.engine.replicated.as_ref().expect("only a replicated node has a view").view
+    }
+
+    pub(super) fn patience(&self) -> Duration {
+        self.replication.as_ref().map_or(Duration::ZERO, |config| config.election_timeout * PATIENCE_TIMEOUTS)
+    }
+
     /// Must be called before the requests of an event are read.
     #[inline]
-    pub(super) fn check_access(&mut self, now: Instant) {
+    pub(super) fn check_access(&mut self, session: &mut Session, now: Instant) {
         if let Some(state) = &mut self.engine.replicated {
-            self.access.is_restricted = !state.may_lead(now);
-            if !self.access.is_restricted {
-                self.access.patience = Patience::Unused;
+            self.access.needs_routing = !state.may_lead(now) || session.pipe.is_some();
+            session.unserved_since.take_if(|_| !self.access.needs_routing);
+        }
+    }
+
+    /// Blocks a session until its next attempt. Returns false if its request must be refused instead.
+    pub(super) fn await_access(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
+        let mut since = *session.unserved_since.get_or_insert(cx.now());
+        if self.view().leader.is_none() {
+            since = since.min(self.access.leader_changed_at.max(self.started_at));
+        }
+        let is_patient = cx.now().since(since) < self.patience();
+        if is_patient {
+            session.awaits_access = true;
+            self.retry_later(session, cx);
+        }
+        is_patient
+    }
+
+    pub(super) fn retry_later(&mut self, session: &Session, cx: &mut impl DhtContext) {
+        let since = session.unserved_since.or(session.pipe.as_ref().map(|pipe| pipe.unlinked_at));
+        let waited = cx.now().since(since.unwrap_or(cx.now()).max(self.access.leader_changed_at));
+        let at = cx.now() + (waited / 4).clamp(RETRY_MIN, RETRY_MAX);
+        self.access.waiting.insert(session.reply_to().conn);
+        if self.access.retry_at.is_none_or(|earlier| at < earlier) {
+            self.access.retry_at = Some(at);
+            cx.set_timer_at(Timer::Access.id(), at);
+        }
+    }
+
+    pub(super) fn retry_waiting(&mut self, cx: &mut impl DhtContext) {
+        if self.access.retry_at.take().is_some() {
+            cx.cancel_timer(Timer::Access.id());
+        }
+        let lacks_link = |pipe: &Pipe| pipe.is_busy() && matches!(pipe.phase(), None | Some(Phase::Opening));
+        for conn in core::mem::take(&mut self.access.waiting) {
+            let Some(mut session) = self.clients.take(conn) else { continue };
+            if session.pipe.as_deref().is_some_and(lacks_link) {
+                self.repeat_requests(&mut session, cx);
             }
-        }
-    }
-
-    /// Whether a request is answered by this node, whatever its role.
-    fn is_local(session: &Session, command: Option<&'static Command>, words: &[&[u8]]) -> bool {
-        let command = command.and_then(|command| table::resolve(command, words).ok());
-        session.must_authenticate
-            || command.is_none_or(|command| {
-                matches!(command.handler, Handler::Server(_))
-                    && session.multi.is_none()
-                    && !matches!(command.name, "multi" | "watch")
-            })
-    }
-
-    /// Returns true if the next request must wait.
-    #[cold]
-    pub(super) fn postpone_for_access(
-        &mut self,
-        session: &mut Session,
-        command: Option<&'static Command>,
-        words: &[&[u8]],
-    ) -> bool {
-        if self.access.patience == Patience::Exhausted || Self::is_local(session, command, words) {
-            return false;
-        }
-        if self.access.patience == Patience::Unused {
-            self.access.patience = Patience::Begun;
-        }
-        session.awaits_access = true;
-        self.access.waiting.push(session.reply_to().conn);
-        true
-    }
-
-    /// Refuses a request that was not postponed, unless it is local. Returns whether it did.
-    #[cold]
-    pub(super) fn refuse_without_access(
-        &mut self,
-        session: &mut Session,
-        command: Option<&'static Command>,
-        words: &[&[u8]],
-    ) -> bool {
-        let is_refused = !Self::is_local(session, command, words);
-        if is_refused {
-            self.refuse_unqueued(session, NO_LEADER);
-        }
-        is_refused
-    }
-
-    pub(super) fn on_leaderless_timer(&mut self, cx: &mut impl DhtContext) {
-        if self.access.patience == Patience::Running {
-            self.access.patience = Patience::Exhausted;
-            self.resume_waiting(cx);
+            self.clients.retry_request(session, cx);
         }
     }
 
     pub(super) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) {
-        if view.leader.is_some() && self.access.patience == Patience::Exhausted {
-            self.access.patience = Patience::Unused;
+        let old = self.view();
+        if view.leader != old.leader || (view.leader.is_some() && view.term != old.term) {
+            self.access.leader_changed_at = cx.now();
+            self.access.waiting.extend(self.clients.find(|session| session.awaits_access));
+            cx.set_timer(
+                Timer::OutdatedPipes.id(),
+                if view.leader.is_some() { HANDOVER_GRACE } else { LEADERLESS_GRACE },
+            );
+        }
+        if let Some(config) = &self.replication {
+            self.access.token = Token::new(&config.key, &view);
         }
         if self.engine.on_view(view, cx) {
+            self.clients.dismiss_pipes(cx);
             self.clients
                 .close_matching(|session| session.awaits_replies() || session.depends_on_leader(), cx);
         }
@@ -121,27 +122,13 @@ impl Dht {
 
     #[inline]
     pub(super) fn end_access_turn(&mut self, cx: &mut impl DhtContext) {
-        let (Some(state), Some(replication)) = (&mut self.engine.replicated, &self.replication) else {
-            return;
-        };
-        if self.access.patience == Patience::Begun {
-            self.access.patience = Patience::Running;
-            cx.set_timer(Timer::Leaderless.id(), replication.election_timeout * PATIENCE_TIMEOUTS);
-        }
+        let Some(state) = &mut self.engine.replicated else { return };
         if state.must_settle() && !self.clients.have_running_requests() {
             state.settle(cx);
         }
         if state.take_has_changed() {
-            self.resume_waiting(cx);
+            self.retry_waiting(cx);
         }
-    }
-
-    fn resume_waiting(&mut self, cx: &mut impl DhtContext) {
-        for conn in core::mem::take(&mut self.access.waiting) {
-            if let Some(mut session) = self.clients.take(conn) {
-                session.awaits_access = false;
-                self.clients.release(session, cx);
-            }
-        }
+        self.clients.close_abandoned_links(cx);
     }
 }

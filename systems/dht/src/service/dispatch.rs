@@ -2,6 +2,7 @@
 
 use super::Dht;
 use super::acknowledgements::postpone_waitaof;
+use super::preamble;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
@@ -55,9 +56,6 @@ impl Dht {
         command: Option<&'static Command>,
         words: &[&[u8]],
     ) -> bool {
-        if self.access.is_restricted && self.postpone_for_access(session, command, words) {
-            return true;
-        }
         if self.clients.pause.is_some() && self.postpone_in_pause(session, command, words) {
             return true;
         }
@@ -72,8 +70,6 @@ impl Dht {
     pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
         session.last_command = parsed.command;
         match parsed.command {
-            _ if self.access.is_restricted
-                && self.refuse_without_access(session, parsed.command, parsed.words) => {}
             // Nearly all requests need none of the other checks.
             Some(command)
                 if command.has_one_key
@@ -111,6 +107,9 @@ impl Dht {
     ) -> Result {
         let words = parsed.words;
         let Some(command) = parsed.command else {
+            if words[0] == preamble::NAME && self.replication.is_some() {
+                return self.accept_preamble(session, &words[1..]);
+            }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the
             // connection is closed.
             session.is_closing =

@@ -44,6 +44,7 @@ impl Dht {
                     }
                     return;
                 }
+                Outcome::Fault(_) if self.access.needs_routing && self.divert_fault(session, cx) => Ok(()),
                 Outcome::Fault(error) => {
                     session.is_closing = true;
                     Err(if session.must_authenticate { NOAUTH.into() } else { error.to_string().into() })
@@ -68,11 +69,20 @@ impl Dht {
             frame::Request::Put { key, value } if !session.must_authenticate => (SET, key, Some(value)),
             frame::Request::Get { key } if !session.must_authenticate => (GET, key, None),
             frame::Request::Rem { key } if !session.must_authenticate => (DEL, key, None),
+            _ if self.access.needs_routing && self.divert(session, None, &[], input, used, cx) => {
+                return Ok(());
+            }
             _ => {
                 input.consume(used);
                 return self.execute_other_frame(session, request, text);
             }
         };
+        let words = [COMMANDS[command].name.as_bytes(), key, value.unwrap_or_default()];
+        let words = &words[..2 + usize::from(value.is_some())];
+        if self.access.needs_routing && self.divert(session, Some(&COMMANDS[command]), words, input, used, cx)
+        {
+            return Ok(());
+        }
         if self.clients.wait_if_paused(session, command != GET) {
             return Ok(());
         }
@@ -93,8 +103,6 @@ impl Dht {
         let slot = state::Slot::of(key);
         let (node, _) = self.engine.cluster.owner(slot);
         if node == self.shard.node {
-            let words = [command.name.as_bytes(), key, value.unwrap_or_default()];
-            let words = &words[..2 + usize::from(value.is_some())];
             let parsed = Parsed { command: Some(command), words, blob: blob.as_ref(), key: (slot, None) };
             self.execute_on_key(session, parsed.request(command, session), None);
         } else if session.is_node {

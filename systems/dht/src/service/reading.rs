@@ -43,7 +43,7 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) {
         while self.clients.may_read(session, input, cx) {
-            if self.read_batch(session, input, cx) {
+            if !self.access.needs_routing && self.read_batch(session, input, cx) {
                 continue;
             }
             let Some(reader) = session.resp_reader() else { return };
@@ -55,6 +55,7 @@ impl Dht {
                     }
                     return;
                 }
+                Outcome::Fault(_) if self.access.needs_routing && self.divert_fault(session, cx) => {}
                 Outcome::Fault(error) => {
                     let mut text = Vec::new();
                     error.write(&mut text);
@@ -75,6 +76,12 @@ impl Dht {
     ) {
         let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
         let command = words.first().and_then(|name| table::find(name));
+        if self.access.needs_routing
+            && !words.is_empty()
+            && self.divert(session, command, &words, input, used, cx)
+        {
+            return;
+        }
         if self.must_postpone(session, command, &words) {
             return;
         }

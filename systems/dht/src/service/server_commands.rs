@@ -28,6 +28,9 @@ impl Dht {
         let Handler::Server(parse) = request.command.handler else {
             unreachable!("a container has been resolved")
         };
+        if self.replication.is_some() && self.execute_routing_command(session, request.command) {
+            return;
+        }
         let limits = self.config.limits;
         if let Err(error) =
             parse(request.args(&limits, None)).and_then(|command| self.carry_out(session, command, cx))

@@ -1,0 +1,220 @@
+//! A follower's record of the requests that it has forwarded to the leader for one client.
+//!
+//! The record decides what happens when the connection to the leader ends. If the leader holds no state for the client and owes it no reply,
+//! the client notices nothing. If the leader has declared that it did not execute the unanswered requests, they are sent to its successor.
+//! In all other cases the outcome is unknown, and the client is disconnected.
+
+use crate::commands::needs::Change;
+use crate::protocol::reply_counter::{Farewell, ReplyCounter};
+use machine::{ConnId, Instant};
+use std::collections::VecDeque;
+
+/// The most bytes of unanswered requests that are kept for a successor. A client that has more is disconnected by a handover.
+const KEPT_BYTES_MAX: usize = 1024 * 1024;
+/// The capacity, in bytes, that an idle pipe keeps for those requests.
+const IDLE_CAPACITY_MAX: usize = 4096;
+
+/// How a session has reached this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    #[default]
+    Direct,
+    /// The connection is a follower's pipe.
+    Pipe,
+    /// The connection is a pipe that is being closed, although its client stays connected to the follower.
+    EndingPipe(Farewell),
+}
+
+#[derive(Debug)]
+pub(crate) struct Pipe {
+    /// This is `None` while unanswered requests wait for a new leader.
+    pub(crate) link: Option<Link>,
+    /// The time at which the pipe was created, or at which it last lost an open link.
+    pub(crate) unlinked_at: Instant,
+    /// The client has changed a setting that the leader must learn before the next request.
+    pub(crate) has_new_settings: bool,
+    /// The leader's state after it has executed all forwarded requests.
+    state: LeaderState,
+    unanswered: u64,
+    may_block: bool,
+    /// The most recent of the unanswered requests, and their bytes.
+    kept: VecDeque<Kept>,
+    kept_bytes: VecDeque<u8>,
+}
+
+/// A connection to the client port of the leader.
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) conn: ConnId,
+    /// The term of the leader.
+    pub(crate) term: u64,
+    pub(crate) phase: Phase,
+    pub(crate) counter: ReplyCounter,
+    /// Reading is paused until the client has accepted the replies so far.
+    pub(crate) is_paused: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The leader has yet to accept the preamble, so no request has been sent.
+    Opening,
+    Open,
+    /// The leader has been asked to end the pipe after its last reply.
+    Ending,
+    /// The client sends no more requests, so the write side is shut down.
+    HalfClosed,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct LeaderState {
+    is_in_multi: bool,
+    is_watching: bool,
+    is_tracking: bool,
+    /// Replies can no longer be matched with requests, so everything is forwarded until the pipe ends.
+    is_opaque: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Kept {
+    length: usize,
+    /// The leader had state for the client before this request.
+    follows_state: bool,
+}
+
+impl Pipe {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            link: None,
+            unlinked_at: now,
+            has_new_settings: false,
+            state: LeaderState::default(),
+            unanswered: 0,
+            may_block: false,
+            kept: VecDeque::new(),
+            kept_bytes: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn phase(&self) -> Option<Phase> {
+        self.link.as_ref().map(|link| link.phase)
+    }
+
+    /// Records a request that is being forwarded.
+    pub(crate) fn on_request(&mut self, bytes: &[u8], change: Change) {
+        let follows_state = self.has_state();
+        let state = &mut self.state;
+        match change {
+            Change::Blocks => self.may_block = true,
+            // A setting is forwarded only within MULTI, and takes effect only if EXEC succeeds.
+            Change::Setting | Change::Uncountable => state.is_opaque = true,
+            Change::Multi => state.is_in_multi = true,
+            Change::EndOfMulti if state.is_in_multi => {
+                (state.is_in_multi, state.is_watching) = (false, false)
+            }
+            Change::Watch | Change::Unwatch if !state.is_in_multi => {
+                state.is_watching = change == Change::Watch
+            }
+            Change::Tracking => state.is_tracking = true,
+            Change::None | Change::EndOfMulti | Change::Watch | Change::Unwatch => {}
+        }
+        self.unanswered += 1;
+        if self.state.is_opaque || self.kept_bytes.len() + bytes.len() > KEPT_BYTES_MAX {
+            (self.kept, self.kept_bytes) = Default::default();
+        } else {
+            self.kept.push_back(Kept { length: bytes.len(), follows_state });
+            self.kept_bytes.extend(bytes);
+        }
+    }
+
+    /// Records complete replies. Returns false if there are more replies than requests.
+    pub(crate) fn on_replies(&mut self, count: u64) -> bool {
+        if self.state.is_opaque {
+            return true;
+        }
+        let Some(unanswered) = self.unanswered.checked_sub(count) else { return false };
+        self.unanswered = unanswered;
+        let answered = self.kept.len().saturating_sub(unanswered as usize);
+        let bytes: usize = self.kept.drain(..answered).map(|request| request.length).sum();
+        self.kept_bytes.drain(..bytes);
+        if unanswered == 0 {
+            self.may_block = false;
+            self.kept.shrink_to(IDLE_CAPACITY_MAX / size_of::<Kept>());
+            self.kept_bytes.shrink_to(IDLE_CAPACITY_MAX);
+        }
+        true
+    }
+
+    /// Whether the leader has a transaction, watches, subscriptions or tracking for the client.
+    pub(crate) fn has_state(&self) -> bool {
+        self.state != LeaderState::default()
+    }
+
+    pub(crate) fn is_opaque(&self) -> bool {
+        self.state.is_opaque
+    }
+
+    /// Whether even those requests are forwarded that the follower would otherwise answer.
+    pub(crate) fn takes_all_requests(&self) -> bool {
+        self.state.is_in_multi || self.state.is_opaque
+    }
+
+    /// Whether an unanswered request may be a blocking command.
+    pub(crate) fn may_block(&self) -> bool {
+        self.may_block
+    }
+
+    fn is_between_replies(&self) -> bool {
+        self.link.as_ref().is_none_or(|link| link.counter.is_between_replies())
+    }
+
+    /// Whether the leader may owe the client any bytes. An opaque pipe is always busy.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.unanswered > 0 || !self.is_between_replies()
+    }
+
+    /// Whether the pipe can end without any effect on the client.
+    pub(crate) fn is_unused(&self) -> bool {
+        !self.is_busy() && !self.has_state()
+    }
+
+    /// Whether the unanswered requests would have the same meaning on a new connection, and all of them have been kept.
+    pub(crate) fn can_repeat(&self) -> bool {
+        self.kept.len() as u64 == self.unanswered
+            && self.kept.front().is_some_and(|first| !first.follows_state)
+            && self.is_between_replies()
+    }
+
+    pub(crate) fn unanswered_requests(&self) -> Vec<u8> {
+        self.kept_bytes.clone().into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_is_repeated_only_as_a_whole() {
+        let mut pipe = Pipe::new(Instant::ZERO);
+        for (bytes, change) in
+            [("a", Change::None), ("b", Change::Multi), ("c", Change::EndOfMulti), ("d", Change::None)]
+        {
+            pipe.on_request(bytes.as_bytes(), change);
+        }
+        for expected in [Some("abcd"), Some("bcd"), None, Some("d")] {
+            assert_eq!(pipe.can_repeat().then(|| pipe.unanswered_requests()), expected.map(Vec::from));
+            assert!(pipe.on_replies(1));
+        }
+        assert!(pipe.is_unused() && !pipe.on_replies(1));
+    }
+
+    #[test]
+    fn requests_are_not_repeated_while_one_of_them_was_too_long_to_keep() {
+        let mut pipe = Pipe::new(Instant::ZERO);
+        pipe.on_request(&vec![0; KEPT_BYTES_MAX + 1], Change::None);
+        pipe.on_request(b"short", Change::None);
+        assert!(!pipe.can_repeat());
+        assert!(pipe.on_replies(1) && pipe.can_repeat());
+        assert_eq!(pipe.unanswered_requests(), b"short");
+    }
+}

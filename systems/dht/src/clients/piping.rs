@@ -1,0 +1,100 @@
+//! Ties the life of a [pipe](super::pipe) to the life of its session, on the follower and on the leader.
+
+use super::Clients;
+use crate::clients::pipe::{Link, Origin, Phase};
+use crate::clients::session::Session;
+use crate::protocol::reply_counter::Farewell;
+use machine::{ConnId, Context};
+
+impl Clients {
+    /// Gives a session's pipe a new link.
+    pub(crate) fn link(&mut self, session: &mut Session, link: Link) {
+        self.sessions.link_owners.insert(link.conn, session.conn);
+        session.pipe.as_mut().expect("a link belongs to a pipe").link = Some(link);
+    }
+
+    /// Closes the link of a session's pipe, if it has one.
+    pub(crate) fn unlink(&mut self, session: &mut Session, cx: &mut impl Context) {
+        if let Some(link) = session.pipe.as_mut().and_then(|pipe| pipe.link.take()) {
+            self.sessions.link_owners.remove(&link.conn);
+            cx.abort(link.conn);
+        }
+    }
+
+    pub(crate) fn remove_pipe(&mut self, session: &mut Session, cx: &mut impl Context) {
+        self.unlink(session, cx);
+        session.pipe = None;
+    }
+
+    /// Like [`take`](Self::take), for the session whose pipe uses the connection `link`.
+    pub(crate) fn take_by_link(&mut self, link: ConnId) -> Option<Box<Session>> {
+        self.sessions.take(*self.sessions.link_owners.get(&link)?)
+    }
+
+    /// Closes the links of clients that have disconnected.
+    pub(crate) fn close_abandoned_links(&mut self, cx: &mut impl Context) {
+        self.sessions.abandoned_links.drain(..).for_each(|link| cx.abort(link));
+    }
+
+    /// Passes the client's back-pressure, and the end of its input, on to the leader.
+    pub(super) fn regulate_pipe(&self, session: &mut Session, cx: &mut impl Context) {
+        let has_ended = session.is_read_closed || self.is_shutting_down;
+        let is_backlogged =
+            !session.waiting.is_empty() || session.replies.buffered_bytes() >= self.limits.buffered_max;
+        let Some(pipe) = &mut session.pipe else { return };
+        // The leader cancels a blocked command when its input ends. Requests that wait behind such a command are never executed.
+        let is_last_request_sent = has_ended && pipe.is_busy() && (!session.has_unread || pipe.may_block());
+        let Some(link) = &mut pipe.link else { return };
+        if is_last_request_sent && link.phase == Phase::Open {
+            link.phase = Phase::HalfClosed;
+            cx.close_write(link.conn);
+        }
+        match (core::mem::replace(&mut link.is_paused, is_backlogged), is_backlogged) {
+            (false, true) => cx.pause(link.conn),
+            (true, false) => cx.resume(link.conn),
+            _ => {}
+        }
+    }
+
+    /// Ends the pipes that lead to this node, which is no longer the leader. Their blocked commands are cancelled.
+    pub(crate) fn dismiss_pipes(&mut self, cx: &mut impl Context) {
+        for conn in self.sessions.conns(|session| session.origin == Origin::Pipe) {
+            let Some(mut session) = self.sessions.take(conn) else { continue };
+            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+            self.cancel_wait(&mut session);
+            self.release(session, cx);
+        }
+    }
+
+    /// If a finished session is a pipe, sends the follower the reason for its end.
+    pub(super) fn send_farewell(&self, session: &Session, cx: &mut impl Context) {
+        let farewell = match session.origin {
+            Origin::Direct => return,
+            Origin::EndingPipe(farewell) => farewell,
+            Origin::Pipe if self.is_shutting_down => Farewell::Retry,
+            Origin::Pipe if session.is_read_closed => return,
+            Origin::Pipe => Farewell::Close,
+        };
+        cx.write(session.conn, &[farewell as u8]);
+    }
+
+    /// Makes the follower close the client of a pipe that is being killed. If replies are missing, the follower does that anyway.
+    pub(super) fn announce_kill(&self, conn: ConnId, cx: &mut impl Context) {
+        if self
+            .sessions
+            .get(conn)
+            .is_some_and(|session| session.origin == Origin::Pipe && session.has_sent_all_replies())
+        {
+            cx.write(conn, &[Farewell::Close as u8]);
+        }
+    }
+
+    /// Returns a session to the collection, and lets it read the request that was waiting for access.
+    pub(crate) fn retry_request(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
+        // The runtime delivers unread input again only when a paused connection is resumed.
+        if core::mem::take(&mut session.awaits_access) && session.has_unread {
+            session.pause(cx);
+        }
+        self.release(session, cx);
+    }
+}

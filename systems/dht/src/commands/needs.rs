@@ -1,0 +1,119 @@
+//! Classifies requests for a replicated node: which node can answer one, and which state it leaves on the connection.
+
+use crate::commands::row::{Command, Handler, READONLY};
+
+/// The channels on which Sentinel announces events, without their sign. Other names that begin with a sign, such as phone numbers, belong
+/// to applications.
+const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot new-epoch try-failover elected-leader failover-end \
+    failover-end-for-timeout promoted-slave selected-slave convert-to-slave slave-reconf-done replica-reconf-done reset-master tilt";
+
+/// What a node must have in order to answer a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// The request concerns the node that the client is connected to.
+    Nothing,
+    /// Every node gives the same reply, so the request follows the requests before it.
+    AnyNode,
+    /// The request subscribes to events that every node publishes itself.
+    Events,
+    /// The request ends all state of the connection, so its pipe must end first.
+    NoPipe,
+    /// The data of a follower are sufficient, if they are recent.
+    RecentData,
+    /// The request concerns the leader, but reads no data.
+    Leader,
+    /// The request needs the leader's data, and therefore its lease.
+    Lease,
+}
+
+/// How a request changes the state of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    None,
+    /// The request changes nothing, but may block.
+    Blocks,
+    /// The request changes a setting that a follower must know, such as the database.
+    Setting,
+    Multi,
+    EndOfMulti,
+    Watch,
+    Unwatch,
+    Tracking,
+    /// Requests and replies no longer correspond one to one.
+    Uncountable,
+}
+
+/// The properties of a connection that affect [`classify`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Preferences {
+    pub(crate) accepts_stale_reads: bool,
+    pub(crate) is_sentinel_client: bool,
+}
+
+/// Classifies a request. `command` is its resolved row.
+pub(crate) fn classify(command: &Command, words: &[&[u8]], preferences: Preferences) -> (Need, Change) {
+    match command.handler {
+        Handler::Server(_) | Handler::Container => classify_server_command(command, words, preferences),
+        Handler::Blocking(_) if command.may_block(words) => (Need::Lease, Change::Blocks),
+        Handler::Keys(_) | Handler::Stores(..) | Handler::Blocking(_)
+            if preferences.accepts_stale_reads && command.has(READONLY) && !command.may_change_keys() =>
+        {
+            (Need::RecentData, Change::None)
+        }
+        _ => (Need::Lease, Change::None),
+    }
+}
+
+fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Preferences) -> (Need, Change) {
+    let Preferences { is_sentinel_client, .. } = preferences;
+    let is_event = |name: &&[u8]| is_sentinel_topic(name, is_sentinel_client);
+    match command.name {
+        "ping" | "echo" | "time" => (Need::AnyNode, Change::None),
+        "quit" | "reset" => (Need::NoPipe, Change::None),
+        "auth" | "hello" | "select" | "client|setname" | "client|setinfo" | "readonly" | "readwrite"
+        | "replconf" => (Need::Nothing, Change::Setting),
+        "sync" => (Need::RecentData, Change::None),
+        "multi" => (Need::Leader, Change::Multi),
+        "exec" => (Need::Lease, Change::EndOfMulti),
+        "discard" => (Need::AnyNode, Change::EndOfMulti),
+        "watch" => (Need::Lease, Change::Watch),
+        "unwatch" => (Need::AnyNode, Change::Unwatch),
+        "subscribe" | "psubscribe" if words[1..].iter().all(is_event) => (Need::Events, Change::Uncountable),
+        "subscribe" | "psubscribe" | "ssubscribe" | "monitor" | "client|reply" => {
+            (Need::Leader, Change::Uncountable)
+        }
+        "unsubscribe" | "punsubscribe" | "sunsubscribe" => (Need::Nothing, Change::Uncountable),
+        "wait" | "waitaof" => (Need::Leader, Change::Blocks),
+        "client|tracking" => (Need::Leader, Change::Tracking),
+        "client|id" | "client|info" | "client|list" | "client|kill" if is_sentinel_client => {
+            (Need::Nothing, Change::None)
+        }
+        "client|id"
+        | "client|info"
+        | "client|list"
+        | "client|kill"
+        | "client|caching"
+        | "client|getredir"
+        | "client|trackinginfo"
+        | "client|pause"
+        | "client|unpause"
+        | "client|unblock"
+        | "script|kill"
+        | "function|kill"
+        | "function|stats"
+        | "replication|remove"
+        | "replication|transfer" => (Need::Leader, Change::None),
+        _ => (Need::Nothing, Change::None),
+    }
+}
+
+/// Whether a channel or a pattern stands for Sentinel's events. The pattern `*` does so only for a client that has sent SENTINEL.
+pub(crate) fn is_sentinel_topic(name: &[u8], is_sentinel_client: bool) -> bool {
+    match name {
+        b"*" => is_sentinel_client,
+        [b'+' | b'-', event @ ..] => {
+            event == b"*" || SENTINEL_EVENTS.split(' ').any(|known| known.as_bytes() == event)
+        }
+        _ => false,
+    }
+}

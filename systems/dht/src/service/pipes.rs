@@ -1,0 +1,188 @@
+//! The follower's side of a [pipe](crate::clients::pipe): it opens the link, forwards requests and relays replies.
+//!
+//! Each client has its own link, so transactions, blocking commands and subscriptions need no special treatment on the leader. No request is
+//! sent before the leader has accepted the [preamble](super::preamble), so a link that fails to open can always be tried again.
+
+use super::Dht;
+use super::preamble::ACCEPTED;
+use crate::clients::pipe::{Link, Phase, Pipe};
+use crate::clients::session::Session;
+use crate::commands::needs::Change;
+use crate::message::DhtContext;
+use crate::protocol::reply_counter::{Farewell, ReplyCounter};
+use machine::blob::BLOB_MIN;
+use machine::{ConnId, Dial, Input, Piece};
+
+impl Dht {
+    /// Dials the leader, unless none is known or the session has a link. This node may itself be the leader, if it has requests to repeat.
+    pub(super) fn open_pipe(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let view = self.view();
+        let Some(leader) = view.leader.and_then(|leader| view.member(leader)) else { return };
+        let pipe = session.pipe.get_or_insert_with(|| Box::new(Pipe::new(cx.now())));
+        if pipe.link.is_some() {
+            return;
+        }
+        pipe.has_new_settings = false;
+        let to = leader.endpoint.client_address();
+        let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
+        cx.write(conn, &self.access.token.preamble(session));
+        let counter = ReplyCounter::new(session.is_framed());
+        let link = Link { conn, term: view.term, phase: Phase::Opening, counter, is_paused: false };
+        self.clients.link(session, link);
+    }
+
+    /// Whether a pipe leads to the node that is now known as the leader.
+    pub(super) fn is_current(&self, pipe: &Pipe) -> bool {
+        let view = self.view();
+        view.leader.is_some() && pipe.link.as_ref().is_some_and(|link| link.term == view.term)
+    }
+
+    /// Returns the connection of a pipe that can take a request now.
+    pub(super) fn ready_link(&self, pipe: &Pipe, cx: &impl DhtContext) -> Option<ConnId> {
+        let link = pipe.link.as_ref()?;
+        (link.phase == Phase::Open && self.is_current(pipe) && cx.writable_bytes(link.conn) > 0)
+            .then_some(link.conn)
+    }
+
+    /// Forwards the first `length` bytes of the input, which are one request.
+    pub(super) fn forward(
+        &self,
+        session: &mut Session,
+        link: ConnId,
+        change: Change,
+        input: &mut Input<'_>,
+        length: usize,
+        cx: &mut impl DhtContext,
+    ) {
+        let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
+        let request = &input.bytes()[..length];
+        pipe.on_request(request, change);
+        if core::mem::take(&mut pipe.has_new_settings) {
+            cx.write(link, &self.access.token.preamble(session));
+        }
+        if length >= BLOB_MIN {
+            cx.write_blob(link, input.take(length));
+        } else {
+            cx.write(link, request);
+            input.consume(length);
+        }
+    }
+
+    /// Asks the leader to end an opaque pipe, because nothing else shows when all its replies have arrived.
+    pub(super) fn request_end(&self, pipe: &mut Pipe, cx: &mut impl DhtContext) {
+        let is_current = self.is_current(pipe);
+        if let Some(link) = pipe.link.as_mut().filter(|link| is_current && link.phase == Phase::Open) {
+            link.phase = Phase::Ending;
+            cx.write(link.conn, &self.access.token.end_request());
+        }
+    }
+
+    /// Handles the bytes that the leader has sent for a session.
+    pub(super) fn on_link_bytes(
+        &mut self,
+        mut session: Box<Session>,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
+        let link = pipe.link.as_mut().expect("the session was found by its link");
+        let was_opening = link.phase == Phase::Opening;
+        if was_opening {
+            if !input.bytes().starts_with(ACCEPTED) {
+                let is_refused = !ACCEPTED.starts_with(input.bytes());
+                return if is_refused {
+                    self.end_link(session, None, cx)
+                } else {
+                    self.clients.release(session, cx)
+                };
+            }
+            input.consume(ACCEPTED.len());
+            link.phase = Phase::Open;
+            let conn = link.conn;
+            if pipe.is_busy() {
+                cx.write_blob(conn, pipe.unanswered_requests().into());
+            }
+        }
+        let farewell = self.relay(&mut session, input);
+        session.last_request_at = cx.now();
+        if farewell.is_some() {
+            self.end_link(session, farewell, cx);
+        } else if was_opening || session.pipe.as_ref().is_some_and(|pipe| !pipe.is_busy()) {
+            self.clients.retry_request(session, cx);
+        } else {
+            self.clients.release(session, cx);
+        }
+    }
+
+    fn relay(&mut self, session: &mut Session, input: &mut Input<'_>) -> Option<Farewell> {
+        let pipe = session.pipe.as_mut()?;
+        let scanned = pipe.link.as_mut()?.counter.scan(input.bytes());
+        if !pipe.on_replies(scanned.replies) {
+            return Some(Farewell::Close);
+        }
+        self.clients.reply_raw(session, Piece::Bytes(&input.bytes()[..scanned.used]));
+        input.consume(scanned.used);
+        scanned.farewell
+    }
+
+    /// Closes the link of a session or handles its end, and decides whether the client can stay connected.
+    pub(super) fn end_link(
+        &mut self,
+        mut session: Box<Session>,
+        farewell: Option<Farewell>,
+        cx: &mut impl DhtContext,
+    ) {
+        let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
+        let must_repeat = match (pipe.phase(), farewell) {
+            (Some(Phase::Opening), _) => pipe.is_busy(),
+            (Some(Phase::Open), Some(Farewell::Retry)) => {
+                pipe.unlinked_at = cx.now();
+                pipe.can_repeat()
+            }
+            _ => false,
+        };
+        if must_repeat {
+            let was_open = pipe.phase() == Some(Phase::Open);
+            self.clients.unlink(&mut session, cx);
+            if was_open {
+                self.repeat_requests(&mut session, cx);
+            }
+            return self.clients.release(session, cx);
+        }
+        // After a failed attempt, the session is still among those that wait, and tries again with them.
+        let keeps_waiting = pipe.phase() == Some(Phase::Opening);
+        let is_expected = (pipe.phase(), farewell) == (Some(Phase::Ending), Some(Farewell::Ended));
+        session.is_closing |= farewell == Some(Farewell::Close) || !(is_expected || pipe.is_unused());
+        self.clients.remove_pipe(&mut session, cx);
+        if keeps_waiting {
+            self.clients.release(session, cx)
+        } else {
+            self.clients.retry_request(session, cx)
+        }
+    }
+
+    /// Looks for a leader that takes the requests that the previous one has not executed. The client is closed if none is found in time.
+    pub(super) fn repeat_requests(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let Some(pipe) = &session.pipe else { return };
+        if cx.now().since(pipe.unlinked_at) >= self.patience() || (session.is_read_closed && pipe.may_block())
+        {
+            session.is_closing = true;
+            return self.clients.remove_pipe(session, cx);
+        }
+        if !self.is_current(pipe) {
+            self.clients.unlink(session, cx);
+        }
+        self.open_pipe(session, cx);
+        self.retry_later(session, cx);
+    }
+
+    /// Ends the open links to former leaders, after they have had time to deliver their last replies.
+    pub(super) fn end_outdated_links(&mut self, cx: &mut impl DhtContext) {
+        let is_outdated = |pipe: &Pipe| pipe.link.is_some() && !self.is_current(pipe);
+        for conn in self.clients.find(|session| session.pipe.as_deref().is_some_and(is_outdated)) {
+            if let Some(session) = self.clients.take(conn) {
+                self.end_link(session, None, cx);
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The hidden command with which a follower makes a connection to the leader's client port act for one of its clients.
+//!
+//! `DHT.PIPE token address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower repeats
+//! it when the client has changed a setting, and then gets no reply. Further words are ignored, so that later releases can add some.
+//! `DHT.PIPE token` asks the leader to end the pipe after its last reply.
+
+use super::Dht;
+use crate::clients::pipe::Origin;
+use crate::clients::session::Session;
+use crate::membership::view::View;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply_counter::Farewell;
+use machine::Address;
+use wire::auth::is_same;
+use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};
+use wire::link::Hello;
+use wire::resp::{Version, Writer};
+
+pub(super) const NAME: &[u8] = b"DHT.PIPE";
+pub(super) const ACCEPTED: &[u8] = b"+OK\r\n";
+
+const REFUSED: Error = Error::new("ERR this node is not the leader for which the token was made");
+
+/// Proves that its sender knows the cluster key. It is valid for one term of one cluster.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Token([u8; PROOF]);
+
+impl Token {
+    pub(super) fn new(key: &Key, view: &View) -> Self {
+        let mut challenge = [0; CHALLENGE];
+        challenge[..8].copy_from_slice(&view.cluster.to_le_bytes());
+        challenge[8..16].copy_from_slice(&view.term.to_le_bytes());
+        // No link has this system name, so the handshake of a link never reveals a token.
+        let hello = Hello { system: "dht-pipe", version: 1, node: 0, core: 0, challenge: Some(challenge) };
+        Self(key.proof(End::Dialler, &hello, &hello))
+    }
+
+    /// Returns the request that describes a session.
+    pub(super) fn preamble(&self, session: &Session) -> Vec<u8> {
+        let info = &session.info;
+        let protocol: &[u8] = match session.version() {
+            _ if session.is_framed() => b"framed",
+            Version::Two => b"2",
+            Version::Three => b"3",
+        };
+        self.request(&[
+            info.address.to_string().as_bytes(),
+            info.user.as_bytes(),
+            &[session.database],
+            protocol,
+            &info.name,
+            &info.library,
+            &info.library_version,
+        ])
+    }
+
+    /// Returns the request that ends a pipe.
+    pub(super) fn end_request(&self) -> Vec<u8> {
+        self.request(&[])
+    }
+
+    fn request(&self, settings: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut writer = Writer::new(&mut bytes, Version::Two);
+        writer.array(2 + settings.len());
+        [NAME, &self.0].iter().chain(settings).for_each(|word| writer.bulk(word));
+        bytes
+    }
+}
+
+impl core::fmt::Debug for Token {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("Token")
+    }
+}
+
+impl Dht {
+    /// Executes the hidden command on the leader. `words` follow its name.
+    pub(super) fn accept_preamble(&mut self, session: &mut Session, words: &[&[u8]]) -> Result {
+        let (token, settings) = words.split_first().ok_or(REFUSED)?;
+        if !self.view().is_leader() || !is_same(&self.access.token.0, token) {
+            return Err(REFUSED);
+        }
+        let &[address, user, &[database], protocol, name, library, library_version, ..] = settings else {
+            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);
+            return Ok(());
+        };
+        if usize::from(database) >= self.config.limits.databases as usize {
+            return Err("ERR DB index is out of range".into());
+        }
+        if core::mem::replace(&mut session.origin, Origin::Pipe) == Origin::Direct {
+            self.clients.reply(session, |reply| reply.ok());
+        }
+        session.authenticated(&String::from_utf8_lossy(user));
+        session.database = database;
+        match protocol {
+            b"framed" => session.use_framed_text(),
+            b"3" => session.set_version(Version::Three),
+            _ => session.set_version(Version::Two),
+        }
+        let address = String::from_utf8_lossy(address);
+        let info = &mut session.info;
+        info.address = address
+            .parse()
+            .map_or_else(|_| Address::Unix(address.trim_start_matches("unix:").into()), Address::Ip);
+        (info.name, info.library, info.library_version) =
+            (name.into(), library.into(), library_version.into());
+        Ok(())
+    }
+}

@@ -1,0 +1,203 @@
+//! Decides where a request goes when this core does not hold the leader's lease: it is executed here, forwarded through the client's
+//! [pipe](super::pipes), left in the input until [access](super::access) is possible, or refused.
+//!
+//! A client's requests are in progress either here or on the leader, but never in both places, so its replies keep their order.
+
+use super::Dht;
+use crate::clients::pipe::{Origin, Phase};
+use crate::clients::session::Session;
+use crate::commands::needs::{Change, Need, Preferences, classify};
+use crate::commands::row::Command;
+use crate::commands::table;
+use crate::message::DhtContext;
+use crate::protocol::errors::Error;
+use machine::{ConnId, Input};
+
+const JOINING: Error =
+    Error::new("CLUSTERDOWN this node is still joining the cluster, and has not executed the command");
+const NO_MAJORITY: Error = Error::new(
+    "CLUSTERDOWN this node cannot reach a majority of the cluster, and has not executed the command",
+);
+const TOO_STALE: Error = Error::new(
+    "CLUSTERDOWN this node's data may be too stale for a READONLY client, and it has not executed the command",
+);
+const NO_PIPE: Error = Error::new(
+    "CLUSTERDOWN this node cannot connect to the leader's client port, and has not executed the command",
+);
+const LISTENS_TO_EVENTS: Error = Error::new(
+    "ERR this connection has subscribed to Sentinel's events on a follower: use another connection for this command",
+);
+const WRONG_NODE: Error = Error::new(
+    "ERR this command concerns one node, but the connection has state on the leader: use another connection for it",
+);
+
+#[derive(Debug)]
+enum Route {
+    Here,
+    Forward(ConnId),
+    /// The session has been blocked, and the request is routed again later.
+    Postponed,
+    Refuse(Error),
+}
+
+impl Dht {
+    /// Routes the request in the first `length` bytes of the input. Returns false if the caller must execute it.
+    pub(super) fn divert(
+        &mut self,
+        session: &mut Session,
+        command: Option<&'static Command>,
+        words: &[&[u8]],
+        input: &mut Input<'_>,
+        length: usize,
+        cx: &mut impl DhtContext,
+    ) -> bool {
+        let preferences = Preferences {
+            accepts_stale_reads: session.accepts_stale_reads && !self.view().lacks_data,
+            is_sentinel_client: session.is_sentinel_client,
+        };
+        let (need, change) = match command.and_then(|command| table::resolve(command, words).ok()) {
+            Some(command) if !session.must_authenticate => classify(command, words, preferences),
+            _ => (Need::Nothing, Change::None),
+        };
+        match self.route(session, need, change, cx) {
+            Route::Here => return false,
+            Route::Forward(link) => {
+                (session.last_command, session.unserved_since) = (command, None);
+                self.forward(session, link, change, input, length, cx);
+            }
+            Route::Postponed => {}
+            // The commands after a refused MULTI would run one by one. So the transaction begins here, where its commands are refused.
+            Route::Refuse(_) if change == Change::Multi => {
+                self.clients.remove_pipe(session, cx);
+                return false;
+            }
+            Route::Refuse(error) => {
+                input.consume(length);
+                session.last_command = command;
+                session.begin_request();
+                self.refuse_unqueued(session, error);
+                session.end_request();
+            }
+        }
+        true
+    }
+
+    /// Like [`divert`](Self::divert), for malformed input. Its error must follow the replies to all forwarded requests.
+    pub(super) fn divert_fault(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
+        !matches!(self.route(session, Need::NoPipe, Change::None, cx), Route::Here)
+    }
+
+    fn route(
+        &mut self,
+        session: &mut Session,
+        need: Need,
+        change: Change,
+        cx: &mut impl DhtContext,
+    ) -> Route {
+        let is_leader = self.view().is_leader();
+        if session.pipe.as_ref().is_some_and(|pipe| pipe.is_unused() && (is_leader || !self.is_current(pipe)))
+        {
+            self.clients.remove_pipe(session, cx);
+        }
+        if let Some(route) = self.route_by_pipe(session, need, change, cx) {
+            return route;
+        }
+        let state = self.engine.replicated.as_mut().expect("only a replicated node routes requests");
+        let may_execute = match need {
+            Need::Nothing | Need::AnyNode | Need::Events | Need::NoPipe => return Route::Here,
+            Need::RecentData => state.may_lead(cx.now()) || state.may_read_stale(cx.now()),
+            Need::Leader => is_leader,
+            Need::Lease => state.may_lead(cx.now()),
+        };
+        if may_execute {
+            session.unserved_since = None;
+            return Route::Here;
+        }
+        if !is_leader && session.multi.is_some() {
+            return Route::Refuse(self.obstacle(need));
+        }
+        if !is_leader && need != Need::RecentData {
+            // This node's events could interrupt a reply of the leader.
+            if session.is_subscribed() {
+                return Route::Refuse(LISTENS_TO_EVENTS);
+            }
+            self.open_pipe(session, cx);
+        }
+        self.wait_or_refuse(session, need, cx)
+    }
+
+    /// Returns `None` unless the request must use the session's existing pipe, or wait for it.
+    fn route_by_pipe(
+        &mut self,
+        session: &mut Session,
+        need: Need,
+        change: Change,
+        cx: &mut impl DhtContext,
+    ) -> Option<Route> {
+        let has_local_requests = session.is_pipelining();
+        let pipe = session.pipe.as_mut()?;
+        let is_for_leader = match need {
+            Need::NoPipe => false,
+            Need::Nothing => pipe.takes_all_requests(),
+            Need::Events | Need::RecentData => pipe.has_state(),
+            Need::AnyNode => !pipe.is_unused(),
+            Need::Leader | Need::Lease => true,
+        };
+        if is_for_leader {
+            if has_local_requests {
+                session.is_at_barrier = true;
+                return Some(Route::Postponed);
+            }
+            if let Some(link) = self.ready_link(pipe, cx) {
+                return Some(Route::Forward(link));
+            }
+            if pipe.phase() == Some(Phase::Opening) && pipe.is_unused() {
+                return Some(self.wait_or_refuse(session, need, cx));
+            }
+        } else if !pipe.is_busy() {
+            pipe.has_new_settings |= change == Change::Setting;
+            if matches!(need, Need::NoPipe | Need::Events) {
+                self.clients.remove_pipe(session, cx);
+            }
+            return None;
+        } else if pipe.is_opaque() {
+            self.request_end(pipe, cx);
+        }
+        // The next event of the link wakes the session.
+        session.awaits_access = true;
+        Some(Route::Postponed)
+    }
+
+    fn wait_or_refuse(&mut self, session: &mut Session, need: Need, cx: &mut impl DhtContext) -> Route {
+        if self.await_access(session, cx) { Route::Postponed } else { Route::Refuse(self.obstacle(need)) }
+    }
+
+    /// Explains why a request cannot be served.
+    fn obstacle(&self, need: Need) -> Error {
+        let view = self.view();
+        match view.leader {
+            Some(_) if view.is_leader() => NO_MAJORITY,
+            Some(leader) if need != Need::RecentData && view.member(leader).is_some() => NO_PIPE,
+            _ if view.lacks_data => JOINING,
+            _ if need == Need::RecentData => TOO_STALE,
+            _ => NO_MAJORITY,
+        }
+    }
+
+    /// Handles the server commands that affect the routing of a replicated node, or depend on it. Returns whether the reply has been written.
+    pub(super) fn execute_routing_command(&mut self, session: &mut Session, command: &Command) -> bool {
+        session.is_sentinel_client |= command.name.starts_with("sentinel");
+        match command.name {
+            "readonly" | "readwrite" => {
+                session.accepts_stale_reads = command.name == "readonly";
+                self.clients.reply(session, |reply| reply.ok());
+            }
+            // The client means the follower that it is connected to.
+            "shutdown" | "sync" | "replication|recover" if session.origin != Origin::Direct => {
+                self.refuse(session, WRONG_NODE)
+            }
+            _ => return false,
+        }
+        true
+    }
+}
