@@ -158,6 +158,18 @@ impl Chunk {
         *self = Self { buffer, start: start as u32, end: (start + used) as u32, len: self.len };
     }
 
+    /// Returns a chunk with the elements of two chunks, neither of which is empty.
+    fn followed_by(&self, other: &Self) -> Self {
+        let (first, second) = (self.elements().bytes, other.elements().bytes);
+        // The last link of this chunk and the first link of the other become one link.
+        let (link, used) = (first.len() - 1, first.len() + second.len() - 1);
+        let mut buffer = vec![0; size_class(used)].into_boxed_slice();
+        buffer[..first.len()].copy_from_slice(first);
+        buffer[link..used].copy_from_slice(second);
+        buffer[link] ^= first[link];
+        Self { buffer, start: 0, end: used as u32, len: self.len + other.len }
+    }
+
     fn remove(&mut self, end: End, count: usize) {
         let mut elements = self.elements();
         if end == End::Front {
@@ -277,6 +289,7 @@ impl List {
 
     /// Adds an empty chunk for an element of `length` bytes. The chunk that was at that end is shrunk if much of its buffer is unused.
     fn add_chunk(&mut self, end: End, length: usize) {
+        self.merge_at(end);
         let number = self.chunk_at(end);
         let chunks = Arc::make_mut(&mut self.chunks);
         if let Some(full) = chunks.get_mut(number).and_then(Arc::get_mut) {
@@ -292,6 +305,19 @@ impl List {
         }
         self.bytes += chunk.cost();
         chunks.insert(if end == End::Front { 0 } else { chunks.len() }, Arc::new(chunk));
+    }
+
+    /// Merges the two chunks at one end if they fit into one. Growing chunks stop at half of the maximum size, so this halves their overhead.
+    fn merge_at(&mut self, end: End) {
+        let first = self.chunk_at(end).saturating_sub(1);
+        let (Some(one), Some(other)) = (self.chunks.get(first), self.chunks.get(first + 1)) else { return };
+        if one.len > 0 && other.len > 0 && one.size() + other.size() <= CHUNK_BYTES_MAX {
+            let merged = one.followed_by(other);
+            self.bytes = self.bytes + merged.cost() - one.cost() - other.cost();
+            let chunks = Arc::make_mut(&mut self.chunks);
+            chunks[first] = Arc::new(merged);
+            chunks.remove(first + 1);
+        }
     }
 
     /// Removes up to `count` elements from one end.

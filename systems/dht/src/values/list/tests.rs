@@ -66,7 +66,7 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
 }
 
 #[test]
-fn short_elements_cost_less_than_two_bytes_each() {
+fn short_elements_have_less_than_two_bytes_of_overhead_each() {
     let mut list = List::default();
     (0..10_000).for_each(|_| list.push(End::Back, &[b'a'; 20]));
     assert!(list.bytes < 10_000 * 22, "{} bytes", list.bytes);
