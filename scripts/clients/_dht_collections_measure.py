@@ -23,7 +23,7 @@ from pathlib import Path
 
 from _dht_measure import CPUS, cpu_seconds, pinned, server
 
-# The words that add element number {n} to a collection. Texts have 20 bytes, like those of redis-benchmark.
+# For each type, the command that adds element {n}. Element names are 20 bytes long, as in redis-benchmark.
 ADDITIONS = {
     "hash": "HSET {key} element:{n:012} value:{n:04}",
     "hash of integers": "HSET {key} element:{n:012} {n}",

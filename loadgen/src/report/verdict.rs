@@ -87,7 +87,9 @@ impl Verdict {
                     "machine stalled: loadgen was off the CPU for {:.1} % of the run",
                     stalled * 100.0
                 ),
-                false => "generator-limited: requests were sent or replies read late".to_owned(),
+                false => {
+                    "generator-limited: loadgen was late in sending requests or reading replies".to_owned()
+                }
             };
             reasons.push((InvalidReason::Delayed, format!("{cause}, so {changed}")));
         }
@@ -224,7 +226,7 @@ mod tests {
     fn generator_delays_invalidate_a_run_if_they_change_a_figure() {
         check(|_| {}, "");
         check(|run| run.times = times(250, 200, 0), "");
-        let late = "generator-limited: requests were sent or replies read late, so ";
+        let late = "generator-limited: loadgen was late in sending requests or reading replies, so ";
         check(|run| run.times = times(250, 201, 0), &format!("{late}p50 is 250 µs instead of 49 µs"));
         check(|run| run.times = times(250, 100, 101), &format!("{late}p50 is 351 µs instead of 150 µs"));
         check(|run| run.times = times(20_000, 1_000, 900), "");

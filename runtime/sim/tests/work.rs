@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Requests as much work as the number on a line, or sets a flag for the line `stop`. The work returns the flag.
+/// A service that reads lines. A line with a number N requests N work items, and the line `stop` sets a flag. The work returns the flag.
 #[derive(Default)]
 struct Requester {
     is_stopped: Arc<AtomicBool>,

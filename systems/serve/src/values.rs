@@ -125,9 +125,9 @@ pub fn host_name(text: &str) -> Result<Box<str>, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
     match !text.is_empty() && text.bytes().all(is_allowed) {
         true => Ok(text.into()),
-        false => {
-            Err(format!("{text:?} is not a host name such as jobs.example.com, without http:// and port"))
-        }
+        false => Err(format!(
+            "{text:?} is not a host name; give a name such as jobs.example.com, with no http:// and no port"
+        )),
     }
 }
 

@@ -36,7 +36,7 @@ impl<M> CoreContext<M> {
         self.finish_collections();
     }
 
-    /// Queues every collection that is complete or has timed out for delivery to the service.
+    /// Queues an event for the service for each collection that is complete or has timed out.
     pub(crate) fn finish_collections(&mut self) {
         while let Some((ticket, cores)) = self.collections.take_finished(self.now.at) {
             self.pending.push_back(PendingEvent::Metrics(ticket, cores));

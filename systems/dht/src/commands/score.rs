@@ -1,6 +1,7 @@
 //! Parses scores as Redis does with `strtod`. Decimal numbers, hexadecimal numbers and infinities are accepted, but NaN is not.
 
-/// Parses a score, an increment or a weight. Returns `None` for white space, and for a number that overflows or underflows to zero.
+/// Parses a score, an increment or a weight. Returns `None` if the text contains white space, or if the number overflows to infinity or
+/// underflows to zero.
 #[inline]
 pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
     if let Some(integer) = wire::resp::integer(text) {
@@ -44,7 +45,8 @@ fn parse_number(text: &[u8]) -> Option<Number> {
     Some(Number { value, is_in_range })
 }
 
-/// Parses a binary exponent. Its magnitude is clamped to a limit at which any nonzero number is out of range, however many digits it has.
+/// Parses a binary exponent. The exponent is clamped to ±2^40. This does not change the result, because such an exponent makes every
+/// nonzero mantissa overflow or underflow.
 fn parse_exponent(text: &str) -> Option<i64> {
     const MAGNITUDE_MAX: i64 = 1 << 40;
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);

@@ -24,7 +24,7 @@ impl AddAssign for Traffic {
     }
 }
 
-/// The traffic of the last second in which there was any, and of the one before.
+/// The traffic counts for the most recent second that had traffic, and for the second just before it.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecentTraffic {
     second: u64,

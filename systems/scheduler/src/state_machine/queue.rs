@@ -8,7 +8,7 @@ use crate::job::{Job, JobId, Size};
 use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
-/// The index of the entry that accepted a job, and the job's ID.
+/// A job's sort key in the queue: the Raft log index at which the job was accepted, then the job's ID.
 type Place = (u64, JobId);
 
 #[derive(Clone, Debug, Default)]

@@ -69,7 +69,7 @@ impl Drop for Data {
 }
 
 #[test]
-fn every_core_recovers_all_logs_with_its_own_last() {
+fn every_core_recovers_the_logs_of_other_cores_before_its_own() {
     let data = Data::new("all");
     assert_eq!(data.append(2, b"a"), [[[0u8; 0]; 0], []]);
     assert_eq!(data.append(2, b"b"), [[b"a\x01", b"a\x00"], [b"a\x00", b"a\x01"]]);

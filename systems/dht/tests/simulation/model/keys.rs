@@ -71,7 +71,7 @@ pub(super) fn execute(data: &mut Data, selected: usize, words: &[&[u8]]) -> Outc
     })
 }
 
-/// Copies an entry between two pairs of database and key, and returns whether it did.
+/// Copies the entry at `from` to `to`, each given as (database, key). Returns whether the entry was copied.
 fn copy(data: &mut Data, from: (usize, &[u8]), to: (usize, &[u8]), replaces: bool) -> Outcome<bool> {
     if from == to {
         return Err(SAME_OBJECT);
