@@ -504,6 +504,12 @@ impl Group {
         self.running_node().map_or(0, |node| node.raft.raft_log.last_index())
     }
 
+    /// Returns the term of the last entry in this node's log. Of two logs, the one with the greater term and index is the more recent.
+    #[must_use]
+    pub fn last_term(&self) -> u64 {
+        self.running_node().map_or(0, |node| node.raft.raft_log.last_term())
+    }
+
     /// Returns the number of entries in memory. Call [`keep`](Self::keep) when it is well above [`Config::tail`].
     #[must_use]
     pub fn held(&self) -> u64 {

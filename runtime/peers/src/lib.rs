@@ -21,6 +21,8 @@ use wire::cluster_auth::{End, Key};
 
 /// The interval at which the service must call [`Peers::tick`].
 pub const TICK: Duration = Duration::from_millis(100);
+/// The most ticks between two dials of an address that has no link.
+pub const REDIAL_TICKS: u64 = DIAL_TIMEOUT_TICKS as u64 + REDIAL_TICKS_MAX as u64;
 /// The maximum length of a message in bytes. A longer message ends the link.
 pub const MESSAGE_MAX: usize = 8 << 20;
 
@@ -31,7 +33,7 @@ const SILENT_TICKS_MAX: u32 = 20;
 const KEEP_ALIVE_TICKS: u32 = 5;
 /// The wait before an address is dialled again grows by one tick with each failure, up to this number.
 const REDIAL_TICKS_MAX: u32 = 4;
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+const DIAL_TIMEOUT_TICKS: u32 = 10;
 /// The maximum number of incomplete handshakes. Further connections are closed immediately.
 const HANDSHAKES_MAX: usize = 256;
 
@@ -256,7 +258,12 @@ impl Peers {
     }
 
     fn dial(&mut self, target: (Address, Purpose), cx: &mut impl Context) {
-        let conn = cx.dial(Dial { to: target.0.clone(), from: None, tls: None, by: cx.now() + DIAL_TIMEOUT });
+        let conn = cx.dial(Dial {
+            to: target.0.clone(),
+            from: None,
+            tls: None,
+            by: cx.now() + TICK * DIAL_TIMEOUT_TICKS,
+        });
         self.targets.entry(target.clone()).or_default().link = Some(conn);
         self.add(conn, target, End::Dialler, cx);
     }

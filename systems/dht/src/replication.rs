@@ -337,6 +337,8 @@ impl Replica {
     /// Leaves the group. If the process is shutting down, it may now exit.
     fn end(&mut self, cx: &mut impl DhtContext) {
         self.has_ended = true;
+        // The copy may include writes that are not in the log.
+        self.snapshots.interrupt(cx);
         self.publish_view(cx);
         if self.drained == cx.shard().cores {
             self.links.close_all(cx);

@@ -33,7 +33,10 @@ impl Group {
         let Some(id) = self.member_of(node) else { return };
         let withheld = self.ticks_of_withheld_votes();
         let raft = &mut self.raft().raft;
-        if raft.leader_id == id {
+        if raft.leader_id == id && !raft.promotable() {
+            // A learner has no election timeout, so it would otherwise name this leader forever.
+            raft.leader_id = raft::INVALID_ID;
+        } else if raft.leader_id == id {
             raft.election_elapsed =
                 raft.election_elapsed.max(raft.election_timeout().saturating_sub(withheld));
         }

@@ -280,13 +280,19 @@ impl Snapshots {
         self.current.as_ref().map(|_| self.last_number)
     }
 
+    /// The size in bytes of the last snapshot, or of the snapshot in progress if that is larger.
+    pub(crate) fn size(&self) -> u64 {
+        self.current.as_ref().map_or(0, |current| current.bytes).max(self.bytes)
+    }
+
     /// Whether the snapshot in progress is complete, and only has to become durable.
     pub(crate) fn is_committing(&self) -> bool {
         self.current.as_ref().is_some_and(|current| current.is_committing)
     }
 
-    /// Abandons the snapshot in progress, unless it is complete.
+    /// Abandons the snapshot in progress, unless it is complete, and any snapshot that is scheduled after it.
     pub(crate) fn interrupt(&mut self, cx: &mut impl DhtContext) {
+        self.is_scheduled = false;
         if !self.is_committing() {
             self.end(Some(StorageError::SnapshotInterrupted), cx);
         }

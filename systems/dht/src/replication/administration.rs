@@ -65,14 +65,15 @@ impl Replica {
             return Err("this node has no complete copy of the data, or its disk is full".to_owned());
         }
         if let Some(other) = self.roster().members.iter().find(|member| {
-            self.links.status_of(member.node).is_some_and(|status| status.applied > self.group.last_index())
+            self.links
+                .status_of(member.node)
+                .is_some_and(|status| status.log_end > (self.group.last_term(), self.group.last_index()))
         }) {
             return Err(format!(
                 "node {} at {} has more recent data: recover there",
                 other.node, other.endpoint
             ));
         }
-        self.snapshots.interrupt(cx);
         let membership = self.new_cluster(Some(self.roster().cluster), cx);
         self.recovery_at = Some(cx.append_record(&membership.record()));
         self.end(cx);

@@ -14,8 +14,10 @@ use crate::replication::protocol::{Control, Status};
 use machine::{Address, ConnId};
 use std::collections::BTreeSet;
 
-/// The ticks after start-up for which a node that would be a cluster by itself does not serve. Other nodes redial sooner than that.
+/// The ticks after start-up for which the only member of a cluster does not serve. Other nodes redial a refused address sooner than that.
 const CLAIM_TICKS: u64 = 7;
+/// The ticks that a node waits before it creates a cluster. This also covers a dial that had no answer while the node's machine was down.
+const FOUNDING_TICKS: u64 = peers::REDIAL_TICKS + 2;
 /// The interval, in ticks, at which the status is repeated.
 const STATUS_TICKS: u64 = 10;
 /// The interval, in ticks, at which warnings may be repeated.
@@ -82,7 +84,7 @@ impl Replica {
                 "no leader has admitted it"
             };
             self.warn_once(format!("this node is still waiting to join, because {why}"));
-        } else if self.roster().is_empty() && !self.is_joining() {
+        } else if self.roster().is_empty() && !self.is_joining() && ticks >= FOUNDING_TICKS {
             let membership = self.new_cluster(None, cx);
             self.enter(membership, cx);
             self.inform("created a cluster with this node as its only member");
@@ -200,6 +202,7 @@ impl Replica {
             seen_from,
             is_disk_full: self.is_disk_full,
             applied: self.group.applied(),
+            log_end: (self.group.last_term(), self.group.last_index()),
             checksum: self.checks.result,
         };
         self.links.send(conn, &Control::Status(Box::new(status)), cx);
@@ -313,10 +316,13 @@ impl Replica {
         }
         // The --join of a recovered node still names a member of the cluster that it has replaced.
         let is_expected = status.expects_member || (is_seed && ours.predecessor.is_none());
-        // A member that has lost its disk may have created a cluster of one. The rest of its old cluster must not stop because of that.
-        let is_lost_member =
-            status.roster.members.len() == 1 && ours.members.iter().any(|member| member.endpoint == *at);
-        if is_expected && (ours.members.len() == 1 || (self.group.leader().is_none() && !is_lost_member)) {
+        let is_alone = ours.members.len() == 1 && (self.me() == FOUNDER || status.expects_member);
+        // A former member may have created a cluster of one at an address in --join. Its old cluster must not stop because of that.
+        let is_stray = status.roster.members.len() > 1
+            && self.joining.ticks >= FOUNDING_TICKS
+            && self.elections == 0
+            && self.links.up.values().all(|link| link.node.is_none());
+        if is_expected && (is_alone || is_stray) {
             self.fail(&format!("the data directory belongs to another cluster than that of the node at {at}; {TO_JOIN_AGAIN}"), cx);
         } else {
             self.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));

@@ -9,7 +9,8 @@ use consensus::{ArchivedMessage, Effect, ParseError, Role};
 use machine::{ConnId, NodeId, WallTime};
 use rkyv::rancor::Failure;
 
-/// For a follower that is catching up, the leader keeps up to this many times the configured tail of the log.
+/// For a follower that is catching up, the leader keeps up to this many times the configured tail of the log, or as much as the size of
+/// a snapshot if that is more.
 const TAIL_FACTOR_MAX: usize = 8;
 
 impl Replica {
@@ -121,7 +122,14 @@ impl Replica {
             }
         }
         self.group.trim(self.config.tail_bytes, needed_after);
-        self.group.trim(self.config.tail_bytes.saturating_mul(TAIL_FACTOR_MAX), u64::MAX);
+        let bytes_max =
+            self.config.tail_bytes.saturating_mul(TAIL_FACTOR_MAX).max(self.snapshots.size() as usize);
+        self.group.trim(bytes_max, u64::MAX);
+        let dropped = self.group.last_index() - self.group.held();
+        if self.transfers.iter().any(|transfer| transfer.is_running() && transfer.index < dropped) {
+            let sentence = "writes arrive too fast for a node to catch up after its snapshot: raise --replication-backlog, or write less";
+            self.warn_once(sentence.to_owned());
+        }
     }
 
     /// Whether a member is reachable and has space on its disk.

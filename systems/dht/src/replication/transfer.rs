@@ -73,9 +73,7 @@ impl Replica {
         let is_over = |transfer: &mut Transfer| {
             now >= transfer.deadline || (transfer.stage == Stage::Ended && has_restored(transfer))
         };
-        for transfer in
-            self.transfers.extract_if(.., is_over).filter(|transfer| transfer.stage != Stage::Ended)
-        {
+        for transfer in self.transfers.extract_if(.., is_over).filter(|transfer| transfer.is_running()) {
             self.links.send(
                 transfer.link,
                 &Control::Snapshot { number: transfer.number, part: SnapshotPart::Abort },
@@ -131,7 +129,7 @@ impl Replica {
     /// Sends as much as each follower accepts, and slows the copy down to match.
     pub(super) fn continue_transfers(&mut self, cx: &mut impl DhtContext) {
         let mut is_throttled = false;
-        for transfer in self.transfers.iter_mut().filter(|transfer| transfer.stage != Stage::Ended) {
+        for transfer in self.transfers.iter_mut().filter(|transfer| transfer.is_running()) {
             let mut send = |part, cx: &mut _| {
                 self.links.send(transfer.link, &Control::Snapshot { number: transfer.number, part }, cx)
             };
@@ -186,7 +184,7 @@ impl Replica {
     }
 
     pub(super) fn abort_transfers(&mut self, cx: &mut impl DhtContext) {
-        for transfer in self.transfers.drain(..).filter(|transfer| transfer.stage != Stage::Ended) {
+        for transfer in self.transfers.drain(..).filter(|transfer| transfer.is_running()) {
             self.links.send(
                 transfer.link,
                 &Control::Snapshot { number: transfer.number, part: SnapshotPart::Abort },
@@ -197,6 +195,10 @@ impl Replica {
 }
 
 impl Transfer {
+    pub(super) fn is_running(&self) -> bool {
+        self.stage != Stage::Ended
+    }
+
     fn end(&mut self, deadline: Instant) {
         (self.stage, self.deadline, self.queue) = (Stage::Ended, deadline, VecDeque::new());
     }

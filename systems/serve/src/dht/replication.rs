@@ -43,6 +43,9 @@ pub(super) struct ReplicationOptions {
     /// Amount of recent writes that stays in memory for other nodes. A node that has missed more gets a copy of all data
     #[arg(long, env = "RINGWISE_REPLICATION_BACKLOG", default_value = "64mb", value_name = "BYTES", value_parser = backlog)]
     replication_backlog: usize,
+    /// Interval at which the nodes compare checksums of their data in the background; 0 for never
+    #[arg(long, env = "RINGWISE_CHECKSUM_INTERVAL", default_value = "1h", value_parser = values::span)]
+    checksum_interval: Duration,
 }
 
 impl ReplicationOptions {
@@ -101,6 +104,7 @@ impl ReplicationOptions {
         config.join = self.join.clone();
         config.election_timeout = self.election_timeout;
         config.tail_bytes = self.replication_backlog;
+        config.check_interval = self.checksum_interval;
         config.inform = Some(|sentence| logs::say(Level::Info, sentence));
         Ok(config)
     }
