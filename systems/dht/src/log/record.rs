@@ -93,6 +93,12 @@ pub(crate) struct RecordReader {
 }
 
 impl RecordReader {
+    /// Returns pieces from which another reader continues an incomplete record.
+    pub(crate) fn buffered_pieces(&self, piece_max: usize) -> Vec<Vec<u8>> {
+        let kinds = core::iter::once(FIRST_PIECE).chain(core::iter::repeat(MIDDLE_PIECE));
+        kinds.zip(self.pieces.chunks(piece_max)).map(|(kind, piece)| [&[kind][..], piece].concat()).collect()
+    }
+
     /// Returns `None` if the record is not valid in format 3.
     pub(crate) fn read<'a>(&'a mut self, record: &'a [u8]) -> Option<Record<'a>> {
         let (kind, rest) = record.split_first()?;

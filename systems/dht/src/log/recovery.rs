@@ -92,7 +92,7 @@ impl Recovery {
         self.summary.unreadable += u64::from(membership.is_none());
         self.replicated = membership.map(|membership| Stored {
             group: membership.initial_group(),
-            entries: EntryReader::new(membership),
+            entries: EntryReader::new(membership, core::mem::take(&mut self.reader)),
         });
     }
 

@@ -20,6 +20,9 @@ pub(crate) struct Checkpoint {
     pub(crate) data_index: u64,
     /// The latest time in any entry, in microseconds.
     pub(crate) time_us: u64,
+    /// The term of a record whose last piece has not been read. An entry of a later term shows that the record will never be completed. In a
+    /// snapshot, the pieces that were read come right before the membership record.
+    pub(crate) incomplete_in: Option<u64>,
 }
 
 /// The identity of this node, and the state from which the following entries continue.
@@ -77,18 +80,23 @@ pub(crate) enum Committed<'a> {
 pub(crate) struct EntryReader {
     pub(crate) membership: Membership,
     pieces: RecordReader,
-    /// The term of an incomplete record. An entry of a later term shows that the record will never be completed.
-    incomplete_in: Option<u64>,
 }
 
 impl EntryReader {
-    pub(crate) fn new(membership: Membership) -> Self {
-        Self { membership, ..Self::default() }
+    /// `records` has read the snapshot from which `membership` comes, if there is one.
+    pub(crate) fn new(membership: Membership, records: RecordReader) -> Self {
+        let pieces = membership.checkpoint.incomplete_in.map(|_| records).unwrap_or_default();
+        Self { membership, pieces }
+    }
+
+    /// Returns the pieces of the incomplete record, if there is one.
+    pub(crate) fn incomplete_pieces(&self, piece_max: usize) -> Vec<Vec<u8>> {
+        if self.is_inside_record() { self.pieces.buffered_pieces(piece_max) } else { Vec::new() }
     }
 
     /// Whether some pieces of a record have been read, but not the last one.
     pub(crate) fn is_inside_record(&self) -> bool {
-        self.incomplete_in.is_some()
+        self.membership.checkpoint.incomplete_in.is_some()
     }
 
     /// Returns `None` if the entry is invalid.
@@ -96,7 +104,7 @@ impl EntryReader {
         let state = &mut self.membership.checkpoint;
         let (time, record) = entry.split_first_chunk()?;
         state.time_us = state.time_us.max(u64::from_le_bytes(*time));
-        self.incomplete_in.take_if(|begun| *begun != term);
+        state.incomplete_in.take_if(|begun| *begun != term);
         if let [ROSTER, roster @ ..] = record {
             state.roster = archive::decode(roster)?;
             return Some(Committed::Roster);
@@ -111,11 +119,11 @@ impl EntryReader {
         }
         match self.pieces.read(record)? {
             Record::Effects(effects) => {
-                (state.data_index, self.incomplete_in) = (index, None);
+                (state.data_index, state.incomplete_in) = (index, None);
                 Some(Committed::Effects(effects))
             }
             Record::Incomplete => {
-                self.incomplete_in = Some(term);
+                state.incomplete_in = Some(term);
                 Some(Committed::Nothing)
             }
             Record::SnapshotStart(_) => None,

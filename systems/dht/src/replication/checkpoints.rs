@@ -1,9 +1,10 @@
 //! The point of a snapshot on a replicated node. Besides the data, the snapshot stores the node's membership and the state of the Raft group.
 //!
 //! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in the
-//! sequence of directives.
+//! sequence of directives. The same holds for a new leader that has not committed an entry yet. It may be unable to commit one until a
+//! follower has received its snapshot.
 
-use super::Replica;
+use super::{PIECE_MAX, Replica};
 use crate::log::record;
 use crate::log::replicated;
 use crate::message::DhtContext;
@@ -12,7 +13,7 @@ use crate::replication::directive::Directive;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SnapshotPoint {
     None,
-    /// A follower waits for the end of a record.
+    /// A follower waits for the end of a record, so that it need not copy the pieces.
     Wanted {
         number: u64,
         is_urgent: bool,
@@ -61,15 +62,16 @@ impl Replica {
         self.write_point(number, cx);
         self.snapshots.set_confirmed(false, cx);
         self.point = SnapshotPoint::Unconfirmed { index: self.entries.membership.checkpoint.data_index };
-        self.begin_transfers(number, cx);
     }
 
     /// Starts the snapshot's file. The group must have no pending effects.
     fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
         let position = cx.append_record(record::EMPTY);
         self.snapshots.on_point(number, Ok(position), cx);
+        self.entries.incomplete_pieces(PIECE_MAX).iter().for_each(|piece| cx.write_snapshot(piece));
         cx.write_snapshot(&self.entries.membership.record());
         cx.write_snapshot(&replicated::group_record(&self.group.keep()));
+        self.begin_transfers(number, cx);
     }
 
     pub(super) fn continue_snapshots(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
@@ -95,7 +97,7 @@ impl Replica {
         } else if self.leadership.is_some() || !self.has_data() || self.is_disk_full {
             self.point = SnapshotPoint::None;
             self.snapshots.interrupt(cx);
-        } else if !self.entries.is_inside_record() {
+        } else if !self.entries.is_inside_record() || self.group.role() == consensus::Role::Leader {
             self.point = SnapshotPoint::None;
             self.write_point(number, cx);
             self.directives.push(Directive::BeginSnapshot { number, is_urgent });

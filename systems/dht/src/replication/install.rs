@@ -174,8 +174,8 @@ impl Replica {
 
     fn finish_install(&mut self, cx: &mut impl DhtContext) {
         let Some(install) = self.install.take() else { return };
-        self.entries =
-            EntryReader::new(Membership { checkpoint: install.checkpoint, ..self.entries.membership });
+        let membership = Membership { checkpoint: install.checkpoint, ..self.entries.membership };
+        self.entries = EntryReader::new(membership, install.records);
         self.group.restore_streamed(NodeId(install.leader), install.position);
         self.snapshots.on_installed(install.received);
         self.apply_effects(&[]);

@@ -6,6 +6,7 @@
 
 use super::{Replica, start_group};
 use crate::config::replication::Replication;
+use crate::log::record::RecordReader;
 use crate::log::replicated::{Checkpoint, EntryReader, Membership};
 use crate::membership::roster::{FOUNDER, Roster};
 use crate::message::DhtContext;
@@ -105,7 +106,12 @@ impl Replica {
         Membership {
             node: FOUNDER,
             disk,
-            checkpoint: Checkpoint { roster, data_index: 0, ..self.entries.membership.checkpoint },
+            checkpoint: Checkpoint {
+                roster,
+                data_index: 0,
+                incomplete_in: None,
+                ..self.entries.membership.checkpoint
+            },
         }
     }
 
@@ -113,7 +119,7 @@ impl Replica {
     fn enter(&mut self, membership: Membership, cx: &mut impl DhtContext) {
         cx.append_record(&membership.record());
         self.group = start_group(membership.node, membership.initial_group(), &self.config, cx);
-        self.entries = EntryReader::new(membership);
+        self.entries = EntryReader::new(membership, RecordReader::default());
         self.on_roster_changed(cx);
     }
 

@@ -107,8 +107,9 @@ impl Replica {
         self.publish_view(cx);
         self.let_cores_lead();
         // Any entry of this term lets all nodes discard the pieces that the previous leader did not complete.
-        if self.entries.is_inside_record() {
-            let _ = self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY));
+        if self.entries.is_inside_record()
+            && self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY)).is_ok()
+        {
             self.entries.membership.checkpoint.data_index = self.group.last_index();
         }
     }
@@ -133,9 +134,8 @@ impl Replica {
                 .restart("this node has lost the leadership, and its last writes may not be committed", cx);
         }
         if self.drained == cx.shard().cores {
-            return self.end(cx);
+            self.end(cx);
         }
-        self.abort_transfers(cx);
     }
 
     pub(super) fn on_batch(

@@ -98,6 +98,7 @@ impl Replica {
         {
             self.end_leadership(cx);
         }
+        self.abort_transfers(cx);
         if self.install.as_ref().is_some_and(|install| install.term != term) {
             self.abort_install("the leader has changed", cx);
         }
@@ -112,7 +113,7 @@ impl Replica {
     /// Drops old entries from memory, but keeps those that a reachable follower still needs.
     pub(super) fn trim_log(&mut self) {
         let mut needed_after = self.transfers.iter().map(|transfer| transfer.index).min().unwrap_or(u64::MAX);
-        if self.leadership.is_some() {
+        if self.group.role() == Role::Leader {
             let too_far_behind = self.group.needing_snapshots();
             for (node, index) in self.group.progress() {
                 // An index of 0 means that the follower has not answered this leader yet.

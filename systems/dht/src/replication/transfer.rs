@@ -32,6 +32,8 @@ pub(super) struct Transfer {
     pub(super) index: u64,
     stage: Stage,
     queue: VecDeque<Vec<u8>>,
+    /// The pieces of a record that is incomplete at `index`. They are sent last.
+    incomplete: Vec<Vec<u8>>,
     /// The bytes of records that were queued, sent and acknowledged so far.
     queued: u64,
     sent: u64,
@@ -80,7 +82,7 @@ impl Replica {
                 cx,
             );
         }
-        if self.leadership.is_some() && !self.waiting_for_snapshot().is_empty() {
+        if !self.waiting_for_snapshot().is_empty() {
             self.snapshots.begin_if_idle(cx);
         }
     }
@@ -97,6 +99,7 @@ impl Replica {
                 index: position.index(),
                 stage: Stage::Copying,
                 queue: VecDeque::new(),
+                incomplete: self.entries.incomplete_pieces(PIECE_MAX),
                 queued: 0,
                 sent: 0,
                 received: 0,
@@ -136,6 +139,7 @@ impl Replica {
             let is_current = self.snapshots.current() == Some(transfer.number);
             if is_current && self.snapshots.is_committing() {
                 transfer.stage = Stage::Copied;
+                transfer.queue.extend(core::mem::take(&mut transfer.incomplete));
             }
             if transfer.stage == Stage::Copying
                 && (!is_current || transfer.queued - transfer.sent > QUEUED_MAX)
