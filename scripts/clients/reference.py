@@ -72,6 +72,7 @@ STARTED = [
     Serving("scheduler", "up --port 0", ["nodes", "client"], "scheduler_client_requests"),
     Serving("waves", "up --port 0", ["http"], "waves_units"),
 ]
+REPLICATED = Serving("dht", "serve --port 0 --data data --key-file key", ["metrics"], "ringwise_dht_member_is_voter")
 
 
 def options() -> str:
@@ -108,6 +109,9 @@ def metrics() -> str:
         worry = worries.get(row.split(" |")[0], "")
         key = tuple(programs)
         tables[key] = tables.get(key, METRICS) + f"| {row} | {worry} |\n"
+    replicated = [row for row in described(exported(REPLICATED)) if row not in owners]
+    lines = (f"| {row} | {worries.get(row.split(' |')[0], '')} |\n" for row in replicated)
+    tables["dht with replication",] = METRICS + "".join(lines)
     return "\n".join(f"## {heading(programs)}\n\n{tables[programs]}" for programs in sorted(tables, key=len))
 
 

@@ -87,10 +87,12 @@ function tell(told) {
   );
 }
 
-import("/keys.js").then(({ keyTables }) => {
+Promise.all([import("/keys.js"), import("/replication.js")]).then(([{ keyTables }, { replicationPanel }]) => {
+  const refreshReplication = replicationPanel(kit);
   const refreshKeys = keyTables(kit);
   kit.live("/live", (told) => {
     tell(told);
     refreshKeys();
+    refreshReplication();
   });
 });

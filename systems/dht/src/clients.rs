@@ -1,7 +1,8 @@
 //! The clients of this core: their connections, the order of their replies, authentication and limits.
 
-mod client_info;
+pub(crate) mod client_info;
 mod client_limits;
+mod follower_waits;
 mod forwarding;
 mod pace;
 mod pause;
@@ -28,7 +29,7 @@ use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyTo};
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
-use client_info::ClientInfo;
+use client_info::{ClientInfo, Purpose};
 use client_limits::{ClientCounts, IDLE_INTERVAL, reject};
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Input, Instant, Piece, ShardInfo};
@@ -131,6 +132,7 @@ impl Clients {
             library: Box::default(),
             library_version: Box::default(),
             connected_at: cx.now(),
+            purpose: Purpose::Unknown,
         };
         self.accepted += 1;
         let mut session = Session::new(conn, info, port, &self.limits);

@@ -32,6 +32,7 @@ pub(crate) mod row;
 mod scan;
 mod score;
 pub(crate) mod scripts;
+mod sentinel;
 mod server;
 pub(crate) mod server_command;
 pub(crate) mod server_replication;

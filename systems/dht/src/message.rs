@@ -57,6 +57,8 @@ pub enum QueryResult {
     Latency(Vec<LatencySeries>),
     /// `None` if the core has not finished a survey yet.
     KeySurvey(Option<KeyReport>),
+    /// Only core 0 of a replicated node has the view with current indexes.
+    View(Option<Box<View>>),
     /// The runtime's counters, which the asking core collects itself.
     Runtime(Box<RuntimeStats>),
 }
@@ -125,10 +127,26 @@ pub enum FromSequencer {
     BeginCheck(u64),
     /// The state of the cluster has changed.
     View(Box<View>),
+    Progress(Progress),
     /// The receiver may serve as the leader until this time of the monotonic clock, in nanoseconds.
     Lease {
         until: u64,
     },
+}
+
+/// The log indexes of a leader and its followers.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct Progress {
+    pub committed: u64,
+    /// For each follower, the last entry that it has on disk.
+    pub followers: Vec<u64>,
+}
+
+impl Progress {
+    /// Returns a number that changes when a follower makes progress.
+    pub(crate) fn sum(&self) -> u64 {
+        self.followers.iter().sum()
+    }
 }
 
 /// A message to the [replica](crate::replication) on core 0.
@@ -138,6 +156,8 @@ pub enum ToReplica {
     RequestLease,
     /// The checksum of the sender's keys. `check` is its cutoff in microseconds.
     Checksum { check: u64, sum: u64 },
+    /// This core needs a report of [`Progress`], as soon as the report's sum differs from `known`.
+    RequestProgress { core: u16, known: Option<u64> },
     /// The sender has carried out the directive of this round.
     Settled { round: u64 },
 }

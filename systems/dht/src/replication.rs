@@ -18,6 +18,7 @@ mod joining;
 mod leadership;
 mod leases;
 mod links;
+mod progress;
 mod protocol;
 mod raft_effects;
 mod reconfiguration;
@@ -46,6 +47,7 @@ use leases::Leases;
 use links::Links;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
 use protocol::Control;
+use std::collections::BTreeMap;
 use transfer::Transfer;
 
 /// The maximum size of a log entry, and of a part of a snapshot, in bytes. Larger records are split into pieces, so that heartbeats never wait
@@ -71,6 +73,9 @@ pub(crate) struct Replica {
     point: SnapshotPoint,
     checks: Checks,
     transfers: Vec<Transfer>,
+    transfers_begun: u64,
+    /// The cores that wait for a report of progress, each with the sum of the last report that it has.
+    progress_requests: BTreeMap<CoreId, Option<u64>>,
     install: Option<Install>,
     log_state: LogState,
     is_disk_full: bool,
@@ -117,6 +122,8 @@ impl Replica {
             point: SnapshotPoint::None,
             checks: Checks::default(),
             transfers: Vec::new(),
+            transfers_begun: 0,
+            progress_requests: BTreeMap::new(),
             install: None,
             log_state: LogState::Open,
             is_disk_full: false,
@@ -250,6 +257,9 @@ impl Replica {
         match message {
             ToReplica::Checksum { check, sum } => self.on_checksum(check, sum),
             ToReplica::RequestLease => self.leases.is_wanted = true,
+            ToReplica::RequestProgress { core, known } => {
+                _ = self.progress_requests.insert(CoreId(core), known)
+            }
             ToReplica::Settled { round } => self.on_settled(round),
         }
     }
@@ -316,6 +326,7 @@ impl Replica {
             self.continue_handover(cx);
             self.request_lease(cx.now());
             self.drive(cx);
+            self.report_progress(cx);
             self.update_log_state(cx);
             self.continue_snapshots(snapshot_after, cx);
             self.trim_log();

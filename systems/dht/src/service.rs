@@ -7,6 +7,7 @@ mod deliveries;
 mod dispatch;
 mod exports;
 mod framed;
+mod health;
 mod invalidations;
 mod pause;
 mod pipes;
@@ -16,6 +17,7 @@ mod queries;
 mod reading;
 mod routing;
 mod scripts;
+mod sentinel;
 mod server_commands;
 mod shutdown;
 mod snapshots;
@@ -25,6 +27,7 @@ pub(crate) mod with_settings;
 
 use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
+use crate::commands::server_command::Query;
 use crate::config::Config;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
@@ -34,6 +37,7 @@ use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
 use crate::keyspace::export::ExportId;
 use crate::log::SEQUENCER;
+use crate::membership::discovery::Announcer;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
 use crate::stats::metrics;
 use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
@@ -61,6 +65,7 @@ pub struct Dht {
     settings: Settings,
     replication: Option<Replication>,
     access: Access,
+    announcer: Announcer,
     started_at: Instant,
     listeners: Listeners,
     /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
@@ -107,6 +112,7 @@ impl Service for Dht {
             settings: Settings::default(),
             replication: None,
             access: Access::default(),
+            announcer: Announcer::default(),
             started_at: Instant::ZERO,
             listeners: Listeners::default(),
             unix_socket: Box::default(),
@@ -398,7 +404,11 @@ impl Dht {
             FromSequencer::BeginCheck(cutoff) => {
                 self.engine.submit_check(machine::WallTime::from_micros(cutoff))
             }
-            FromSequencer::View(view) => self.on_view(*view, cx),
+            FromSequencer::View(view) => {
+                self.announce_view(&view, cx);
+                self.on_view(*view, cx);
+            }
+            FromSequencer::Progress(progress) => self.on_progress(&progress, cx),
             FromSequencer::Lease { until } => self
                 .engine
                 .replicated
@@ -437,7 +447,9 @@ impl Dht {
         while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
             self.engine.advance_time(cx.wall_time());
             match request.to {
-                PageRoute::Keys => self.query_keys(request.id, cx),
+                PageRoute::Keys => self.query_for_page(Query::KeySurvey, request.id, cx),
+                PageRoute::Replication => self.query_for_page(Query::ClusterStatus, request.id, cx),
+                PageRoute::Health { must_lead } => self.respond_health(request.id, must_lead, cx),
             }
         }
         self.read_node_replies(conn, input, cx);

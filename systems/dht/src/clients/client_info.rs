@@ -1,5 +1,6 @@
 //! The client details that CLIENT LIST shows, and the filters of CLIENT LIST and CLIENT KILL.
 
+use crate::commands::row::Command;
 use crate::commands::server_command::ClientFilter;
 use machine::{Address, Instant};
 use std::net::SocketAddr;
@@ -18,9 +19,33 @@ pub(crate) struct ClientInfo {
     pub(crate) library: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
     pub(crate) connected_at: Instant,
+    pub(crate) purpose: Purpose,
+}
+
+/// The use that a client makes of a replicated node, which is both a Sentinel and a data server.
+///
+/// StackExchange.Redis sends SENTINEL and INFO on both kinds of connection, and requires INFO to report the matching `redis_mode`. Only on
+/// a connection for data does it send CLIENT or CONFIG first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    #[default]
+    Unknown,
+    Data,
+    Sentinel,
 }
 
 impl ClientInfo {
+    /// Infers the purpose of the connection from a command about the connection or the server.
+    pub(crate) fn note_command(&mut self, command: &Command) {
+        if self.purpose == Purpose::Unknown {
+            self.purpose = match command.name.split_once('|') {
+                Some(("client" | "config", _)) => Purpose::Data,
+                Some(("sentinel", _)) => Purpose::Sentinel,
+                _ => Purpose::Unknown,
+            };
+        }
+    }
+
     /// Applies the option MAXAGE of CLIENT KILL.
     pub(crate) fn is_old_enough(&self, filter: &ClientFilter, now: Instant) -> bool {
         now.since(self.connected_at).as_secs() >= filter.age_min_s

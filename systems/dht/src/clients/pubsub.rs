@@ -16,6 +16,14 @@ use wire::resp::{Version, Writer};
 /// The maximum number of one client's subscriptions of each kind.
 const SUBSCRIPTIONS_MAX: usize = 1 << 20;
 
+/// The subscribers that may receive a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Audience {
+    Users,
+    /// Also the Sentinel clients that have not authenticated.
+    Anyone,
+}
+
 impl Clients {
     /// Subscribes a client to topics, and confirms each of them.
     pub(crate) fn subscribe(&mut self, session: &mut Session, kind: TopicKind, names: &[&[u8]]) -> Result {
@@ -96,27 +104,44 @@ impl Clients {
     /// The caller must first put back any session that it has taken out of the collection.
     pub(crate) fn deliver_event(&mut self, event: &Event, cx: &mut impl Context) -> usize {
         match event {
-            Event::Command(line) => self.fan_out(TopicKind::Monitor, b"", |_| line.clone(), cx),
-            Event::Message { kind: kind @ TopicKind::ShardChannel, channel, message } => {
-                self.fan_out(*kind, channel, |version| encode(&[b"smessage", channel, message], version), cx)
+            Event::Command(line) => {
+                self.fan_out(TopicKind::Monitor, b"", Audience::Users, |_| line.clone(), cx)
             }
-            Event::Message { kind, channel, message } => {
-                let mut closed = self.fan_out(
-                    *kind,
-                    channel,
-                    |version| encode(&[b"message", channel, message], version),
-                    cx,
-                );
-                let patterns = self.sessions.subscribers.topics[TopicKind::Pattern].keys();
-                let matching: Vec<_> =
-                    patterns.filter(|pattern| glob_pattern::matches(pattern, channel)).cloned().collect();
-                for pattern in matching {
-                    let encode = |version| encode(&[b"pmessage", &pattern, channel, message], version);
-                    closed += self.fan_out(TopicKind::Pattern, &pattern, encode, cx);
-                }
-                closed
+            Event::Message { kind: kind @ TopicKind::ShardChannel, channel, message } => self.fan_out(
+                *kind,
+                channel,
+                Audience::Users,
+                |version| encode(&[b"smessage", channel, message], version),
+                cx,
+            ),
+            Event::Message { channel, message, .. } => {
+                self.deliver_message(channel, message, Audience::Users, cx)
             }
         }
+    }
+
+    /// Like [`deliver_event`](Self::deliver_event), for an event of Sentinel.
+    pub(crate) fn announce(&mut self, channel: &str, message: &str, cx: &mut impl Context) -> usize {
+        self.deliver_message(channel.as_bytes(), message.as_bytes(), Audience::Anyone, cx)
+    }
+
+    fn deliver_message(
+        &mut self,
+        channel: &[u8],
+        message: &[u8],
+        audience: Audience,
+        cx: &mut impl Context,
+    ) -> usize {
+        let plain = |version| encode(&[b"message", channel, message], version);
+        let mut closed = self.fan_out(TopicKind::Channel, channel, audience, plain, cx);
+        let patterns = self.sessions.subscribers.topics[TopicKind::Pattern].keys();
+        let matching: Vec<_> =
+            patterns.filter(|pattern| glob_pattern::matches(pattern, channel)).cloned().collect();
+        for pattern in matching {
+            let encode = |version| encode(&[b"pmessage", &pattern, channel, message], version);
+            closed += self.fan_out(TopicKind::Pattern, &pattern, audience, encode, cx);
+        }
+        closed
     }
 
     /// Sends a push to all subscribers of a topic. Returns the number of subscribers that were closed.
@@ -124,6 +149,7 @@ impl Clients {
         &mut self,
         kind: TopicKind,
         name: &[u8],
+        audience: Audience,
         encode: impl Fn(Version) -> Vec<u8>,
         cx: &mut impl Context,
     ) -> usize {
@@ -134,6 +160,9 @@ impl Clients {
             let Some(session) = self.sessions.get(*conn).filter(|session| !session.is_closing) else {
                 continue;
             };
+            if session.must_authenticate && audience == Audience::Users {
+                continue;
+            }
             let version = session.version();
             let push =
                 encoded[usize::from(version == Version::Three)].get_or_insert_with(|| encode(version).into());

@@ -150,6 +150,14 @@ pub(crate) enum Awaited {
         /// The number of the journal batch on this core that follows the client's writes. It is cleared once that batch is durable.
         batch: Option<u64>,
     },
+    /// WAIT or WAITAOF on the leader of a replicated cluster.
+    Followers {
+        wanted: Acknowledgements,
+        /// A log index that includes the client's writes. It is known after the first report of progress.
+        index: Option<u64>,
+        /// The number of followers that have reached the index.
+        count: u64,
+    },
 }
 
 /// The connection and server commands of a running EXEC.
@@ -251,6 +259,11 @@ impl Session {
 
     pub(super) fn subscription_count(&self, kind: TopicKind) -> usize {
         self.subscriptions.as_ref().map_or(0, |subscriptions| subscriptions[kind].len())
+    }
+
+    /// Returns the number of the client's channels and patterns.
+    pub(crate) fn topic_count(&self) -> usize {
+        self.subscription_count(TopicKind::Channel) + self.subscription_count(TopicKind::Pattern)
     }
 
     /// Whether the client has subscribed to a channel or a pattern.

@@ -29,6 +29,8 @@ pub(super) struct Sessions {
     pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
     /// The clients in WAITAOF, each with the batch that must become durable.
     pub(super) awaited_batches: BTreeSet<(u64, ConnId)>,
+    /// The clients that wait until followers have their writes.
+    pub(super) awaiting_followers: BTreeSet<ConnId>,
     /// Waiters whose waits have ended, and which have yet to be removed from the queues of their keys.
     pub(super) ended_waits: Vec<Arc<Waiter>>,
     /// A long reply is written from a copy of its collection. These copies are no longer needed and are waiting to be freed.
@@ -113,6 +115,9 @@ impl Sessions {
         }
         if let Awaited::Acknowledgements { batch: Some(batch), .. } = wait.awaited {
             self.awaited_batches.remove(&(batch, session.conn));
+        }
+        if let Awaited::Followers { .. } = wait.awaited {
+            self.awaiting_followers.remove(&session.conn);
         }
         self.ended_waits.extend(wait.waiter.filter(|waiter| !is_served || waiter.condition.keys.len() > 1));
     }

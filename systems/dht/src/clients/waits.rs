@@ -31,6 +31,9 @@ impl Clients {
         if let Awaited::Acknowledgements { batch: Some(batch), .. } = awaited {
             self.sessions.awaited_batches.insert((batch, session.conn));
         }
+        if let Awaited::Followers { .. } = awaited {
+            self.sessions.awaiting_followers.insert(session.conn);
+        }
         self.begin_wait_for(session, awaited, WaitToken::default());
         self.set_timeout(session, timeout, cx);
     }
@@ -79,8 +82,8 @@ impl Clients {
             {
                 (*is_durable, *batch) = (true, None);
                 let wanted = *wanted;
-                if wanted.is_satisfied(true) {
-                    self.reply(&mut session, |reply| wanted.write_reply(true, &mut reply.resp()));
+                if wanted.is_satisfied(true, 0) {
+                    self.reply(&mut session, |reply| wanted.write_reply(true, 0, &mut reply.resp()));
                     self.end_wait(&mut session, true, cx);
                 }
             }
@@ -136,7 +139,10 @@ impl Clients {
             let _ = self.try_reply(&mut session, |reply| {
                 match awaited {
                     Some(Awaited::Acknowledgements { wanted, is_durable, .. }) => {
-                        wanted.write_reply(is_durable, &mut reply.resp())
+                        wanted.write_reply(is_durable, 0, &mut reply.resp())
+                    }
+                    Some(Awaited::Followers { wanted, count, .. }) => {
+                        wanted.write_reply(true, count, &mut reply.resp())
                     }
                     _ => reply.resp().null_array(),
                 }

@@ -101,6 +101,8 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         | "script|kill"
         | "function|kill"
         | "function|stats"
+        | "failover"
+        | "sentinel|failover"
         | "replication|remove"
         | "replication|transfer" => (Need::Leader, Change::None),
         _ => (Need::Nothing, Change::None),
@@ -111,7 +113,9 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
 pub(crate) fn is_sentinel_topic(name: &[u8], is_sentinel_client: bool) -> bool {
     match name {
         b"*" => is_sentinel_client,
-        [b'+' | b'-', event @ ..] => {
+        // node-redis subscribes to this pattern, and to those that begin with `[-+]`.
+        b"switch-master" => true,
+        [b'+' | b'-', event @ ..] | [b'[', b'-', b'+', b']', event @ ..] => {
             event == b"*" || SENTINEL_EVENTS.split(' ').any(|known| known.as_bytes() == event)
         }
         _ => false,

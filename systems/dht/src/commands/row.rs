@@ -323,6 +323,8 @@ pub(crate) const FIELD_IS_LAST: Flags = 1 << 21;
 pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
 /// The command is not a write, but Redis may replicate it. Read-only scripts cannot use it, and CLIENT PAUSE WRITE delays it.
 pub(crate) const MAY_REPLICATE: Flags = 1 << 23;
+/// The command exists only on a replicated node. COMMAND does not list it.
+pub(crate) const REPLICATED: Flags = 1 << 24;
 
 /// The names of the flags in COMMAND, in the order of their bits.
 pub(super) const FLAG_NAMES: [&str; 17] = [

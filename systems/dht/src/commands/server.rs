@@ -1,5 +1,4 @@
-//! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and others. The replication commands reply as a server without
-//! replicas would.
+//! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and others.
 
 use crate::commands::args::Args;
 use crate::commands::help;
@@ -74,7 +73,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("replication|remove", 3, OPERATOR | NO_MULTI, remove_member, "Begins to remove a member."),
     on_server("replication|status", 2, OPERATOR | NO_MULTI, |_| query(Query::ClusterStatus), "Returns this node's view of the cluster as JSON."),
     on_server("replication|transfer", -2, OPERATOR | NO_MULTI, transfer_leadership, "Begins to make another member the leader."),
-    on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| Ok(ServerCommand::Role), "Reports a master without replicas.").in_categories(DANGEROUS),
+    on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| query(Query::Role), "Returns the role of the node in replication.").in_categories(DANGEROUS),
     on_server("save", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::Save)), "Writes a snapshot and waits for it, while other clients are served."),
     on_server("shutdown", -1, OPERATOR | NO_MULTI | ALLOW_BUSY, shutdown, "Stops the server."),
     on_server("slaveof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
@@ -85,7 +84,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
     on_server("sync", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Sync), "Sends an RDB file of all keys, as for redis-cli --rdb."),
     on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
-    on_server("wait", 3, BLOCKING, wait, "Waits for replicas, of which there are none.").in_categories(CONNECTION).in_group("generic"),
+    on_server("wait", 3, BLOCKING, wait, "Waits until followers have the client's writes on disk.").in_categories(CONNECTION).in_group("generic"),
     on_server("waitaof", 4, BLOCKING, waitaof, "Waits until the client's writes are durable.")
         .in_categories(CONNECTION).in_group("generic"),
 ]};
@@ -222,10 +221,7 @@ fn bgsave(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Snapshot(SnapshotRequest::BgSave { is_scheduled }))
 }
 
-/// REPLICAOF and SLAVEOF: this server is not a replica, and cannot become one.
+/// REPLICAOF and SLAVEOF.
 fn replicaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
-    if args.is(1, "NO") && args.is(2, "ONE") {
-        return Ok(ServerCommand::Ok);
-    }
-    Err("ERR REPLICAOF not allowed in cluster mode.".into())
+    Ok(ServerCommand::ReplicaOf { is_no_one: args.is(1, "NO") && args.is(2, "ONE") })
 }

@@ -42,7 +42,15 @@ pub(crate) enum ServerCommand<'r> {
     Cluster(ClusterQuery<'r>),
     ConfigGet(Args<'r>),
     ConfigSet(Args<'r>),
-    Role,
+    /// REPLICAOF. The flag is true for NO ONE.
+    ReplicaOf {
+        is_no_one: bool,
+    },
+    Sentinel(SentinelCommand<'r>),
+    Failover {
+        /// The host and the port of the successor.
+        to: Option<(&'r [u8], i64)>,
+    },
     Time,
     LastSave,
     Snapshot(SnapshotRequest),
@@ -76,27 +84,48 @@ pub enum ClusterChange {
     Recover,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SentinelCommand<'r> {
+    Ask {
+        query: SentinelQuery,
+        /// The name of the cluster, if the subcommand takes one.
+        name: Option<&'r [u8]>,
+    },
+    Failover(&'r [u8]),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SentinelQuery {
+    Address,
+    Master,
+    Masters,
+    Replicas,
+    Sentinels,
+    Quorum,
+    MyId,
+}
+
 /// The arguments of WAIT or WAITAOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Acknowledgements {
     /// Whether the client's writes must be durable on this node. It is `None` for WAIT.
     pub(crate) local: Option<bool>,
-    pub(crate) needs_replicas: bool,
+    pub(crate) replicas: u64,
     /// 0 means no timeout.
     pub(crate) timeout_ms: u64,
 }
 
 impl Acknowledgements {
-    pub(crate) fn is_satisfied(self, is_durable: bool) -> bool {
-        !self.needs_replicas && (is_durable || self.local != Some(true))
+    pub(crate) fn is_satisfied(self, is_durable: bool, replicas: u64) -> bool {
+        replicas >= self.replicas && (is_durable || self.local != Some(true))
     }
 
-    pub(crate) fn write_reply(self, is_durable: bool, writer: &mut Writer<'_>) {
+    pub(crate) fn write_reply(self, is_durable: bool, replicas: u64, writer: &mut Writer<'_>) {
         if self.local.is_some() {
             writer.array(2);
             writer.integer(i64::from(is_durable));
         }
-        writer.integer(0);
+        writer.integer(replicas as i64);
     }
 }
 
@@ -235,6 +264,8 @@ pub enum Query {
     ClusterStatus,
     /// Core 0 begins the change, or answers with the reason why it cannot.
     ChangeCluster(ClusterChange),
+    /// ROLE, which only core 0 answers.
+    Role,
 }
 
 impl Query {

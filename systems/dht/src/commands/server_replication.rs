@@ -1,4 +1,4 @@
-//! Parses the replication commands. There are no replicas, so SYNC serves only clients that want an RDB file, such as `redis-cli --rdb`.
+//! Parses the replication commands. A Redis server cannot be a replica of this one, so SYNC serves only clients that want an RDB file, such as `redis-cli --rdb`.
 
 use crate::commands::args::Args;
 use crate::commands::server_command::{Acknowledgements, ServerCommand, SyncOptions};
@@ -11,8 +11,8 @@ pub(crate) const NO_REPLICAS: Error = Error::new(
 
 /// `WAIT replicas timeout`.
 pub(super) fn wait(args: Args<'_>) -> Result<ServerCommand<'_>> {
-    let needs_replicas = args.integer(1)? > 0;
-    Ok(ServerCommand::Wait(Acknowledgements { local: None, needs_replicas, timeout_ms: args.timeout_ms(2)? }))
+    let replicas = args.integer(1)?.max(0) as u64;
+    Ok(ServerCommand::Wait(Acknowledgements { local: None, replicas, timeout_ms: args.timeout_ms(2)? }))
 }
 
 /// `WAITAOF local replicas timeout`.
@@ -21,9 +21,9 @@ pub(super) fn waitaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
         count @ (0 | 1) => Some(count == 1),
         _ => return Err("ERR value is out of range, value must between 0 and 1".into()),
     };
-    let replicas = args.integer(2).ok().filter(|count| *count >= 0);
-    let needs_replicas = replicas.ok_or("ERR value is out of range, must be positive")? > 0;
-    Ok(ServerCommand::Wait(Acknowledgements { local, needs_replicas, timeout_ms: args.timeout_ms(3)? }))
+    let replicas = args.integer(2).ok().and_then(|count| u64::try_from(count).ok());
+    let replicas = replicas.ok_or("ERR value is out of range, must be positive")?;
+    Ok(ServerCommand::Wait(Acknowledgements { local, replicas, timeout_ms: args.timeout_ms(3)? }))
 }
 
 /// `REPLCONF [option value …]`.

@@ -18,7 +18,7 @@ pub(crate) fn write_stateless(command: &ServerCommand<'_>, now: WallTime, reply:
         ServerCommand::Ping(Some(word)) | ServerCommand::Echo(word) => writer.bulk(word),
         ServerCommand::Fixed(fixed) => write_fixed(*fixed, writer),
         ServerCommand::Help(lines) => write_help(lines, writer),
-        ServerCommand::Wait(wanted) => wanted.write_reply(false, writer),
+        ServerCommand::Wait(wanted) => wanted.write_reply(false, 0, writer),
         ServerCommand::Time => write_time(now, writer),
         ServerCommand::Describe(args) => describe(args, writer)?,
         _ => return Err(NOT_FROM_SCRIPT),

@@ -1,9 +1,10 @@
 //! The table of all commands, which is assembled from the families at compile time, and the look-up of a name in it.
 
-use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB};
+use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB, REPLICATED};
 use crate::commands::{
     bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys, lcs,
-    lists, pubsub, restore, scan, scripts, server, sets, sort, sorted_sets, streams, strings, transactions,
+    lists, pubsub, restore, scan, scripts, sentinel, server, sets, sort, sorted_sets, streams, strings,
+    transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
@@ -30,6 +31,7 @@ const FAMILIES: &[Family] = &[
     connection::FAMILY,
     cluster::FAMILY,
     server::FAMILY,
+    sentinel::FAMILY,
     scripts::FAMILY,
     functions::FAMILY,
 ];
@@ -96,9 +98,9 @@ pub(crate) const fn id_of(name: &str) -> usize {
     id
 }
 
-/// The commands that clients can use, without subcommands.
+/// The commands that clients can use on every node, without subcommands.
 pub(crate) fn top_level() -> impl Iterator<Item = &'static Command> {
-    COMMANDS.iter().filter(|command| command.id == command.parent && !command.has(INTERNAL))
+    COMMANDS.iter().filter(|command| command.id == command.parent && !command.has(INTERNAL | REPLICATED))
 }
 
 pub(crate) fn subcommands(command: &Command) -> &'static [Command] {

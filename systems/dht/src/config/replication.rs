@@ -28,6 +28,8 @@ pub struct Replication {
     pub tail_bytes: usize,
     /// The interval at which the nodes compare checksums of their data, or zero for never. The default is one hour.
     pub check_interval: Duration,
+    /// The name under which Sentinel clients find this cluster. All nodes must use the same name. The default is `mymaster`.
+    pub sentinel_name: Box<str>,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,
 }
@@ -45,6 +47,7 @@ impl Replication {
             election_timeout: Duration::from_millis(250),
             tail_bytes: 64 * 1024 * 1024,
             check_interval: Duration::from_secs(3600),
+            sentinel_name: "mymaster".into(),
             inform: None,
         }
     }

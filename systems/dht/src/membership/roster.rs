@@ -26,6 +26,13 @@ impl Endpoint {
         self.address(self.port)
     }
 
+    /// Returns the host for a client that has connected to `listener`. Only a node's own host can be unknown, and the client has reached it.
+    pub(crate) fn host_for(&self, listener: Option<SocketAddr>) -> String {
+        listener
+            .filter(|_| self.host.is_empty())
+            .map_or_else(|| self.host.clone(), |at| at.ip().to_canonical().to_string())
+    }
+
     pub(crate) fn link_address(&self) -> Address {
         self.address(self.link_port)
     }

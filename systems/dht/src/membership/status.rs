@@ -1,4 +1,5 @@
-//! The reply to `REPLICATION STATUS`. `dht cluster` of another release may read it, so its fields are never renamed or removed.
+//! The reply to `REPLICATION STATUS` and to `/replication`. `dht cluster` of another release may read it, so its fields are never renamed or
+//! removed.
 
 use crate::membership::view::{MemberView, Standing, View};
 use serde_json::json;
@@ -20,6 +21,7 @@ impl View {
                 "disk_full": member.is_disk_full,
                 "data_differs": member.has_different_data,
                 "index": member.index,
+                "snapshot_bytes": member.snapshot_bytes,
             })
         };
         let status = json!({
@@ -30,6 +32,8 @@ impl View {
             "term": self.term,
             "elections": self.elections,
             "committed": self.committed,
+            "snapshot_transfers": self.transfers,
+            "problem": self.reachable_leader().is_none().then(|| self.explain_missing_leader()),
             "members": self.members.iter().map(member).collect::<Vec<_>>(),
         });
         status.to_string()

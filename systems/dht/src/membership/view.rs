@@ -13,6 +13,8 @@ pub struct View {
     pub leader: Option<u16>,
     /// The number of times that this node has learned of a new leader since its start.
     pub elections: u64,
+    /// The number of snapshot transfers that this node has begun as a leader since its start.
+    pub transfers: u64,
     /// This node is receiving a snapshot, or has yet to receive its first one.
     pub lacks_data: bool,
     /// The index of the last log entry that this node knows to be committed.
@@ -33,6 +35,8 @@ pub struct MemberView {
     pub has_different_data: bool,
     /// The index of the last log entry that the member is known to have. On a follower, the values of other members may be a second old.
     pub index: u64,
+    /// While this node sends a snapshot to the member, the number of bytes that have arrived.
+    pub snapshot_bytes: Option<u64>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +56,57 @@ impl View {
         self.members.iter().find(|member| member.node == node)
     }
 
+    pub(crate) fn followers(&self) -> impl Iterator<Item = &MemberView> {
+        self.members.iter().filter(|member| Some(member.node) != self.leader)
+    }
+
+    /// Returns the members other than this node.
+    pub(crate) fn others(&self) -> impl Iterator<Item = &MemberView> {
+        self.members.iter().filter(|member| member.node != self.node)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &MemberView> {
+        self.members.iter().filter(|member| member.standing == Standing::Voter)
+    }
+
+    pub(crate) fn reachable_voters(&self) -> usize {
+        self.voters().filter(|voter| voter.is_reachable).count()
+    }
+
+    pub(crate) fn majority(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// Returns the leader to which clients may be directed. Raft keeps a leader for an election timeout after the links to it, or its
+    /// links to the majority, are lost. Such a leader is not returned.
+    pub(crate) fn reachable_leader(&self) -> Option<&MemberView> {
+        // A member that is leaving may still vote.
+        let is_leaving = |member: &&MemberView| member.standing == Standing::Leaving && member.is_reachable;
+        let has_majority =
+            self.reachable_voters() + self.members.iter().filter(is_leaving).count() >= self.majority();
+        self.member(self.leader?)
+            .filter(|leader| if self.is_leader() { has_majority } else { leader.is_reachable })
+    }
+
+    /// Returns the reason why [`reachable_leader`](Self::reachable_leader) has no result.
+    pub(crate) fn explain_missing_leader(&self) -> String {
+        let (reachable, needed) = (self.reachable_voters(), self.majority());
+        if self.members.is_empty() {
+            "this node has not joined a cluster yet".to_owned()
+        } else if reachable < needed {
+            format!(
+                "this node reaches {reachable} of {} voters, and a majority needs {needed}",
+                self.voters().count()
+            )
+        } else {
+            "an election is in progress".to_owned()
+        }
+    }
+
     /// Returns the view without its log indexes, which change with every write.
     pub(crate) fn without_indexes(mut self) -> Self {
         self.committed = 0;
-        self.members.iter_mut().for_each(|member| member.index = 0);
+        self.members.iter_mut().for_each(|member| (member.index, member.snapshot_bytes) = (0, None));
         self
     }
 }

@@ -61,6 +61,13 @@ impl Replica {
             .collect()
     }
 
+    /// Returns the bytes that a follower has received, if a snapshot is being sent to it.
+    pub(super) fn transferred_bytes(&self, node: u16) -> Option<u64> {
+        let transfer =
+            self.transfers.iter().find(|transfer| transfer.node == node && transfer.stage != Stage::Ended);
+        transfer.map(|transfer| transfer.received)
+    }
+
     pub(super) fn tick_transfers(&mut self, cx: &mut impl DhtContext) {
         let progress = self.group.progress();
         let has_restored = |transfer: &Transfer| {
@@ -111,6 +118,7 @@ impl Replica {
                 checkpoint: self.entries.membership.checkpoint.clone(),
             };
             self.links.send(link, &Control::Snapshot { number, part }, cx);
+            self.transfers_begun += 1;
             self.inform(&format!("sending a snapshot to node {node}"));
         }
     }

@@ -29,6 +29,7 @@ impl Replica {
                     false => Standing::Learner,
                 },
                 has_different_data: self.checks.different.contains(&member.node),
+                snapshot_bytes: self.transferred_bytes(member.node),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.is_disk_full
@@ -48,6 +49,7 @@ impl Replica {
             term: self.group.term(),
             leader: self.group.leader().filter(|_| !self.has_ended).map(|node| node.0),
             elections: self.elections,
+            transfers: self.transfers_begun,
             lacks_data: !self.has_data(),
             committed: self.group.committed(),
             members: members.collect(),

@@ -1,6 +1,6 @@
-//! WAIT and WAITAOF. There are no replicas, so a client that asks for one waits until its timeout.
+//! WAIT and WAITAOF. Without replication there are no replicas, so a client that asks for one waits until its timeout.
 //!
-//! WAITAOF is read only when the client's earlier requests have their replies. Under `sync`, its writes are durable by then. Under
+//! These commands are read only when the client's earlier requests have their replies. Under `sync`, its writes are durable by then. Under
 //! `batch`, their effects have been sent to the log, so it is enough to wait for the next batch of this core.
 
 use super::Dht;
@@ -9,15 +9,17 @@ use crate::commands::row::Command;
 use crate::commands::server_command::Acknowledgements;
 use crate::commands::table::id_of;
 use crate::config::Durability;
-use crate::message::DhtContext;
+use crate::log::SEQUENCER;
+use crate::message::{DhtContext, Message, Progress, ToReplica};
 use crate::protocol::errors::Result;
 use core::time::Duration;
 
+const WAIT: usize = id_of("wait");
 const WAITAOF: usize = id_of("waitaof");
 
-/// Returns whether the next request is a WAITAOF that must wait for earlier replies.
-pub(super) fn postpone_waitaof(session: &mut Session, next: &Command) -> bool {
-    let must_wait = usize::from(next.id) == WAITAOF && session.is_pipelining();
+/// Returns whether the next request is a WAIT or a WAITAOF that must wait for earlier replies.
+pub(super) fn postpone_wait(session: &mut Session, next: &Command) -> bool {
+    let must_wait = matches!(usize::from(next.id), WAIT | WAITAOF) && session.is_pipelining();
     session.is_at_barrier |= must_wait;
     must_wait
 }
@@ -36,15 +38,33 @@ impl Dht {
         if wanted.local == Some(true) && durability == Durability::Memory {
             return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".into());
         }
+        let timeout = (wanted.timeout_ms > 0).then(|| Duration::from_millis(wanted.timeout_ms));
+        if let Some(view) = self.optional_view() {
+            if !view.is_leader() {
+                return Err("ERR WAIT cannot be used with replica instances.".into());
+            }
+            // Inside EXEC, the command must not wait. The transaction is committed, so a majority has it.
+            if session.is_in_transaction {
+                let followers = view.majority() as u64 - 1;
+                return self.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));
+            }
+            self.clients.begin_timed_wait(
+                session,
+                Awaited::Followers { wanted, index: None, count: 0 },
+                timeout,
+                cx,
+            );
+            self.request_progress(None, cx);
+            return Ok(());
+        }
         let is_durable = durability == Durability::Sync;
         // Inside EXEC, the command must not wait.
-        if wanted.is_satisfied(is_durable) || session.is_in_transaction {
-            self.clients.reply(session, |reply| wanted.write_reply(is_durable, &mut reply.resp()));
+        if wanted.is_satisfied(is_durable, 0) || session.is_in_transaction {
+            self.clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
             return Ok(());
         }
         let batch = (wanted.local.is_some() && durability == Durability::Batch)
             .then(|| self.engine.request_durability());
-        let timeout = (wanted.timeout_ms > 0).then(|| Duration::from_millis(wanted.timeout_ms));
         self.clients.begin_timed_wait(
             session,
             Awaited::Acknowledgements { wanted, is_durable, batch },
@@ -52,5 +72,18 @@ impl Dht {
             cx,
         );
         Ok(())
+    }
+
+    pub(super) fn on_progress(&mut self, progress: &Progress, cx: &mut impl DhtContext) {
+        if self.clients.on_progress(progress, cx) {
+            self.request_progress(Some(progress.sum()), cx);
+        }
+    }
+
+    fn request_progress(&self, known: Option<u64>, cx: &mut impl DhtContext) {
+        cx.send_to_core(
+            SEQUENCER,
+            Message::ToReplica(ToReplica::RequestProgress { core: self.shard.core.0, known }),
+        );
     }
 }

@@ -1,12 +1,12 @@
 //! Checks a request, and routes it to whatever executes it.
 
 use super::Dht;
-use super::acknowledgements::postpone_waitaof;
+use super::acknowledgements::postpone_wait;
 use super::preamble;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
-use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, PUBSUB, WRITE};
+use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, PUBSUB, REPLICATED, WRITE};
 use crate::commands::table;
 use crate::execution::transaction::{Order, Transaction};
 use crate::message::DhtContext;
@@ -62,7 +62,7 @@ impl Dht {
         self.submit_scripts_before(session, command)
             || command.is_some_and(|command| {
                 !command.has_one_key
-                    && (self.postpone_for_messages(session, command) || postpone_waitaof(session, command))
+                    && (self.postpone_for_messages(session, command) || postpone_wait(session, command))
             })
     }
 
@@ -106,7 +106,9 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) -> Result {
         let words = parsed.words;
-        let Some(command) = parsed.command else {
+        let Some(command) =
+            parsed.command.filter(|command| !command.has(REPLICATED) || self.replication.is_some())
+        else {
             if words[0] == preamble::NAME && self.replication.is_some() {
                 return self.accept_preamble(session, &words[1..]);
             }
@@ -119,7 +121,10 @@ impl Dht {
         };
         self.engine.stats.command_read(command);
         let command = table::resolve(command, words)?;
-        if session.must_authenticate && !command.has(NO_AUTH) {
+        if session.must_authenticate
+            && !command.has(NO_AUTH)
+            && !self.is_open_to_sentinel_clients(session, command, words)
+        {
             return Err(NOAUTH.into());
         }
         let key_max = self.config.limits.key_max;

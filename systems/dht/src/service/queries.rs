@@ -1,8 +1,10 @@
 //! Commands about the cores themselves: each core is asked, and the results become one reply.
 
 use super::Dht;
+use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
 use crate::commands::server_command::{LatencyQuery, Query};
+use crate::membership::view::View;
 use crate::message::{DhtContext, Message, QueryResult};
 use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyTo};
@@ -11,6 +13,7 @@ use crate::stats::info::{self, ServerInfo, SnapshotInfo};
 use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::{self, LatencySeries};
 use crate::stats::metrics_server;
+use crate::stats::replication;
 use crate::stats::slowlog::{self, SlowEvent};
 use machine::id::Key;
 use machine::{CoreId, Instant, Ticket};
@@ -42,6 +45,7 @@ struct Results {
     latency: Vec<LatencySeries>,
     /// `None` if a core has no report.
     keys: Option<KeyReport>,
+    view: Option<Box<View>>,
 }
 
 impl Results {
@@ -55,6 +59,7 @@ impl Results {
             slowlog: Vec::new(),
             latency: Vec::new(),
             keys: Some(KeyReport::default()),
+            view: None,
         }
     }
 
@@ -69,6 +74,7 @@ impl Results {
                 self.keys.iter_mut().for_each(|keys| keys.merge(report.clone()))
             }
             QueryResult::KeySurvey(None) => self.keys = None,
+            QueryResult::View(view) => self.view = self.view.take().or(view),
             QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
         }
     }
@@ -97,6 +103,7 @@ impl Results {
             Query::Slowlog(count) => slowlog::write(self.slowlog, *count as usize, &mut reply.resp()),
             Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
             Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
+            Query::Role => replication::write_role(self.view.as_deref(), &mut reply.resp()),
             Query::KeySurvey => unreachable!("only the status page asks for a survey"),
         }
         Ok(())
@@ -120,6 +127,7 @@ impl Dht {
             return Err("ERR this server is not replicated: start it with --key-file".into());
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
+        results.server.is_sentinel = session.info.purpose == Purpose::Sentinel;
         results.add(self.answer(&query, cx));
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
@@ -159,9 +167,8 @@ impl Dht {
         Ok(())
     }
 
-    /// Responds to the status page's request for the keys. The other cores send their reports first.
-    pub(super) fn query_keys(&mut self, request: RequestId, cx: &mut impl DhtContext) {
-        let query = Query::KeySurvey;
+    /// Responds to a request of the status page, once all cores have answered its query.
+    pub(super) fn query_for_page(&mut self, query: Query, request: RequestId, cx: &mut impl DhtContext) {
         let results = Results::new(query.clone(), self.server_info(false, cx.now()));
         let missing = usize::from(self.shard.cores);
         let id = self
@@ -194,6 +201,11 @@ impl Dht {
         let Some(PendingQuery { asker, results, .. }) = self.queries.remove(key) else { return };
         match asker {
             Asker::Client(to) => self.clients.reply_late(to, |reply| results.write(reply), cx),
+            Asker::StatusPage(request) if results.query == Query::ClusterStatus => {
+                // A node without replication has no status, and responds with `null`.
+                let json: serde_json::Value = serde_json::from_str(&results.text).unwrap_or_default();
+                self.metrics_server.respond_json(request, 200, &json, cx);
+            }
             Asker::StatusPage(request) => {
                 // The page needs no password. Key names can be secret, so the page shows them only if anyone could also read them over RESP
                 // without a password.
@@ -226,6 +238,11 @@ impl Dht {
             Query::ClusterStatus => {
                 return QueryResult::Text(
                     self.engine.replica.iter().map(|replica| replica.view().status_json()).collect(),
+                );
+            }
+            Query::Role => {
+                return QueryResult::View(
+                    self.engine.replica.as_ref().map(|replica| Box::new(replica.view())),
                 );
             }
             Query::ChangeCluster(change) => {
@@ -272,6 +289,7 @@ impl Dht {
             durability: self.config.durability,
             snapshots: SnapshotInfo { running_seconds, ..self.snapshots.info },
             is_cluster,
+            is_sentinel: false,
             core: self.shard.core.0,
             runtime: None,
         }

@@ -11,10 +11,12 @@ use crate::commands::server_command::{
 use crate::commands::stateless::write_stateless;
 use crate::config::auth::DEFAULT;
 use crate::config::{REDIS_VERSION, parameters};
+use crate::membership::view::View;
 use crate::message::DhtContext;
 use crate::protocol::errors::{Result, WRONGPASS, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
+use crate::stats::replication;
 use machine::Piece;
 use wire::resp::{Version, Writer};
 
@@ -28,6 +30,7 @@ impl Dht {
         let Handler::Server(parse) = request.command.handler else {
             unreachable!("a container has been resolved")
         };
+        session.info.note_command(request.command);
         if self.replication.is_some() && self.execute_routing_command(session, request.command) {
             return;
         }
@@ -137,7 +140,16 @@ impl Dht {
                     .try_reply(session, |reply| self.engine.write_function_stats(&mut reply.resp()));
                 return Ok(());
             }
-            ServerCommand::Role => return self.reply_resp(session, write_role),
+            ServerCommand::ReplicaOf { is_no_one: true }
+                if self.optional_view().is_none_or(View::is_leader) => {}
+            ServerCommand::ReplicaOf { .. } if self.replication.is_some() => {
+                return Err(ELECTED_LEADER.into());
+            }
+            ServerCommand::ReplicaOf { .. } => {
+                return Err("ERR REPLICAOF not allowed in cluster mode.".into());
+            }
+            ServerCommand::Sentinel(command) => return self.execute_sentinel_command(session, command, cx),
+            ServerCommand::Failover { to } => return self.fail_over(session, to, cx),
             ServerCommand::LastSave => {
                 let second = self.snapshots.info.last_second as i64;
                 return self.reply_resp(session, |writer| writer.integer(second));
@@ -202,7 +214,8 @@ impl Dht {
         if let Some(word) = hello.unknown {
             return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
         }
-        if session.must_authenticate {
+        // Sentinel clients select RESP3 without a password.
+        if session.must_authenticate && self.replication.is_none() {
             return Err(HELLO_NOAUTH.into());
         }
         if let Some(name) = hello.name {
@@ -217,6 +230,7 @@ impl Dht {
             Version::Three => 3,
         };
         let mode = if session.is_at_core_port { "cluster" } else { "standalone" };
+        let role = if self.optional_view().is_none_or(View::is_leader) { "master" } else { "replica" };
         let write = |writer: &mut Writer<'_>| {
             writer.map(7);
             write_field(writer, "server", "redis");
@@ -226,7 +240,7 @@ impl Dht {
             writer.bulk(b"id");
             writer.integer(id);
             write_field(writer, "mode", mode);
-            write_field(writer, "role", "master");
+            write_field(writer, "role", role);
             writer.bulk(b"modules");
             writer.array(0);
         };
@@ -245,6 +259,7 @@ impl Dht {
         let wanted: Vec<(&[u8], String)> =
             parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket)
                 .into_iter()
+                .chain(self.optional_view().into_iter().flat_map(replication::parameters))
                 .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
                 .collect();
         self.reply_resp(session, |writer| {
@@ -262,10 +277,5 @@ const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already 
     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same \
     time";
 
-/// Writes the reply to ROLE, which always describes a master without replicas.
-fn write_role(writer: &mut Writer<'_>) {
-    writer.array(3);
-    writer.bulk(b"master");
-    writer.integer(0);
-    writer.array(0);
-}
+const ELECTED_LEADER: &str =
+    "ERR REPLICAOF not allowed, because the nodes elect their leader: use FAILOVER to choose another one";

@@ -5,6 +5,7 @@ use crate::commands::table::COMMANDS;
 use crate::config::{Durability, Limits, REDIS_VERSION};
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::recent_traffic::{self, Traffic};
+use crate::stats::replication::info_lines;
 use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats};
 use core::fmt::Write as _;
 use machine::Instant;
@@ -25,6 +26,8 @@ pub(crate) struct ServerInfo {
     pub(crate) snapshots: SnapshotInfo,
     /// The client is connected to a core's own port.
     pub(crate) is_cluster: bool,
+    /// The client uses this node as a Sentinel.
+    pub(crate) is_sentinel: bool,
     /// The core that the client is connected to.
     pub(crate) core: u16,
     /// The runtime's counters, if the requested sections need them.
@@ -121,7 +124,8 @@ fn versions(text: &mut String) {
 
 fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     versions(text);
-    line(text, "redis_mode", if info.is_cluster { "cluster" } else { "standalone" });
+    let mode = if info.is_cluster { "cluster" } else { "standalone" };
+    line(text, "redis_mode", if info.is_sentinel { "sentinel" } else { mode });
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", info.pid);
     line(text, "tcp_port", info.port);
@@ -267,11 +271,10 @@ fn cpu(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "cores", info.cores);
 }
 
-fn replication(text: &mut String, _: &ServerInfo, _: &[CoreStats]) {
-    line(text, "role", "master");
-    line(text, "connected_slaves", 0);
-    line(text, "master_failover_state", "no-failover");
-    line(text, "master_repl_offset", 0);
+fn replication(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
+    for field in info_lines(cores.iter().find_map(|stats| stats.view.as_ref())) {
+        let _ = write!(text, "{field}\r\n");
+    }
 }
 
 /// Two lines for each core: its counters, and those of its event loop.

@@ -2,6 +2,7 @@
 
 use crate::commands::table;
 use crate::stats::core_stats::CoreStats;
+use crate::stats::replication;
 use machine::Metrics;
 
 /// Writes this core's metrics. Their names must not change, because dashboards use them.
@@ -53,4 +54,7 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
         stats.snapshot_bytes as i64,
     );
     into.gauge("ringwise_dht_slots", "hash slots owned", stats.slots as i64);
+    if let Some(view) = &stats.view {
+        replication::write_metrics(view, into);
+    }
 }

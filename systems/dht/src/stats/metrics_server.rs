@@ -14,6 +14,7 @@ const ASSETS: &[Asset] = &[
     Asset::html("/", include_str!("../../page/index.html")),
     Asset::js("/page.js", include_str!("../../page/page.js")),
     Asset::js("/keys.js", include_str!("../../page/keys.js")),
+    Asset::js("/replication.js", include_str!("../../page/replication.js")),
 ];
 
 /// The per-core values on the status page: each JSON field and the metric that it comes from.
@@ -36,6 +37,8 @@ const SHOWN: &[(&str, &str)] = &[
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PageRoute {
     Keys,
+    Replication,
+    Health { must_lead: bool },
 }
 
 /// This core's share of the server.
@@ -44,7 +47,13 @@ pub(crate) type MetricsServer = HttpServer<PageRoute>;
 pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
     let host_names = host_names.to_vec();
     let config = HttpConfig { assets: ASSETS, view: write_live, host_names, ..HttpConfig::default() };
-    HttpServer::new(config, [Route::get("/keys", PageRoute::Keys)])
+    let routes = [
+        Route::get("/keys", PageRoute::Keys),
+        Route::get("/replication", PageRoute::Replication),
+        Route::get("/healthz", PageRoute::Health { must_lead: false }).read_only(),
+        Route::get("/healthz/leader", PageRoute::Health { must_lead: true }).read_only(),
+    ];
+    HttpServer::new(config, routes)
 }
 
 /// Returns the body of `/keys`, which is `null` until every core has finished a survey. A name that is not UTF-8 is escaped.

@@ -46,6 +46,9 @@ pub(super) struct ReplicationOptions {
     /// Interval at which the nodes compare checksums of their data in the background; 0 for never
     #[arg(long, env = "RINGWISE_CHECKSUM_INTERVAL", default_value = "1h", value_parser = values::span)]
     checksum_interval: Duration,
+    /// Name under which Sentinel clients find the cluster. It must be the same on all nodes
+    #[arg(long, env = "RINGWISE_SENTINEL_NAME", default_value = "mymaster", value_name = "NAME", value_parser = sentinel_name)]
+    sentinel_name: Box<str>,
 }
 
 impl ReplicationOptions {
@@ -105,6 +108,7 @@ impl ReplicationOptions {
         config.election_timeout = self.election_timeout;
         config.tail_bytes = self.replication_backlog;
         config.check_interval = self.checksum_interval;
+        config.sentinel_name = self.sentinel_name.clone();
         config.inform = Some(|sentence| logs::say(Level::Info, sentence));
         Ok(config)
     }
@@ -146,6 +150,14 @@ fn advertised_host(text: &str) -> Result<Box<str>, String> {
         Ok(ip) => Ok(ip.to_string().into()),
         Err(_) => values::host_name(text),
     }
+}
+
+/// Sentinel's events separate their fields with spaces, so a name must not contain any.
+fn sentinel_name(text: &str) -> Result<Box<str>, String> {
+    let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    is_valid
+        .then(|| text.into())
+        .ok_or_else(|| "it must consist of printable ASCII characters, without spaces".to_owned())
 }
 
 fn election_timeout(text: &str) -> Result<Duration, String> {

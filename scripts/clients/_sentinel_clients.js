@@ -1,0 +1,31 @@
+// Run by sentinel_clients.py with the password and the nodes' ports. ioredis and node-redis must follow a transfer of the leadership.
+"use strict";
+
+const assert = require("node:assert");
+const { setTimeout: sleep } = require("node:timers/promises");
+const Redis = require("ioredis");
+const { createSentinel } = require("redis");
+
+const [password, ...ports] = process.argv.slice(2);
+const sentinels = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
+
+async function main() {
+  const ioredis = new Redis({ sentinels, name: "mymaster", password, failoverDetector: true });
+  const nodeRedis = createSentinel({ sentinelRootNodes: [...sentinels], name: "mymaster", nodeClientOptions: { password } });
+  // Both libraries report the connections that they lose during the transfer.
+  for (const client of [ioredis, nodeRedis]) client.on("error", () => {});
+  await nodeRedis.connect();
+  const before = nodeRedis.getMasterNode().port;
+  assert.equal(await ioredis.incr("from-node"), 1);
+  assert.equal(ioredis.stream.remotePort, before);
+
+  const follower = new Redis({ ...sentinels.find(({ port }) => port !== before), password });
+  assert.equal(await follower.call("SENTINEL", "FAILOVER", "mymaster"), "OK");
+  const hasFollowed = (port) => port !== before && ioredis.stream.remotePort === port;
+  while (!hasFollowed(nodeRedis.getMasterNode()?.port)) await sleep(20);
+  assert.equal(await ioredis.incr("from-node"), 2);
+  assert.equal(await nodeRedis.incr("from-node"), 3);
+  process.exit(0);
+}
+
+main();

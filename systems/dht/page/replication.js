@@ -1,0 +1,84 @@
+// The status page's section about replication. It stays hidden on a node without replication.
+
+/**
+ * @typedef {object} Member
+ * @property {number} node
+ * @property {string} address
+ * @property {string} role
+ * @property {boolean} reachable
+ * @property {boolean} disk_full
+ * @property {boolean} data_differs
+ * @property {number} index
+ * @property {number} [lag]
+ * @property {number | null} snapshot_bytes
+ * @typedef {object} Cluster The response to `/replication`.
+ * @property {number} node
+ * @property {string | null} problem
+ * @property {number} term
+ * @property {number} elections
+ * @property {number} committed
+ * @property {number} snapshot_transfers
+ * @property {Member[]} members
+ * @typedef {{ name: string, of: (row: Member) => unknown, show?: (value: number) => string, number?: boolean }} Column
+ * @typedef {object} Kit The parts of kit.js that this file uses.
+ * @property {(place: HTMLElement | null, columns: Column[], key: (row: Member) => unknown) => { tell: (rows: Member[]) => void }} table
+ * @property {(id: string, text: string) => void} say
+ * @property {(value: number) => string} whole
+ * @property {(value: number) => string} bytes
+ * @property {(method: string, address: string) => Promise<Cluster | null>} ask
+ */
+
+/**
+ * Creates the table of members, and returns a function that refreshes the section.
+ * @param {Kit} kit
+ * @returns {() => Promise<void>}
+ */
+export function replicationPanel(kit) {
+  /** @type {(member: Member) => string} */
+  const state = (member) => {
+    if (member.data_differs) return "data differ";
+    if (!member.reachable) return "unreachable";
+    if (member.disk_full) return "disk full";
+    return member.snapshot_bytes === null ? "ok" : `receiving a snapshot: ${kit.bytes(member.snapshot_bytes)}`;
+  };
+  const members = kit.table(
+    document.getElementById("members"),
+    [
+      { name: "Node", of: (member) => member.node },
+      { name: "Address", of: (member) => member.address },
+      { name: "Role", of: (member) => member.role },
+      { name: "State", of: state },
+      { name: "Log index", of: (member) => member.index, show: kit.whole, number: true },
+      { name: "Lag", of: (member) => member.lag, show: kit.whole, number: true },
+    ],
+    (member) => member.node,
+  );
+
+  /** @type {(cluster: Cluster) => void} */
+  const show = (cluster) => {
+    document.getElementById("replication")?.removeAttribute("hidden");
+    const role = cluster.members.find((member) => member.node === cluster.node)?.role;
+    const self = role ? `Node ${cluster.node}: ${role}` : "Not a member yet";
+    const figures = [
+      `Term: ${kit.whole(cluster.term)}`,
+      `Elections: ${kit.whole(cluster.elections)}`,
+      `Commit index: ${kit.whole(cluster.committed)}`,
+      `Snapshots sent: ${kit.whole(cluster.snapshot_transfers)}`,
+    ];
+    kit.say("replication-summary", [self, ...figures].join(" · "));
+    const troubled = cluster.members.filter((member) => member.data_differs || !member.reachable || member.disk_full);
+    const problems = troubled.map((member) => `Node ${member.node}: ${state(member)}.`);
+    if (cluster.problem) problems.unshift(`Not serving: ${cluster.problem}.`);
+    kit.say("replication-problems", problems.join(" "));
+    members.tell(cluster.members.map((member) => ({ ...member, lag: Math.max(0, cluster.committed - member.index) })));
+  };
+
+  let isReplicated = true;
+  return async () => {
+    if (!isReplicated) return;
+    // The header of the page already reports a lost connection.
+    const cluster = await kit.ask("GET", "/replication").catch(() => undefined);
+    if (cluster) show(cluster);
+    isReplicated = cluster !== null;
+  };
+}

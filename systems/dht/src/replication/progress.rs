@@ -1,0 +1,19 @@
+//! Reports the followers' progress to the cores that have clients in WAIT. A core gets one report for each request, so the reports cost
+//! nothing while no client waits.
+
+use super::Replica;
+use crate::message::{DhtContext, FromSequencer, Message, Progress};
+
+impl Replica {
+    /// Answers the requests of the cores that do not know the current progress.
+    pub(super) fn report_progress(&mut self, cx: &mut impl DhtContext) {
+        if self.progress_requests.is_empty() {
+            return;
+        }
+        let followers = self.group.progress().into_iter().map(|(_, index)| index).collect();
+        let progress = Progress { committed: self.group.committed(), followers };
+        for (core, _) in self.progress_requests.extract_if(.., |_, known| *known != Some(progress.sum())) {
+            cx.send_to_core(core, Message::FromSequencer(FromSequencer::Progress(progress.clone())));
+        }
+    }
+}

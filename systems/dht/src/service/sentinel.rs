@@ -1,0 +1,99 @@
+//! Lets Sentinel clients find the leader: SENTINEL, its events, and the few commands that such a client may use without a password.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::needs::is_sentinel_topic;
+use crate::commands::row::Command;
+use crate::commands::server_command::{ClusterChange, Query, SentinelCommand};
+use crate::membership::discovery::{Discovery, UNKNOWN_NAME};
+use crate::membership::view::View;
+use crate::message::DhtContext;
+use crate::protocol::errors::{Error, Result};
+
+/// The limits on the subscriptions of a client that has not authenticated. They bound its memory, and the cost of its patterns.
+const ANONYMOUS_TOPICS_MAX: usize = 32;
+const ANONYMOUS_TOPIC_BYTES_MAX: usize = 64;
+
+impl Dht {
+    /// Returns the state of the cluster, without log indexes, if this node is replicated.
+    pub(super) fn optional_view(&self) -> Option<&View> {
+        self.engine.replicated.as_ref().map(|state| &state.view)
+    }
+
+    pub(super) fn execute_sentinel_command(
+        &mut self,
+        session: &mut Session,
+        command: SentinelCommand<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let (Some(state), Some(replication)) = (&self.engine.replicated, &self.replication) else {
+            unreachable!("only a replicated node has the command")
+        };
+        let discovery = Discovery {
+            view: &state.view,
+            name: &replication.sentinel_name,
+            listener: session.info.listener,
+        };
+        match command {
+            SentinelCommand::Ask { query, name } => {
+                let _ =
+                    self.clients.try_reply(session, |reply| discovery.reply(query, name, &mut reply.resp()));
+                Ok(())
+            }
+            SentinelCommand::Failover(name) if name != discovery.name.as_bytes() => Err(UNKNOWN_NAME),
+            SentinelCommand::Failover(_) => self.fail_over(session, None, cx),
+        }
+    }
+
+    /// Begins a transfer of the leadership, to the member with the given host and port, if any.
+    pub(super) fn fail_over(
+        &mut self,
+        session: &mut Session,
+        to: Option<(&[u8], i64)>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let find = |(host, port): (&[u8], i64)| {
+            let mut followers = self.optional_view().into_iter().flat_map(View::followers);
+            let found = followers.find(|member| {
+                member.endpoint.host.as_bytes() == host && i64::from(member.endpoint.port) == port
+            });
+            found
+                .map(|member| member.node)
+                .ok_or(Error::new("ERR FAILOVER target HOST and PORT is not a replica."))
+        };
+        let successor = to.map(find).transpose()?;
+        self.query_every_core(session, Query::ChangeCluster(ClusterChange::Transfer(successor)), cx)
+    }
+
+    /// Whether a client that has not authenticated may send this request, because Sentinel clients need it. Such a client receives no
+    /// messages other than Sentinel's events.
+    pub(super) fn is_open_to_sentinel_clients(
+        &self,
+        session: &Session,
+        command: &Command,
+        words: &[&[u8]],
+    ) -> bool {
+        self.replication.is_some()
+            && match command.name {
+                "client|setinfo" | "client|setname" | "unsubscribe" | "punsubscribe" => true,
+                "ping" => session.is_sentinel_client || session.is_subscriber(),
+                "subscribe" | "psubscribe" => {
+                    let is_open = |name: &&[u8]| {
+                        name.len() <= ANONYMOUS_TOPIC_BYTES_MAX
+                            && is_sentinel_topic(name, session.is_sentinel_client)
+                    };
+                    session.topic_count() + words[1..].len() <= ANONYMOUS_TOPICS_MAX
+                        && words[1..].iter().all(is_open)
+                }
+                _ => false,
+            }
+    }
+
+    /// Publishes the events that a new view causes to the subscribers of this core. It must be called before the view is stored.
+    pub(super) fn announce_view(&mut self, new: &View, cx: &mut impl DhtContext) {
+        let (Some(state), Some(replication)) = (&self.engine.replicated, &self.replication) else { return };
+        for (channel, message) in self.announcer.events(&replication.sentinel_name, &state.view, new) {
+            self.engine.stats.counters.overfull_closed += self.clients.announce(channel, &message, cx) as u64;
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Redis's offsets are log indexes here.
+
+use crate::membership::discovery::{priority, run_id};
+use crate::membership::view::{MemberView, Standing, View};
+use machine::Metrics;
+use wire::resp::Writer;
+
+/// Returns the role of a node in Redis's terms. A node without replication has no view.
+pub(crate) fn role(view: Option<&View>) -> &'static str {
+    if view.is_none_or(View::is_leader) { "master" } else { "slave" }
+}
+
+/// Returns the host and the port of the leader. If there is none, they are Redis's placeholders for an unknown address.
+fn leader_address(view: &View) -> (&str, u16) {
+    view.reachable_leader().map_or(("?", 0), |leader| (&leader.endpoint.host, leader.endpoint.port))
+}
+
+fn own_index(view: &View) -> u64 {
+    view.member(view.node).map_or(0, |me| me.index)
+}
+
+fn connected_followers(view: &View) -> impl Iterator<Item = &MemberView> {
+    view.followers().filter(|follower| view.is_leader() && follower.is_reachable)
+}
+
+/// Writes the reply to ROLE.
+pub(crate) fn write_role(view: Option<&View>, into: &mut Writer<'_>) {
+    if let Some(view) = view.filter(|view| !view.is_leader()) {
+        let (host, port) = leader_address(view);
+        let state = match view.reachable_leader() {
+            None => "connect",
+            Some(_) if view.lacks_data => "sync",
+            Some(_) => "connected",
+        };
+        into.array(5);
+        into.bulk(b"slave");
+        into.bulk(host.as_bytes());
+        into.integer(port.into());
+        into.bulk(state.as_bytes());
+        return into.integer(own_index(view) as i64);
+    }
+    let followers: Vec<_> = view.into_iter().flat_map(connected_followers).collect();
+    into.array(3);
+    into.bulk(b"master");
+    into.integer(view.map_or(0, |view| view.committed as i64));
+    into.array(followers.len());
+    for MemberView { endpoint, index, .. } in followers {
+        into.array(3);
+        into.bulk(endpoint.host.as_bytes());
+        into.bulk(endpoint.port.to_string().as_bytes());
+        into.bulk(index.to_string().as_bytes());
+    }
+}
+
+/// Returns the lines of INFO's section `replication`.
+pub(crate) fn info_lines(view: Option<&View>) -> Vec<String> {
+    let mut lines = vec![format!("role:{}", role(view))];
+    if let Some(view) = view.filter(|view| !view.is_leader()) {
+        let (host, port) = leader_address(view);
+        let has_leader = view.reachable_leader().is_some();
+        lines.extend([
+            format!("master_host:{host}"),
+            format!("master_port:{port}"),
+            format!("master_link_status:{}", if has_leader && !view.lacks_data { "up" } else { "down" }),
+            format!("master_sync_in_progress:{}", u8::from(has_leader && view.lacks_data)),
+            format!("slave_repl_offset:{}", own_index(view)),
+            format!("slave_priority:{}", view.member(view.node).map_or(0, priority)),
+            // A follower passes writes on to the leader.
+            "slave_read_only:0".to_owned(),
+            "replica_announced:1".to_owned(),
+        ]);
+    }
+    let followers: Vec<_> = view.into_iter().flat_map(connected_followers).collect();
+    lines.push(format!("connected_slaves:{}", followers.len()));
+    for (number, MemberView { endpoint, index, snapshot_bytes, .. }) in followers.into_iter().enumerate() {
+        let state = if snapshot_bytes.is_some() { "send_bulk" } else { "online" };
+        // In Redis, `lag` is the age of the replica's last message in seconds. A link that falls silent is closed here.
+        lines.push(format!(
+            "slave{number}:ip={},port={},state={state},offset={index},lag=0",
+            endpoint.host, endpoint.port
+        ));
+    }
+    lines.push("master_failover_state:no-failover".to_owned());
+    lines.extend(view.map(|view| format!("master_replid:{}", run_id(view.cluster))));
+    lines.push(format!("master_repl_offset:{}", view.map_or(0, |view| view.committed)));
+    if let Some(View { node, term, elections, .. }) = view {
+        lines.extend([
+            format!("raft_node:{node}"),
+            format!("raft_term:{term}"),
+            format!("raft_elections:{elections}"),
+        ]);
+    }
+    lines
+}
+
+/// Returns the parameters that CONFIG GET reports only on a replicated node.
+pub(crate) fn parameters(view: &View) -> Vec<(&'static str, String)> {
+    let (host, port) = leader_address(view);
+    let leader = if view.is_leader() { String::new() } else { format!("{host} {port}") };
+    let priority = view.member(view.node).map_or(0, priority).to_string();
+    let synonyms = [
+        (["replicaof", "slaveof"], leader),
+        (["replica-priority", "slave-priority"], priority),
+        (["replica-read-only", "slave-read-only"], "no".to_owned()),
+        (["replica-serve-stale-data", "slave-serve-stale-data"], "no".to_owned()),
+    ];
+    synonyms.into_iter().flat_map(|(names, value)| names.map(|name| (name, value.clone()))).collect()
+}
+
+/// Returns the number of committed entries that a member is not known to have.
+fn lag(view: &View, member: &MemberView) -> u64 {
+    view.committed.saturating_sub(member.index)
+}
+
+/// Writes the metrics of the node. Only one core may do so, because the values of all cores are added up.
+pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
+    let has_leader = view.reachable_leader().is_some();
+    into.gauge("ringwise_dht_is_leader", "1 if this node is the leader", view.is_leader().into());
+    into.gauge(
+        "ringwise_dht_has_leader",
+        "1 if this node leads a majority or can reach the leader",
+        has_leader.into(),
+    );
+    into.gauge(
+        "ringwise_dht_lacks_data",
+        "1 while this node waits for a snapshot or receives one",
+        view.lacks_data.into(),
+    );
+    into.gauge("ringwise_dht_term", "the current Raft term", view.term as i64);
+    into.gauge(
+        "ringwise_dht_commit_index",
+        "the last log entry that is known to be committed",
+        view.committed as i64,
+    );
+    into.counter("ringwise_dht_elections_total", "elected leaders that this node has known", view.elections);
+    into.counter(
+        "ringwise_dht_snapshot_transfers_total",
+        "snapshots that this node has begun to send",
+        view.transfers,
+    );
+    for member in &view.members {
+        let mut gauge = |name, help, value| {
+            into.gauge(format!("ringwise_dht_member_{name}{{node=\"{}\"}}", member.node), help, value)
+        };
+        gauge("is_voter", "1 if the member votes", (member.standing == Standing::Voter).into());
+        gauge(
+            "is_reachable",
+            "1 if this node has a link to the member, or is the member",
+            member.is_reachable.into(),
+        );
+        gauge("is_disk_full", "1 if the member's disk is full", member.is_disk_full.into());
+        gauge(
+            "has_different_data",
+            "1 if a checksum has shown that the member's data differ",
+            member.has_different_data.into(),
+        );
+        gauge(
+            "lag_entries",
+            "committed log entries that the member is not known to have",
+            lag(view, member) as i64,
+        );
+        gauge(
+            "snapshot_bytes",
+            "bytes of the snapshot in transfer that the member has received",
+            member.snapshot_bytes.unwrap_or(0) as i64,
+        );
+    }
+}
