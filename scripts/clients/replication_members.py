@@ -154,6 +154,7 @@ def the_leader_can_be_removed(machine: Machine) -> None:
     numbers = machine.expect_members("a", "b", "c", "d")
     assert "is not a reachable voter" in machine.cluster("a", f"transfer {numbers['d']}", 1)
     assert "has no node 99" in machine.cluster("a", "remove 99", 1)
+    assert "apples" in machine.run(f"export {machine.addresses['d']}")
     machine.cluster("b", "transfer")
     machine.expect_data("a")
     machine.cluster("a", f"remove {numbers['a']}")

@@ -26,7 +26,10 @@ pub(crate) fn create_if_missing(path: &Path) -> io::Result<bool> {
     }
     let directory = path.parent().unwrap_or(path);
     // The error of `tempfile` names the temporary file, which would only confuse the operator.
-    let mut file = NamedTempFile::new_in(directory).map_err(|error| error.kind())?;
+    let mut file = NamedTempFile::new_in(directory).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => io::Error::other("its directory does not exist"),
+        kind => kind.into(),
+    })?;
     writeln!(file, "{}", data_encoding::HEXLOWER.encode(&options::random::<32>()?))?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(path) {

@@ -108,10 +108,10 @@ fn remove(nodes: &mut Nodes<'_>, name: &str) -> Result<(), ExitError> {
 fn transfer(nodes: &mut Nodes<'_>, name: Option<&str>) -> Result<(), ExitError> {
     let before = current(nodes)?;
     let status = match name.map(|name| before.find(name)).transpose()? {
-        Some(node) => change(nodes, &["TRANSFER", &node.to_string()], |status| status.node == node)?,
+        Some(node) => change(nodes, &["TRANSFER", &node.to_string()], |status| status.leader == Some(node))?,
         None => change(nodes, &["TRANSFER"], |status| status.leader != before.leader)?,
     };
-    print(&format!("The leader is {}.", status.name(status.node)));
+    print(&format!("The leader is {}.", status.name(status.require_leader()?)));
     Ok(())
 }
 
@@ -145,7 +145,7 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Requests a change from the leader, and waits until the leader's status satisfies `is_done`.
+/// Requests a change from the leader, and waits until the status satisfies `is_done`.
 fn change(
     nodes: &mut Nodes<'_>,
     words: &[&str],
@@ -164,7 +164,7 @@ fn change(
             Some(refusal) => return Err(failed(refusal)),
         }
     }
-    let is_done = |status: &Status| status.is_from_leader() && is_done(status);
+    let is_done = |status: &Status| status.has_leader() && is_done(status);
     let status = poll(nodes, CHANGE_TIMEOUT, is_done)?;
     if !is_done(&status) {
         return Err(failed(format!(

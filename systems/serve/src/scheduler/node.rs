@@ -10,7 +10,7 @@ use crate::temporary::TemporaryFolder;
 use crate::{auth, doctor, logs};
 use clap::Args;
 use reactor::supervisor::Isolation;
-use reactor::{ExitError, Key, Neighbours, ProcessSupervisor, default_cores, fatal};
+use reactor::{ExitError, Neighbours, ProcessSupervisor, default_cores, fatal};
 use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -54,15 +54,14 @@ impl Status {
         self.leader.is_some()
     }
 
-    pub(super) fn require_leader(&self) -> Result<(), ExitError> {
+    pub(super) fn require_leader(&self) -> Result<u16, ExitError> {
         let sentence = match self.node {
-            _ if self.has_leader() => return Ok(()),
             0 => "the node has not joined a cluster yet: see its log",
             _ => {
                 "the cluster has no leader: start a majority of its voters, or see `dht cluster recover --help` if they are lost for good"
             }
         };
-        Err(failed(sentence.to_owned()))
+        self.leader.ok_or_else(|| failed(sentence.to_owned()))
     }
 
     pub(super) fn member(&self, node: u16) -> Option<&Member> {

@@ -163,6 +163,13 @@ pub(in crate::dht) fn error_text(reply: Reply<'_>) -> Option<String> {
     }
 }
 
+/// Returns the value in a reply to `CONFIG GET`, if it is a number.
+pub(super) fn config_number(reply: Reply<'_>) -> Option<u64> {
+    let Reply::Array(pair) = reply else { return None };
+    let Reply::Bulk(digits) = pair.iter().nth(1)? else { return None };
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
 /// Returns the time of this machine's clock.
 pub(super) fn now() -> WallTime {
     WallTime::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()

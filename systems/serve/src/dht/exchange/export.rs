@@ -47,7 +47,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     let path = Path::new(&options.from);
     let is_socket = path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
     let origin = if path.is_dir() {
-        Origin::Directory(recover(path, options.id)?)
+        Origin::Directory(Box::new(recover(path, options.id)?))
     } else if options.from.contains('/') && !is_socket {
         return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
     } else {
@@ -58,7 +58,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
 }
 
 enum Origin {
-    Directory(Restored),
+    Directory(Box<Restored>),
     Server(Connection),
 }
 

@@ -4,7 +4,7 @@
 use super::key_reader::{KeyReader, Progress};
 use super::output::Output;
 use super::source::{Replied, Source, array, describe, scan_page};
-use crate::dht::exchange::connection::{Connection, error_text};
+use crate::dht::exchange::connection::{Connection, config_number, error_text};
 use dht::export::Reply;
 use reactor::ExitError;
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ pub(super) fn connect(address: &str, auth_file: Option<&Path>) -> Result<Connect
 }
 
 pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) -> Result<LeftOut, ExitError> {
-    let databases = server.call(&[b"INFO", b"keyspace"], databases)??;
+    let databases = databases_to_read(&mut server)?;
     match server.call(&[b"FUNCTION", b"LIST", b"WITHCODE"], |reply| array(reply, library_code))? {
         Ok(libraries) => libraries.iter().try_for_each(|code| output.library(code))?,
         // Redis has functions since version 7.
@@ -118,6 +118,17 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
     if *count == 1 {
         eprintln!("left out {}: {reason}", reader.key().escape_ascii());
     }
+}
+
+/// Returns the databases that may have keys.
+fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
+    // A replicated node passes reads to its leader, but its INFO describes its own copy of the data, which may be incomplete.
+    if server.call(&[b"REPLICATION", b"STATUS"], error_text)?.is_none()
+        && let Some(count) = server.call(&[b"CONFIG", b"GET", b"databases"], config_number)?
+    {
+        return Ok((0..count).collect());
+    }
+    server.call(&[b"INFO", b"keyspace"], databases)?
 }
 
 /// Returns the databases that have keys, from INFO lines such as `db0:keys=1,expires=0,avg_ttl=0`.

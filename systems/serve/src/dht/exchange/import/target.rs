@@ -7,7 +7,7 @@
 //! therefore left out.
 
 use super::report::{Report, shorten};
-use crate::dht::exchange::connection::{Connection, error_text};
+use crate::dht::exchange::connection::{Connection, config_number, error_text};
 use dht::export::{Reply, write_request};
 use dht::import::{Loaded, LoadedKey, LoadedLibrary};
 use reactor::ExitError;
@@ -248,13 +248,6 @@ struct Outcome {
     error: Option<String>,
     /// The key did not exist before the transaction.
     was_missing: bool,
-}
-
-/// Returns the value in a reply to `CONFIG GET`, if it is a number.
-fn config_number(reply: Reply<'_>) -> Option<u64> {
-    let Reply::Array(pair) = reply else { return None };
-    let Reply::Bulk(digits) = pair.iter().nth(1)? else { return None };
-    str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Returns the number of keys that the server has evicted since its start, or 0 if it does not report that.
