@@ -43,6 +43,9 @@ pub(crate) fn install(lua: &Lua) -> Result<()> {
         lua.exec_raw((), |state| {
             ffi::lua_pushcfunction(state, execute);
             ffi::lua_rawsetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
+            // `lua_pcall` creates this message after its protection has ended. If the string already exists, that cannot fail.
+            ffi::lua_pushstring(state, c"error in error handling".as_ptr());
+            ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
         })
     }
 }
@@ -295,7 +298,8 @@ impl<'a> Builder<'_, 'a> {
         }
         self.reserve()?;
         let (state, steps) = (self.stack.state, &self.steps[..]);
-        // SAFETY: there are two free slots. Only `lua_pcall` can allocate, and it catches all errors. `steps` outlives the call.
+        // SAFETY: there are two free slots. Only `lua_pcall` can allocate, and it catches all errors, given the message that
+        // `install` has pinned. `steps` outlives the call.
         let status = unsafe {
             if let [Step::Number(number)] = steps {
                 ffi::lua_pushnumber(state, *number);

@@ -78,6 +78,35 @@ fn memory_is_bounded_and_freed_after_a_failure() {
 }
 
 #[test]
+fn error_in_an_error_handler_at_the_memory_limit_is_caught() {
+    let mut session = Session::default();
+    session.interpreter.set_memory_max(32 * 1024 * 1024);
+    // The handler of a stack overflow fills the memory, and then overflows the stack again inside `redis.call`.
+    let body = "
+        local call, gc = redis.call, collectgarbage
+        local keep, count, list = {}, 0, false
+        for i = 1, 64 do keep[i] = false end
+        local function free() return 32 * 1024 * 1024 - gc('count') * 1024 end
+        local function descend(depth)
+            if depth == 8000 then
+                gc()
+                while free() > 400 do list = {list} end
+                while free() >= 48 do count = count + 1 keep[count] = function() end end
+            end
+            if depth >= 7999 then call('echo', 'x') end
+            descend(depth + 1)
+            return 1
+        end
+        local function overflow() local a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r, s, t overflow() return 1 end
+        local is_first = true
+        xpcall(overflow, function() if is_first then is_first = false descend(1) end end)
+        list, keep = nil, nil
+        gc()
+        return call('echo', 'after')";
+    assert_eq!(session.eval(body), "$5 after");
+}
+
+#[test]
 fn garbage_of_a_successful_script_is_freed() {
     let mut session = Session::default();
     assert_eq!(session.eval("ARGV[2] = ('x'):rep(2e7) return 1"), ":1");

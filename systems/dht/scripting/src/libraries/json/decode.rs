@@ -46,7 +46,9 @@ impl<'a> Decoder<'a> {
         let mut open = SmallVec::<[Slot; USUAL_DEPTH]>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
-            charge_values(self.lua, 1)?;
+            // These values make the builder move all open tables on the stack.
+            let moves_tables = matches!(token, Token::Unescaped(_)) || self.array_metatable.is_some();
+            charge_values(self.lua, 1 + if moves_tables { open.len() / 4 } else { 0 })?;
             if let Token::ArrayBegin | Token::ObjectBegin = token {
                 let is_array = matches!(token, Token::ArrayBegin);
                 self.add_table(builder, is_array, open.len() + 1)?;
