@@ -16,6 +16,10 @@ use std::collections::BTreeSet;
 
 /// Requests wait for this many election timeouts before they are refused, which is enough for two elections.
 const PATIENCE_TIMEOUTS: u32 = 6;
+/// Until this long after its start, a node that has known no leader refuses no request, because it may still be creating or joining a cluster.
+const START_UP_PATIENCE: Duration = Duration::from_secs(4);
+/// The corresponding time on the leader, which gets no lease while core 0 runs a long command. A leader without a majority steps down sooner.
+const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 /// The interval between attempts is a quarter of the time since the wait or the view began, within these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 const RETRY_MAX: Duration = Duration::from_millis(100);
@@ -62,7 +66,10 @@ impl Dht {
         if self.view().leader.is_none() {
             since = since.min(self.access.leader_changed_at.max(self.started_at));
         }
-        let is_patient = cx.now().since(since) < self.patience();
+        let (view, waited) = (self.view(), cx.now().since(since));
+        let is_patient = waited < self.patience()
+            || (view.elections == 0 && cx.now().since(self.started_at) < START_UP_PATIENCE)
+            || (view.is_leader() && waited < LEADER_PATIENCE);
         if is_patient {
             session.awaits_access = true;
             self.retry_later(session, cx);
