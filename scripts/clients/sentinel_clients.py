@@ -69,7 +69,6 @@ def cluster():
 def check_roles(leader, followers):
     assert leader.client.set("key", "value") and leader.client.wait(2, 0) == 2
     assert leader.client.execute_command("WAITAOF", 1, 2, 0) == [1, 2]
-    assert leader.client.wait(3, 300) <= 2
     role, offset, replicas = leader.client.role()
     assert role == "master" and offset > 0
     assert sorted(replicas) == sorted([node.address[0], str(node.address[1]), str(offset)] for node in followers)
@@ -77,7 +76,11 @@ def check_roles(leader, followers):
     for node in followers:
         assert node.client.role()[:4] == ["slave", *leader.address, "connected"]
         info = node.client.info("replication")
-        assert (info["master_port"], info["master_link_status"], info["slave_read_only"]) == (leader.address[1], "up", 0)
+        assert (info["master_port"], info["master_link_status"], info["slave_read_only"]) == (
+            leader.address[1],
+            "up",
+            0,
+        )
         assert node.client.config_get("replicaof") == {"replicaof": "{} {}".format(*leader.address)}
         assert [node.get(path)[0] for path in ["/healthz", "/healthz/leader"]] == [200, 503]
 
@@ -129,7 +132,7 @@ def test_sentinel_clients_follow_the_leader():
         until(lambda: all(node.get("/healthz")[0] == 200 for node in followers), "both nodes know the leader")
         assert successor.get("/healthz/leader") == (200, "ok\n")
         master.connection_pool.disconnect()
-        assert master.incr("counter") == 2 and master.wait(1, 0) == 1
+        assert master.incr("counter") == 2 and master.wait(1, 0) == 1 and master.wait(2, 100) < 2
         assert sentinels[1].discover_slaves("mymaster") == [last.address]
 
         successor.kill()

@@ -75,7 +75,11 @@ impl Dht {
     ) -> bool {
         self.replication.is_some()
             && match command.name {
-                "client|setinfo" | "client|setname" | "unsubscribe" | "punsubscribe" => true,
+                "client|setinfo"
+                | "client|setname"
+                | "client|maint_notifications"
+                | "unsubscribe"
+                | "punsubscribe" => true,
                 "ping" => session.is_sentinel_client || session.is_subscriber(),
                 "subscribe" | "psubscribe" => {
                     let is_open = |name: &&[u8]| {
