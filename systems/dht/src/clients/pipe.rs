@@ -19,8 +19,8 @@ const IDLE_CAPACITY_MAX: usize = 4096;
 pub(crate) enum Origin {
     #[default]
     Direct,
-    /// The connection is a follower's pipe.
-    Pipe,
+    /// The connection is a pipe from the member with this number.
+    Pipe(u16),
     /// The connection is a pipe that is being closed, although its client stays connected to the follower.
     EndingPipe(Farewell),
 }

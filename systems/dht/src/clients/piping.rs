@@ -56,9 +56,11 @@ impl Clients {
         }
     }
 
-    /// Ends the pipes that lead to this node, which is no longer the leader. Their blocked commands are cancelled.
-    pub(crate) fn dismiss_pipes(&mut self, cx: &mut impl Context) {
-        for conn in self.sessions.conns(|session| session.origin == Origin::Pipe) {
+    /// Ends the pipes from the members that `is_dismissed` selects, and cancels their blocked commands.
+    pub(crate) fn dismiss_pipes(&mut self, is_dismissed: impl Fn(u16) -> bool, cx: &mut impl Context) {
+        for conn in
+            self.sessions.conns(|session| matches!(session.origin, Origin::Pipe(from) if is_dismissed(from)))
+        {
             let Some(mut session) = self.sessions.take(conn) else { continue };
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
             self.cancel_wait(&mut session);
@@ -71,9 +73,9 @@ impl Clients {
         let farewell = match session.origin {
             Origin::Direct => return,
             Origin::EndingPipe(farewell) => farewell,
-            Origin::Pipe if self.is_shutting_down => Farewell::Retry,
-            Origin::Pipe if session.is_read_closed => return,
-            Origin::Pipe => Farewell::Close,
+            Origin::Pipe(_) if self.is_shutting_down => Farewell::Retry,
+            Origin::Pipe(_) if session.is_read_closed => return,
+            Origin::Pipe(_) => Farewell::Close,
         };
         cx.write(session.conn, &[farewell as u8]);
     }
@@ -83,7 +85,7 @@ impl Clients {
         if self
             .sessions
             .get(conn)
-            .is_some_and(|session| session.origin == Origin::Pipe && session.has_sent_all_replies())
+            .is_some_and(|session| session.origin != Origin::Direct && session.has_sent_all_replies())
         {
             cx.write(conn, &[Farewell::Close as u8]);
         }

@@ -29,8 +29,11 @@ pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], co
     on_server("cluster|shards", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Shards), "Returns the nodes, each with its slots."),
     on_server("cluster|slaves", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
     on_server("cluster|slots", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Slots), "Returns the ranges of slots, each with its node."),
-    on_server("readonly", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
-    on_server("readwrite", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
+    // A replicated node executes these two commands before they are parsed.
+    on_server("readonly", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok),
+        "Lets a follower answer reads from its own data, which may be a second old.").in_categories(CONNECTION),
+    on_server("readwrite", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok),
+        "Ends the effect of READONLY.").in_categories(CONNECTION),
 ]};
 
 /// Returns `value` unless the server presents itself as a standalone Redis.

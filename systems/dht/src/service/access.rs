@@ -23,10 +23,10 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 /// The interval between attempts is a quarter of the time since the wait or the view began, within these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 const RETRY_MAX: Duration = Duration::from_millis(100);
-/// How long the pipes to a former leader may deliver their last replies after its successor is known.
-const HANDOVER_GRACE: Duration = Duration::from_millis(50);
-/// How long pipes stay open while no leader is known. The same leader may become reachable again.
-const LEADERLESS_GRACE: Duration = Duration::from_millis(200);
+/// The pipes to a former leader may deliver their last replies for this many tenths of an election timeout after its successor is known.
+const HANDOVER_GRACE_TENTHS: u32 = 4;
+/// Pipes stay open for longer while no leader is known, because the same leader may become reachable again.
+const LEADERLESS_GRACE_TENTHS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Access {
@@ -47,8 +47,12 @@ impl Dht {
         &self.engine.replicated.as_ref().expect("only a replicated node has a view").view
     }
 
+    fn election_timeout(&self) -> Duration {
+        self.replication.as_ref().map_or(Duration::ZERO, |config| config.election_timeout)
+    }
+
     pub(super) fn patience(&self) -> Duration {
-        self.replication.as_ref().map_or(Duration::ZERO, |config| config.election_timeout * PATIENCE_TIMEOUTS)
+        self.election_timeout() * PATIENCE_TIMEOUTS
     }
 
     /// Must be called before the requests of an event are read.
@@ -103,23 +107,30 @@ impl Dht {
     }
 
     pub(super) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) {
+        self.dismiss_lost_followers(&view, cx);
         let old = self.view();
         if view.leader != old.leader || (view.leader.is_some() && view.term != old.term) {
             self.access.leader_changed_at = cx.now();
             self.access.waiting.extend(self.clients.find(|session| session.awaits_access));
-            cx.set_timer(
-                Timer::OutdatedPipes.id(),
-                if view.leader.is_some() { HANDOVER_GRACE } else { LEADERLESS_GRACE },
-            );
+            let tenths = if view.leader.is_some() { HANDOVER_GRACE_TENTHS } else { LEADERLESS_GRACE_TENTHS };
+            cx.set_timer(Timer::OutdatedPipes.id(), self.election_timeout() * tenths / 10);
         }
         if let Some(config) = &self.replication {
             self.access.token = Token::new(&config.key, &view);
         }
         if self.engine.on_view(view, cx) {
-            self.clients.dismiss_pipes(cx);
+            self.clients.dismiss_pipes(|_| true, cx);
             self.clients
                 .close_matching(|session| session.awaits_replies() || session.depends_on_leader(), cx);
         }
+    }
+
+    /// A follower that is cut off closes its clients, but cannot close its pipes. Their blocked commands would take elements that nobody
+    /// receives.
+    fn dismiss_lost_followers(&mut self, new: &View, cx: &mut impl DhtContext) {
+        let is_reachable = |view: &View, node| view.member(node).is_some_and(|member| member.is_reachable);
+        let Some(state) = &self.engine.replicated else { return };
+        self.clients.dismiss_pipes(|node| is_reachable(&state.view, node) && !is_reachable(new, node), cx);
     }
 
     /// Closes the clients that wait for a reply, because it is unknown whether their writes will be committed.

@@ -25,7 +25,7 @@ impl Dht {
         pipe.has_new_settings = false;
         let to = leader.endpoint.client_address();
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
-        cx.write(conn, &self.access.token.preamble(session));
+        cx.write(conn, &self.access.token.preamble(view.node, session));
         let counter = ReplyCounter::new(session.is_framed());
         let link = Link { conn, term: view.term, phase: Phase::Opening, counter, is_paused: false };
         self.clients.link(session, link);
@@ -58,7 +58,7 @@ impl Dht {
         let request = &input.bytes()[..length];
         pipe.on_request(request, change);
         if core::mem::take(&mut pipe.has_new_settings) {
-            cx.write(link, &self.access.token.preamble(session));
+            cx.write(link, &self.access.token.preamble(self.view().node, session));
         }
         if length >= BLOB_MIN {
             cx.write_blob(link, input.take(length));

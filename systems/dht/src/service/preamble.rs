@@ -1,8 +1,8 @@
 //! The hidden command with which a follower makes a connection to the leader's client port act for one of its clients.
 //!
-//! `DHT.PIPE token address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower repeats
-//! it when the client has changed a setting, and then gets no reply. Further words are ignored, so that later releases can add some.
-//! `DHT.PIPE token` asks the leader to end the pipe after its last reply.
+//! `DHT.PIPE token member address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
+//! repeats it when the client has changed a setting, and then gets no reply. The first request has as many words as a connection may send before
+//! AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
 
 use super::Dht;
 use crate::clients::pipe::Origin;
@@ -35,8 +35,8 @@ impl Token {
         Self(key.proof(End::Dialler, &hello, &hello))
     }
 
-    /// Returns the request that describes a session.
-    pub(super) fn preamble(&self, session: &Session) -> Vec<u8> {
+    /// Returns the request that describes a session of the node `member`.
+    pub(super) fn preamble(&self, member: u16, session: &Session) -> Vec<u8> {
         let info = &session.info;
         let protocol: &[u8] = match session.version() {
             _ if session.is_framed() => b"framed",
@@ -44,6 +44,7 @@ impl Token {
             Version::Three => b"3",
         };
         self.request(&[
+            &member.to_le_bytes(),
             info.address.to_string().as_bytes(),
             info.user.as_bytes(),
             &[session.database],
@@ -81,14 +82,20 @@ impl Dht {
         if !self.view().is_leader() || !is_same(&self.access.token.0, token) {
             return Err(REFUSED);
         }
-        let &[address, user, &[database], protocol, name, library, library_version, ..] = settings else {
+        if settings.is_empty() {
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);
             return Ok(());
+        }
+        let &[&[low, high], address, user, &[database], protocol, name, library, library_version] = settings
+        else {
+            return Err(Error::SYNTAX);
         };
         if usize::from(database) >= self.config.limits.databases as usize {
             return Err("ERR DB index is out of range".into());
         }
-        if core::mem::replace(&mut session.origin, Origin::Pipe) == Origin::Direct {
+        if core::mem::replace(&mut session.origin, Origin::Pipe(u16::from_le_bytes([low, high])))
+            == Origin::Direct
+        {
             self.clients.reply(session, |reply| reply.ok());
         }
         session.authenticated(&String::from_utf8_lossy(user));
