@@ -1,8 +1,8 @@
 //! A follower's record of the requests that it has forwarded to the leader for one client.
 //!
-//! The record decides what happens when the connection to the leader ends. If the leader holds no state for the client and owes it no reply,
-//! the client notices nothing. If the leader has declared that it did not execute the unanswered requests, they are sent to its successor.
-//! In all other cases the outcome is unknown, and the client is disconnected.
+//! The record decides what happens when the connection to the leader ends. If the leader holds no state for the client and owes it no
+//! reply, the client notices nothing. If the leader has declared that it did not execute the unanswered requests, they are sent to its
+//! successor. In all other cases the outcome is unknown, and the client is disconnected.
 
 use crate::commands::needs::Change;
 use crate::protocol::reply_counter::{Farewell, ReplyCounter};

@@ -16,9 +16,11 @@ use std::collections::BTreeSet;
 
 /// Requests wait for this many election timeouts before they are refused, which is enough for two elections.
 const PATIENCE_TIMEOUTS: u32 = 6;
-/// Until this long after its start, a node that has known no leader refuses no request, because it may still be creating or joining a cluster.
+/// Until this long after its start, a node that has known no leader refuses no request, because it may still be creating or joining a
+/// cluster.
 const START_UP_PATIENCE: Duration = Duration::from_secs(4);
-/// The corresponding time on the leader, which gets no lease while core 0 runs a long command. A leader without a majority steps down sooner.
+/// The corresponding time on the leader, which gets no lease while core 0 runs a long command. A leader without a majority steps down
+/// sooner.
 const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 /// The interval between attempts is a quarter of the time since the wait or the view began, within these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(1);

@@ -1,7 +1,7 @@
 //! The follower's side of a [pipe](crate::clients::pipe): it opens the link, forwards requests and relays replies.
 //!
-//! Each client has its own link, so transactions, blocking commands and subscriptions need no special treatment on the leader. No request is
-//! sent before the leader has accepted the [preamble](super::preamble), so a link that fails to open can always be tried again.
+//! Each client has its own link, so transactions, blocking commands and subscriptions need no special treatment on the leader. No request
+//! is sent before the leader has accepted the [preamble](super::preamble), so a link that fails to open can always be tried again.
 
 use super::Dht;
 use super::preamble::ACCEPTED;

@@ -1,8 +1,8 @@
 //! The hidden command with which a follower makes a connection to the leader's client port act for one of its clients.
 //!
 //! `DHT.PIPE token member address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
-//! repeats it when the client has changed a setting, and then gets no reply. The first request has as many words as a connection may send before
-//! AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
+//! repeats it when the client has changed a setting, and then gets no reply. The first request has as many words as a connection may send
+//! before AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
 
 use super::Dht;
 use crate::clients::pipe::Origin;

@@ -184,7 +184,8 @@ impl Dht {
         }
     }
 
-    /// Handles the server commands that affect the routing of a replicated node, or depend on it. Returns whether the reply has been written.
+    /// Handles the server commands that affect the routing of a replicated node, or depend on it. Returns whether the reply has been
+    /// written.
     pub(super) fn execute_routing_command(&mut self, session: &mut Session, command: &Command) -> bool {
         session.is_sentinel_client |= command.name.starts_with("sentinel");
         match command.name {
