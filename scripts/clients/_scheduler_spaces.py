@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 
+from _namespaces import host, inside, network
 from _scheduler import ENDS, PATIENCE_SECONDS
 
 NODES = 5
@@ -26,14 +27,6 @@ def run(*words):
     subprocess.run(words, check=True)
 
 
-def host(node):
-    return f"10.77.0.{node}"
-
-
-def name(node):
-    return f"sched-{os.getpid()}-{node}"
-
-
 class Spaces:
     """Five nodes, the last of which is the event log."""
 
@@ -42,8 +35,9 @@ class Spaces:
         with open(f"{self.data}/key", "w") as file:
             file.write(os.urandom(32).hex())
         self.processes = {}
+        self.network = contextlib.ExitStack()
         try:
-            build()
+            self.network.enter_context(network(ALL))
             for node in ALL:
                 self.start(node)
             until(lambda: leader(ALL) is not None, "a leader")
@@ -55,7 +49,7 @@ class Spaces:
     def start(self, node):
         cluster = ",".join(f"{each}={host(each)}:{PORT}" + ("/log" if each == NODES else "") for each in ALL)
         word = "log" if node == NODES else "node"
-        command = ["ip", "netns", "exec", name(node), sys.argv[1], word, "--id", str(node), "--cluster", cluster]
+        command = [*inside(node), sys.argv[1], word, "--id", str(node), "--cluster", cluster]
         command += ["--data", f"{self.data}/{node}", "--listen", host(node), "--insecure-open", "--key-file", f"{self.data}/key"]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         self.processes[node] = process
@@ -83,24 +77,8 @@ class Spaces:
             process.send_signal(signal.SIGTERM)
         for process in self.processes.values():
             process.wait(timeout=20)
-        for node in ALL:
-            subprocess.run(["ip", "netns", "del", name(node)], check=False)
+        self.network.close()
         shutil.rmtree(self.data, ignore_errors=True)
-
-
-def build():
-    run("ip", "link", "set", "lo", "up")
-    run("ip", "link", "add", "bridge", "type", "bridge")
-    run("ip", "addr", "add", "10.77.0.254/24", "dev", "bridge")
-    run("ip", "link", "set", "bridge", "up")
-    for node in ALL:
-        run("ip", "netns", "add", name(node))
-        run("ip", "link", "add", f"out{node}", "type", "veth", "peer", "name", "eth0", "netns", name(node))
-        run("ip", "link", "set", f"out{node}", "master", "bridge", "up")
-        inside = ["ip", "-n", name(node)]
-        run(*inside, "link", "set", "lo", "up")
-        run(*inside, "addr", "add", f"{host(node)}/24", "dev", "eth0")
-        run(*inside, "link", "set", "eth0", "up")
 
 
 def ask(node, method, path, value=None, key=None, timeout=10):

@@ -12,7 +12,8 @@ import subprocess
 import threading
 import time
 
-from _scheduler_spaces import ALL, NODES, PORT, Spaces, ask, host, judge, leader, name, until
+from _namespaces import host, inside
+from _scheduler_spaces import ALL, NODES, PORT, Spaces, ask, judge, leader, until
 from _server import unshared
 
 CUT_SECONDS = float(os.environ.get("RINGWISE_CUT_SECONDS", "8"))
@@ -21,7 +22,7 @@ CUT_OFF = (1, 2)
 
 def within(node, path, value, key):
     """The same asked from within the node's own namespace: the only place where a node that is cut off is heard."""
-    words = ["ip", "netns", "exec", name(node), "curl", "-s", "-m", "10", "-w", "\n%{http_code}", "-XPOST"]
+    words = [*inside(node), "curl", "-s", "-m", "10", "-w", "\n%{http_code}", "-XPOST"]
     words += ["-H", f"Idempotency-Key: {key}", "-d", json.dumps(value), f"http://{host(node)}:{PORT}{path}"]
     *body, status = subprocess.run(words, capture_output=True, text=True).stdout.split("\n")
     return int(status or 0), "\n".join(body)

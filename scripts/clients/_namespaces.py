@@ -1,0 +1,60 @@
+"""Network namespaces that are joined by a bridge, as the machines of a cluster whose links can be cut.
+
+A script first calls `unshared()` of _server.py, so that the bridge is in a namespace of its own. This needs root and
+iproute2. `drop_packets` also needs iptables.
+"""
+
+import contextlib
+import os
+import subprocess
+from collections.abc import Iterable, Iterator
+
+
+def ip(words: str) -> None:
+    subprocess.run(["ip", *words.split()], check=True)
+
+
+def host(machine: int) -> str:
+    return f"10.77.0.{machine}"
+
+
+def name(machine: int) -> str:
+    return f"ringwise-{os.getpid()}-{machine}"
+
+
+def inside(machine: int) -> list[str]:
+    """Returns the prefix that runs a command on a machine. The command keeps the process ID."""
+    return ["ip", "netns", "exec", name(machine)]
+
+
+@contextlib.contextmanager
+def network(machines: Iterable[int]) -> Iterator[None]:
+    """Creates the machines for the duration of the block. The script itself can reach all of them."""
+    with contextlib.ExitStack() as stack:
+        ip("link set lo up")
+        ip("link add bridge type bridge")
+        stack.callback(ip, "link del dev bridge")
+        ip(f"addr add {host(254)}/24 dev bridge")
+        # By default, a bridge takes the lowest address of its ports, which would change when a machine is unplugged.
+        ip("link set dev bridge address 02:00:00:00:00:fe up")
+        for machine in machines:
+            ip(f"netns add {name(machine)}")
+            stack.callback(ip, f"netns del {name(machine)}")
+            ip(f"link add out{machine} type veth peer name eth0 netns {name(machine)}")
+            stack.callback(ip, f"link del out{machine}")
+            ip(f"link set out{machine} master bridge up")
+            ip(f"-n {name(machine)} link set lo up")
+            ip(f"-n {name(machine)} addr add {host(machine)}/24 dev eth0")
+            ip(f"-n {name(machine)} link set eth0 up")
+        yield
+
+
+def set_plugged(machine: int, is_plugged: bool) -> None:
+    """Connects a machine to the bridge, or cuts it off from everything. The machine sees no change in its link."""
+    ip(f"link set out{machine} {'master bridge' if is_plugged else 'nomaster'}")
+
+
+def drop_packets(machine: int, senders: Iterable[int]) -> None:
+    """Makes a machine silently drop the packets of these other machines, in place of those that it dropped before."""
+    rules = "".join(f"-A INPUT -s {host(sender)} -j DROP\n" for sender in senders)
+    subprocess.run([*inside(machine), "iptables-restore"], input=f"*filter\n{rules}COMMIT\n", text=True, check=True)
