@@ -19,7 +19,6 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 KEYS = 100_000
 # These are the requests of redis-benchmark's own tests. Each read follows the write that prepares its data.
@@ -68,7 +67,9 @@ def server(program: str, is_dht: bool, has_one_core: bool, has_log: bool) -> Ite
 
 
 def cpu_seconds(pid: int) -> float:
-    return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
+    """Returns the CPU time of a process, including that of threads which have ended."""
+    # This is the clock ID that clock_getcpuclockid(3) returns on Linux.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def measure(pid: int, port: int, has_one_core: bool, request: str, depth: int) -> float:

@@ -1,0 +1,219 @@
+#!/usr/bin/env python3
+"""Measures the cost of replication in dht.
+
+    _dht_replication_measure.py speed target/release/dht [--baseline OLDER_DHT]
+    _dht_replication_measure.py join target/release/dht [--keys N]
+
+speed  Compares three nodes with Valkey and with a single node, and a single node with an older build. All servers share
+       one CPU, and 50 connections use another. The servers are measured in turn, and each cell shows the ratio of two
+       medians, followed by both. The CPU time of a cluster is the sum over its three processes. Valkey has two replicas
+       and `appendfsync always`. Its clients send `WAITAOF 1 1 0` after each batch, so both wait for two of three disks.
+join   Fills three nodes, and then adds a fourth while clients overwrite random keys. Fails if there is an election.
+
+The machine must be otherwise idle. The data are in TMPDIR, which should be on a real disk.
+"""
+
+import argparse
+import contextlib
+import functools
+import os
+import re
+import statistics
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from _dht_measure import CPUS, cpu_seconds, server
+from _dht_messaging_measure import CONNECTIONS, benchmark
+from _redis_server import Redis
+from _reference_servers import install
+from _replicas import Cluster, appending, ask, default_loadgen, until
+from _server import resident
+
+SET = "SET key:__rand_int__ xxx"
+GET = "GET key:__rand_int__"
+# The number of requests in one run, by depth.
+DURABLE_REQUESTS = {1: 20_000, 16: 160_000}
+REQUESTS = {1: 50_000, 16: 600_000}
+IDLE_SECONDS = 5
+JOIN_SECONDS_MAX = 600
+MEGABYTE = 1e6
+
+
+class Target(NamedTuple):
+    pids: list[int]
+    port: int
+    # A request that follows each batch of writes.
+    barrier: str | None = None
+
+
+class Rates(NamedTuple):
+    per_cpu_second: float
+    per_second: float
+
+
+@contextlib.contextmanager
+def on_first_cpu() -> Iterator[None]:
+    """Pins the processes that are started during the block."""
+    os.sched_setaffinity(0, CPUS[:1])
+    yield
+    os.sched_setaffinity(0, CPUS)
+
+
+@contextlib.contextmanager
+def three_nodes(dht: str) -> Iterator[Target]:
+    with Cluster(dht) as cluster:
+        with on_first_cpu():
+            cluster.form()
+        leader = cluster.leader()
+        yield Target([process.pid for process in cluster.processes.values()], cluster.addresses[leader][1])
+        assert cluster.leader() == leader, "the leader has changed during the measurement"
+
+
+@contextlib.contextmanager
+def three_valkeys() -> Iterator[Target]:
+    # A rewrite of the append-only file would run in another process, whose CPU time is not counted.
+    options = {"appendonly": "yes", "appendfsync": "always", "auto_aof_rewrite_percentage": 0}
+    valkey = functools.partial(Redis, install("valkey-server", "9.1.0"), repl_diskless_sync_delay=0, **options)
+    with contextlib.ExitStack() as stack:
+        with on_first_cpu():
+            primary = stack.enter_context(valkey())
+            replicas = [stack.enter_context(valkey(replicaof="{} {}".format(*primary.resp))) for _ in range(2)]
+        until(lambda: ask(primary.resp, "INFO", "replication").count(b"state=online") == 2, "the replicas")
+        yield Target([each.process.pid for each in [primary, *replicas]], primary.resp[1], "WAITAOF 1 1 0")
+
+
+@contextlib.contextmanager
+def single_node(dht: str, has_log: bool) -> Iterator[Target]:
+    with server(dht, True, True, has_log) as (pid, port):
+        yield Target([pid], port)
+
+
+def rates(target: Target, request: str, depth: int, count: int) -> Rates:
+    batches = max(1, round(count / depth / CONNECTIONS)) * CONNECTIONS
+    batch = " ; ".join([request] * depth + ([target.barrier] if target.barrier else []))
+    cpu_before, start = sum(map(cpu_seconds, target.pids)), time.perf_counter()
+    with benchmark(target.port, batch, batches, 1):
+        pass
+    seconds, cpu = time.perf_counter() - start, sum(map(cpu_seconds, target.pids)) - cpu_before
+    return Rates(batches * depth / cpu, batches * depth / seconds)
+
+
+def compare(title: str, targets: list[Target], request: str, counts: dict, arguments: argparse.Namespace) -> None:
+    for depth, count in counts.items():
+        count = round(count * arguments.scale)
+        rounds = [[rates(target, request, depth, count) for target in targets] for _ in range(arguments.rounds)]
+        ours, theirs = (map(statistics.median, zip(*runs, strict=True)) for runs in zip(*rounds, strict=True))
+        cells = [f"{a / b:.2f} ({a:,.0f} / {b:,.0f})" for a, b in zip(ours, theirs, strict=True)]
+        if targets[1].barrier:
+            # When all clients wait in WAITAOF, as at the end of a run, Valkey can stall for a second without using the CPU.
+            cells[1] = ""
+        print(f"| {title} | {depth} | " + " | ".join(cells) + " |", flush=True)
+
+
+def idle(dht: str) -> None:
+    with Cluster(dht) as cluster, server(dht, True, False, True) as (single, _):
+        cluster.form()
+        leader = cluster.leader()
+        follower = next(node for node in cluster.members if node != leader)
+        pids = [single, cluster.processes[leader].pid, cluster.processes[follower].pid]
+        time.sleep(1)  # The nodes finish the work of their start.
+        before = [cpu_seconds(pid) for pid in pids]
+        time.sleep(IDLE_SECONDS)
+        shares = [(cpu_seconds(pid) - start) / IDLE_SECONDS for pid, start in zip(pids, before, strict=True)]
+    print("\n| idle, on all cores | single node | leader | follower |\n|---|--:|--:|--:|")
+    print("| share of one CPU | " + " | ".join(f"{share:.2%}" for share in shares) + " |")
+
+
+def speed(arguments: argparse.Namespace) -> None:
+    print("| comparison | depth | requests per CPU-second | requests per second |\n|---|--:|--:|--:|")
+    with three_nodes(arguments.dht) as cluster:
+        with three_valkeys() as valkey:
+            compare("SET, three nodes / Valkey", [cluster, valkey], SET, DURABLE_REQUESTS, arguments)
+        with single_node(arguments.dht, True) as single:
+            for target in (cluster, single):
+                rates(target, SET, 16, DURABLE_REQUESTS[16])
+            compare("GET, three nodes / single node", [cluster, single], GET, REQUESTS, arguments)
+    if arguments.baseline:
+        for name, request, has_log in [("SET", SET, False), ("GET", GET, False), ("SET with a log", SET, True)]:
+            with single_node(arguments.dht, has_log) as new, single_node(arguments.baseline, has_log) as old:
+                for target in (new, old):
+                    rates(target, SET, 16, DURABLE_REQUESTS[16])
+                compare(f"{name}, single node / baseline", [new, old], request, REQUESTS, arguments)
+    idle(arguments.dht)
+
+
+def peak_resident(process: subprocess.Popen) -> int:
+    return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) * 1024
+
+
+@contextlib.contextmanager
+def overwriting(port: int, keys: int, rate: int) -> Iterator[None]:
+    program = Path(install("valkey-server", "9.1.0")).with_name("valkey-benchmark")
+    command = [program, *f"-p {port} -c {CONNECTIONS} -r {keys} --rps {rate} -l -q -- {SET}".split()]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        try:
+            yield
+            assert process.poll() is None, "a write has failed"
+        finally:
+            process.kill()
+
+
+def fill(address: tuple[str, int], keys: int) -> None:
+    program = Path(install("valkey-server", "9.1.0")).with_name("valkey-benchmark")
+    options = f"-p {address[1]} -c 10 -P 100 -n {keys} -r {keys} --sequential -q -- {SET}"
+    subprocess.run([program, *options.split()], stdout=subprocess.DEVNULL, check=True)
+    assert ask(address, "DBSIZE") >= keys
+
+
+def join(arguments: argparse.Namespace) -> None:
+    loadgen = arguments.loadgen or default_loadgen(arguments.dht)
+    with Cluster(arguments.dht) as cluster:
+        cluster.form()
+        fill(cluster.addresses[cluster.leader()], arguments.keys)
+        leader = cluster.settle()
+        address, term = cluster.addresses[leader], cluster.status(leader)["term"]
+        with (
+            appending(loadgen, [cluster.endpoint(leader)], "--rate 500 --outage 5ms") as report,
+            overwriting(address[1], arguments.keys, arguments.rate),
+        ):
+            until(lambda: b"rdb_bgsave_in_progress:0" in ask(address, "INFO"), "a snapshot", JOIN_SECONDS_MAX)
+            time.sleep(1)
+            steady = resident(cluster.processes[leader])
+            # This resets the peak to the current size.
+            Path(f"/proc/{cluster.processes[leader].pid}/clear_refs").write_text("5")
+            start, committed = time.perf_counter(), cluster.status(leader)["committed"]
+            cluster.add(4, through=leader)
+            until(lambda: cluster.status(4)["committed"] >= committed, "the snapshot", JOIN_SECONDS_MAX)
+            cluster.settle()
+            seconds = time.perf_counter() - start
+            time.sleep(2)
+            print("| resident memory, MB | before | peak | after |\n|---|--:|--:|--:|")
+            for name, node, before in [("leader", leader, steady), ("new node", 4, 0)]:
+                sizes = [before, peak_resident(cluster.processes[node]), resident(cluster.processes[node])]
+                print(f"| {name} | " + " | ".join(f"{size / MEGABYTE:,.0f}" for size in sizes) + " |")
+        elections = cluster.status_of_leader()["term"] - term
+        longest = max((outage["seconds"] for outage in report["outages"]), default=0.005)
+        print(f"\n{arguments.keys:,} keys, up to {arguments.rate:,} SETs per second: caught up after {seconds:.1f} s")
+        print(f"{elections} elections; the longest gap between acknowledged appends was {longest * 1000:.0f} ms")
+        assert elections == 0 and report["verdict"] == "strictly_serializable", report
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("figure", choices=["speed", "join"])
+    parser.add_argument("dht")
+    parser.add_argument("--baseline", help="speed: an older dht to compare a single node with")
+    parser.add_argument("--rounds", type=int, default=5, help="speed: the runs of each server")
+    parser.add_argument("--scale", type=float, default=1, help="speed: multiply the requests of a run by this")
+    parser.add_argument("--keys", type=int, default=10_000_000, help="join: the number of keys")
+    parser.add_argument("--rate", type=int, default=10_000, help="join: SETs per second")
+    parser.add_argument("--loadgen", help="join: the default is the loadgen in the directory of dht")
+    arguments = parser.parse_args()
+    {"speed": speed, "join": join}[arguments.figure](arguments)
+
+
+if __name__ == "__main__":
+    main()
