@@ -27,6 +27,7 @@ const LONG: &[(&str, &str)] = &[
     ("loadgen_", "loadgen"),
     ("packages", DHT),
     ("redis_pipeline", DHT),
+    ("replicated_", DHT),
     ("scale_", DHT),
     ("scheduler_", "scheduler"),
     ("waves_", "waves"),
@@ -120,7 +121,7 @@ fn all(scripts: Vec<Command>) -> Result<(), String> {
 }
 
 /// Returns the command that runs the script `file` against the program `under_test`.
-fn script(root: &Path, python: &str, file: &Path, under_test: &str) -> Command {
+pub(super) fn script(root: &Path, python: &str, file: &Path, under_test: &str) -> Command {
     with(program(python), |command| {
         // Python would otherwise buffer its output, because it writes to a pipe.
         let variables = [("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUNBUFFERED", "1")];

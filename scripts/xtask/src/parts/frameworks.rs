@@ -53,7 +53,9 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
         let command = clients::with_server(root, "python3", &words);
         TestRun::new(Output::Script, with(command, |command| command.envs(search_paths.clone())))
     });
-    let runs: Vec<_> = runs.collect();
+    // This test starts three replicated nodes itself.
+    let failover = clients::script(root, "python3", &folder.join("failover.py"), "dht");
+    let runs: Vec<_> = runs.chain([TestRun::new(Output::Script, failover)]).collect();
     let at_a_time = runs.len();
     run_parallel(runs, at_a_time)
 }
