@@ -1,5 +1,5 @@
-//! The reply to `REPLICATION STATUS` and to `/replication`. `dht cluster` of another release may read it, so its fields are never renamed or
-//! removed.
+//! The reply to `REPLICATION STATUS` and to `/replication`. `dht cluster` of another release may read it, so its fields are never renamed
+//! or removed.
 
 use crate::membership::view::{MemberView, Standing, View};
 use serde_json::json;

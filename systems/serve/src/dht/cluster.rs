@@ -1,5 +1,5 @@
-//! `dht cluster` shows and changes a replicated cluster. The server's `REPLICATION` command only begins a change, so each subcommand then polls
-//! the status until the change is complete.
+//! `dht cluster` shows and changes a replicated cluster. The server's `REPLICATION` command only begins a change, so each subcommand then
+//! polls the status until the change is complete.
 
 mod nodes;
 mod status;

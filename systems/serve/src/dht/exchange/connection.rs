@@ -32,8 +32,8 @@ pub(in crate::dht) struct Connection {
 }
 
 impl Connection {
-    /// Connects to HOST, HOST:PORT or the path of a Unix socket, and authenticates if there is an `auth_file`. `timeout` applies to each read
-    /// and write.
+    /// Connects to HOST, HOST:PORT or the path of a Unix socket, and authenticates if there is an `auth_file`. `timeout` applies to each
+    /// read and write.
     pub(in crate::dht) fn connect(
         address: &str,
         auth_file: Option<&Path>,
@@ -51,8 +51,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Like [`connect`](Self::connect), but fails if the server does not accept commands, for example because it needs a password or is still
-    /// loading.
+    /// Like [`connect`](Self::connect), but fails if the server does not accept commands, for example because it needs a password or is
+    /// still loading.
     pub(super) fn open(address: &str, auth_file: Option<&Path>) -> Result<Self, ExitError> {
         let mut connection = Self::connect(address, auth_file, IO_TIMEOUT)?;
         match connection.call(&[b"PING"], error_text)? {
