@@ -1,4 +1,4 @@
-//! Presents a [`View`] as Redis Sentinel would: the leader is the master, the other members are its replicas, and every member is a Sentinel.
+//! Presents a [`View`] as Redis Sentinel would: the leader is the master, the others are its replicas, and every member is a Sentinel.
 
 use crate::commands::server_command::SentinelQuery;
 use crate::membership::roster::Endpoint;

@@ -7,7 +7,8 @@ use crate::message::{DhtContext, FromSequencer, Message, Progress};
 impl Replica {
     /// Answers the requests of the cores that do not know the current progress.
     pub(super) fn report_progress(&mut self, cx: &mut impl DhtContext) {
-        if self.progress_requests.is_empty() {
+        // The commit index of a new leader includes all earlier writes only once its leadership has begun.
+        if self.progress_requests.is_empty() || self.leadership.is_none() {
             return;
         }
         let followers = self.group.progress().into_iter().map(|(_, index)| index).collect();

@@ -18,8 +18,9 @@ const WAIT: usize = id_of("wait");
 const WAITAOF: usize = id_of("waitaof");
 
 /// Returns whether the next request is a WAIT or a WAITAOF that must wait for earlier replies.
-pub(super) fn postpone_wait(session: &mut Session, next: &Command) -> bool {
-    let must_wait = matches!(usize::from(next.id), WAIT | WAITAOF) && session.is_pipelining();
+pub(super) fn postpone_wait(session: &mut Session, next: &Command, is_replicated: bool) -> bool {
+    let id = usize::from(next.id);
+    let must_wait = (id == WAITAOF || (id == WAIT && is_replicated)) && session.is_pipelining();
     session.is_at_barrier |= must_wait;
     must_wait
 }
@@ -43,14 +44,14 @@ impl Dht {
             if !view.is_leader() {
                 return Err("ERR WAIT cannot be used with replica instances.".into());
             }
-            // Inside EXEC, the command must not wait. The transaction is committed, so a majority has it.
+            // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for more.
+            let followers = view.majority() as u64 - 1;
             if session.is_in_transaction {
-                let followers = view.majority() as u64 - 1;
                 return self.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));
             }
             self.clients.begin_timed_wait(
                 session,
-                Awaited::Followers { wanted, index: None, count: 0 },
+                Awaited::Followers { wanted, index: None, count: followers },
                 timeout,
                 cx,
             );

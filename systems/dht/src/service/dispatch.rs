@@ -62,7 +62,8 @@ impl Dht {
         self.submit_scripts_before(session, command)
             || command.is_some_and(|command| {
                 !command.has_one_key
-                    && (self.postpone_for_messages(session, command) || postpone_wait(session, command))
+                    && (self.postpone_for_messages(session, command)
+                        || postpone_wait(session, command, self.replication.is_some()))
             })
     }
 
