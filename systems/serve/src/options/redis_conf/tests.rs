@@ -103,7 +103,7 @@ fn unsupported_access_and_persistence_settings_are_refused() {
     check_error("rename-command FLUSHALL \"\"", "cannot be renamed");
     check_error("tls-port 6380", "TLS");
     check_error("replicaof 10.0.0.1 6379", "dht import");
-    check_error("min-slaves-to-write 1", "no replicas");
+    check_error("min-slaves-to-write 1", "--key-file");
     check_error("unixsocketgroup redis", "setgid");
     check_error("bind 10.0.0.1 127.0.0.1", "one address");
 }
