@@ -2,6 +2,9 @@
 
 use crate::commands::row::{Command, Handler, READONLY};
 
+/// The name of the hidden command that begins a pipe. It has no row in the table of commands.
+pub(crate) const PIPE_COMMAND: &[u8] = b"DHT.PIPE";
+
 /// The channels on which Sentinel announces events, without their sign. Other names that begin with a sign, such as phone numbers, belong
 /// to applications.
 const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot new-epoch try-failover elected-leader failover-end \

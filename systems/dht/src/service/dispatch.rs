@@ -2,9 +2,9 @@
 
 use super::Dht;
 use super::acknowledgements::postpone_wait;
-use super::preamble;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
+use crate::commands::needs::PIPE_COMMAND;
 use crate::commands::request::Request;
 use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, PUBSUB, REPLICATED, WRITE};
 use crate::commands::table;
@@ -110,7 +110,7 @@ impl Dht {
         let Some(command) =
             parsed.command.filter(|command| !command.has(REPLICATED) || self.replication.is_some())
         else {
-            if words[0] == preamble::NAME && self.replication.is_some() {
+            if words[0] == PIPE_COMMAND && self.replication.is_some() {
                 return self.accept_preamble(session, &words[1..]);
             }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the

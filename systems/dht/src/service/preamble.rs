@@ -7,6 +7,7 @@
 use super::Dht;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
+use crate::commands::needs::PIPE_COMMAND;
 use crate::membership::view::View;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply_counter::Farewell;
@@ -16,7 +17,6 @@ use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};
 use wire::link::Hello;
 use wire::resp::{Version, Writer};
 
-pub(super) const NAME: &[u8] = b"DHT.PIPE";
 pub(super) const ACCEPTED: &[u8] = b"+OK\r\n";
 
 const REFUSED: Error = Error::new("ERR this node is not the leader for which the token was made");
@@ -64,7 +64,7 @@ impl Token {
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes, Version::Two);
         writer.array(2 + settings.len());
-        [NAME, &self.0].iter().chain(settings).for_each(|word| writer.bulk(word));
+        [PIPE_COMMAND, &self.0].iter().chain(settings).for_each(|word| writer.bulk(word));
         bytes
     }
 }

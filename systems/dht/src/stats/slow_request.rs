@@ -2,6 +2,7 @@
 //! probably the slowest: a command on all keys, or else the longest request. The first bytes of that request are copied while the event
 //! runs, and parsed only if they are needed.
 
+use crate::commands::needs::PIPE_COMMAND;
 use crate::commands::table::{COMMANDS, id_of};
 use machine::{ConnId, CoreId};
 
@@ -82,13 +83,13 @@ impl SlowRequest {
         (self.weight, self.source) = (0, None);
     }
 
-    /// The words as SLOWLOG shows them, without passwords.
+    /// The words as SLOWLOG shows them, without passwords and the tokens of pipes.
     pub(super) fn words(&self) -> Vec<Vec<u8>> {
         let mut words = words(self.encoding, &self.bytes);
         let is_secret = |name: &[u8]| {
             [AUTH, HELLO].iter().any(|command| name.eq_ignore_ascii_case(COMMANDS[*command].name.as_bytes()))
         };
-        if words.first().is_some_and(|name| is_secret(name)) {
+        if words.first().is_some_and(|name| name.as_slice() == PIPE_COMMAND || is_secret(name)) {
             words.truncate(1);
             words.push(b"(redacted)".to_vec());
         }
@@ -218,6 +219,13 @@ mod tests {
         check(&request, &shown);
         let exactly: Vec<&str> = many[..32].iter().map(String::as_str).collect();
         check(&request[..32], &exactly);
+    }
+
+    #[test]
+    fn the_token_of_a_pipe_is_redacted() {
+        let mut request = SlowRequest::new();
+        request.begin(ConnId::from_bits(1), b"*2\r\n$8\r\nDHT.PIPE\r\n$5\r\ntoken\r\n", false);
+        assert_eq!(text(request.words()), ["DHT.PIPE", "(redacted)"]);
     }
 
     #[test]
