@@ -39,8 +39,13 @@ impl Clients {
     /// Passes the client's back-pressure, and the end of its input, on to the leader.
     pub(super) fn regulate_pipe(&self, session: &mut Session, cx: &mut impl Context) {
         let has_ended = session.is_read_closed || self.is_shutting_down;
-        let is_backlogged =
-            !session.waiting.is_empty() || session.replies.buffered_bytes() >= self.limits.buffered_max;
+        // Many clients read nothing until they have sent a whole pipeline. If a request in it waits for the link, the link must be read.
+        let is_full = if session.awaits_access {
+            self.reply_room(session, cx) == 0
+        } else {
+            !session.waiting.is_empty()
+        };
+        let is_backlogged = is_full || session.replies.buffered_bytes() >= self.limits.buffered_max;
         let Some(pipe) = &mut session.pipe else { return };
         // The leader cancels a blocked command when its input ends. Requests that wait behind such a command are never executed.
         let is_last_request_sent = has_ended && pipe.is_busy() && (!session.has_unread || pipe.may_block());
