@@ -50,7 +50,7 @@ impl Clients {
         // The leader cancels a blocked command when its input ends. Requests that wait behind such a command are never executed.
         let is_last_request_sent = has_ended && pipe.is_busy() && (!session.has_unread || pipe.may_block());
         let Some(link) = &mut pipe.link else { return };
-        if is_last_request_sent && link.phase == Phase::Open {
+        if is_last_request_sent && matches!(link.phase, Phase::Open | Phase::Ending) {
             link.phase = Phase::HalfClosed;
             cx.close_write(link.conn);
         }

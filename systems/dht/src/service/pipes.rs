@@ -151,7 +151,7 @@ impl Dht {
         }
         // After a failed attempt, the session is still among those that wait, and tries again with them.
         let keeps_waiting = pipe.phase() == Some(Phase::Opening);
-        let is_expected = (pipe.phase(), farewell) == (Some(Phase::Ending), Some(Farewell::Ended));
+        let is_expected = farewell == Some(Farewell::Ended);
         session.is_closing |= farewell == Some(Farewell::Close) || !(is_expected || pipe.is_unused());
         self.clients.remove_pipe(&mut session, cx);
         if keeps_waiting {
