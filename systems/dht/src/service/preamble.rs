@@ -91,6 +91,8 @@ impl Dht {
             return Err(Error::SYNTAX);
         };
         if usize::from(database) >= self.config.limits.databases as usize {
+            // The request that follows a repeated preamble must not run in the previous database. It gets this error instead.
+            session.is_closing = true;
             return Err("ERR DB index is out of range".into());
         }
         if core::mem::replace(&mut session.origin, Origin::Pipe(u16::from_le_bytes([low, high])))
