@@ -47,6 +47,8 @@ pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 pub use log::import;
 pub use log::legacy::record::{LogEntry, LogReader};
 pub use log::{LOG_VERSION, export};
+#[doc(hidden)]
+pub use membership::view::{Standing, View};
 pub use message::Message;
 pub use protocol::framed_text;
 pub use service::Dht;

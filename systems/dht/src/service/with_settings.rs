@@ -2,6 +2,7 @@
 
 use super::Dht;
 use crate::config::settings::FullConfig;
+use crate::membership::view::View;
 use crate::message::Message;
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId, Listening,
@@ -11,6 +12,15 @@ use machine::{
 /// A [`Dht`] whose configuration also has [`Settings`](crate::Settings). A plain `Dht` starts with the default settings.
 #[derive(Debug)]
 pub struct DhtWithSettings(Dht);
+
+impl DhtWithSettings {
+    /// On core 0 of a replicated node, returns the state of the cluster. Simulations use this to aim their faults.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn view(&self) -> Option<View> {
+        self.0.engine.replica.as_ref().map(|replica| replica.view())
+    }
+}
 
 /// Passes events on to the inner service. Every event that `Dht` handles must be listed.
 macro_rules! forward {

@@ -2,7 +2,7 @@
 
 use crate::model::{Data, Entry, Field, Group, Stream, Value};
 use crate::resp::{Bytes, Command, Connection, Reply, Request};
-use dht::Dht;
+use machine::Service;
 use sim::Simulation;
 
 /// The commands that read a key. Each command after the first reads one type, so all but one of those fail with `WRONGTYPE`.
@@ -10,8 +10,13 @@ const READS: [&str; 7] =
     ["PEXPIRETIME", "GET", "HGETALL", "LRANGE 0 -1", "SMEMBERS", "ZRANGE 0 -1 WITHSCORES", "XRANGE - +"];
 
 /// Returns the data of a server to which no client is writing.
-pub(crate) fn dump(simulation: &mut Simulation<Dht>) -> Data {
-    let mut connection = Connection::open(simulation);
+pub(crate) fn dump(simulation: &mut Simulation<impl Service>) -> Data {
+    let connection = Connection::open(simulation);
+    dump_through(simulation, connection)
+}
+
+/// Like [`dump`], for the server at the other end of `connection`.
+pub(crate) fn dump_through(simulation: &mut Simulation<impl Service>, mut connection: Connection) -> Data {
     let mut data = Data::default();
     for (index, database) in data.iter_mut().enumerate() {
         let listing = [Request::command(&format!("SELECT {index}")), Request::command("KEYS *")];
@@ -59,7 +64,12 @@ pub(crate) fn differences(expected: &Data, found: &Data) -> Vec<String> {
     lines
 }
 
-fn hash(simulation: &mut Simulation<Dht>, connection: &mut Connection, key: &Bytes, pairs: &Reply) -> Value {
+fn hash(
+    simulation: &mut Simulation<impl Service>,
+    connection: &mut Connection,
+    key: &Bytes,
+    pairs: &Reply,
+) -> Value {
     let fields = pairs.pairs();
     assert_eq!(2 * fields.len(), pairs.items().len(), "{key:?} has a field twice");
     let request = with_key(&format!("HPEXPIRETIME FIELDS {}", fields.len()), key, fields.keys().cloned());
@@ -71,7 +81,7 @@ fn hash(simulation: &mut Simulation<Dht>, connection: &mut Connection, key: &Byt
 }
 
 fn stream(
-    simulation: &mut Simulation<Dht>,
+    simulation: &mut Simulation<impl Service>,
     connection: &mut Connection,
     key: &Bytes,
     entries: &Reply,

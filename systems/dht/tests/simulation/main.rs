@@ -20,6 +20,7 @@ mod pipelines;
 mod pubsub;
 mod rdb_files;
 mod replay;
+mod replication;
 mod resp;
 mod script_faults;
 mod scripts;

@@ -1,6 +1,6 @@
 //! Requests and replies as values, and a client's end of a connection.
 
-use dht::Dht;
+use machine::{NodeId, Service};
 use sim::{Client, Simulation};
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -241,17 +241,25 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn open(simulation: &mut Simulation<Dht>) -> Self {
-        let parser = Replies::new(ReplyLimits::default());
-        Self { client: simulation.client(), parser, unparsed: Vec::new(), replies: Vec::new() }
+    pub(crate) fn open(simulation: &mut Simulation<impl Service>) -> Self {
+        Self::to(simulation, NodeId(0))
     }
 
-    pub(crate) fn send(&self, simulation: &mut Simulation<Dht>, requests: &[Request]) {
+    pub(crate) fn to(simulation: &mut Simulation<impl Service>, node: NodeId) -> Self {
+        let parser = Replies::new(ReplyLimits::default());
+        Self { client: simulation.connect(node, 0), parser, unparsed: Vec::new(), replies: Vec::new() }
+    }
+
+    pub(crate) fn send(&self, simulation: &mut Simulation<impl Service>, requests: &[Request]) {
         simulation.send(self.client, requests.iter().flat_map(Request::encode).collect::<Vec<u8>>());
     }
 
     /// Returns the result of `request`, which must be the oldest unanswered one, if it has arrived.
-    pub(crate) fn poll(&mut self, simulation: &mut Simulation<Dht>, request: &Request) -> Option<Reply> {
+    pub(crate) fn poll(
+        &mut self,
+        simulation: &mut Simulation<impl Service>,
+        request: &Request,
+    ) -> Option<Reply> {
         if !simulation.received(self.client).is_empty() {
             self.unparsed.extend(simulation.take_received(self.client));
             self.parse();
@@ -265,7 +273,8 @@ impl Connection {
         }
         let confirmations: Vec<Reply> = self.replies.drain(..expected.len()).collect();
         let result = self.replies.remove(0);
-        let is_discarded = matches!(&result, Reply::Error(text) if text.starts_with("EXECABORT"));
+        let is_discarded = matches!(&result, Reply::Error(text) if text.starts_with("EXECABORT"))
+            || confirmations.iter().chain([&result]).all(|reply| matches!(reply, Reply::Error(_)));
         match confirmations.iter().zip(&expected).find(|(received, expected)| received != expected) {
             None => Some(result),
             // The error of a queued command explains more than the EXECABORT that it causes.
@@ -276,19 +285,23 @@ impl Connection {
 
     /// Waits for the result of `request`, which must be the oldest unanswered one.
     #[track_caller]
-    pub(crate) fn receive(&mut self, simulation: &mut Simulation<Dht>, request: &Request) -> Reply {
+    pub(crate) fn receive(&mut self, simulation: &mut Simulation<impl Service>, request: &Request) -> Reply {
         loop {
             if let Some(reply) = self.poll(simulation, request) {
                 return reply;
             }
-            let has_input = |simulation: &Simulation<Dht>| !simulation.received(self.client).is_empty();
+            let has_input = |simulation: &Simulation<_>| !simulation.received(self.client).is_empty();
             assert!(simulation.run_within(simulation.patience(), has_input), "{request:?} got no reply");
         }
     }
 
     /// Sends a pipeline and waits for its results.
     #[track_caller]
-    pub(crate) fn ask(&mut self, simulation: &mut Simulation<Dht>, requests: &[Request]) -> Vec<Reply> {
+    pub(crate) fn ask(
+        &mut self,
+        simulation: &mut Simulation<impl Service>,
+        requests: &[Request],
+    ) -> Vec<Reply> {
         self.send(simulation, requests);
         requests.iter().map(|request| self.receive(simulation, request)).collect()
     }

@@ -1,0 +1,85 @@
+//! Replicated clusters under random faults. Each seed checks the history that its clients have recorded, and that all nodes end with the same
+//! data. The tests also assert that their seeds together reach the states that matter.
+//!
+//! For a long campaign, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication`.
+
+mod clients;
+mod cluster;
+mod faults;
+mod history;
+mod scenarios;
+
+use clients::{Clients, Mix};
+use cluster::{Cluster, Coverage, MS};
+use faults::Nemesis;
+use sim::Faults;
+
+/// The network and the disks delay everything a little. Whole nodes and links are broken by the [`Nemesis`].
+fn delays() -> Faults {
+    Faults { delay: (MS / 100, MS / 2), cut: 20, stall: 1, slow_disk: 10, slow_turn: 3, ..Faults::rough() }
+}
+
+fn run(seeds: u64, faults: Faults, mix: Mix) -> Coverage {
+    cluster::for_clusters(seeds, faults, |cluster| {
+        let size = *cluster.rng.pick(&[2, 3, 3, 3, 3, 3, 4, 5]).expect("there are sizes");
+        cluster.form(size);
+        let mut clients = Clients::new(cluster, mix);
+        let mut nemesis = Nemesis::new(cluster);
+        for _ in 0..12 {
+            let calm = MS * cluster.rng.between(20, 900) as u32;
+            clients.run_for(cluster, calm);
+            clients.send_burst(cluster);
+            nemesis.strike(cluster);
+        }
+        clients.run_for(cluster, 500 * MS);
+        nemesis.retire(cluster);
+        finish(cluster, clients);
+    })
+}
+
+/// Stops the faults, and checks the history and the data of all nodes, before and after a power cut of the whole cluster.
+fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) {
+    cluster.repair();
+    clients.finish(cluster);
+    let data = cluster.common_data();
+    clients.check(&data);
+    assert_eq!(
+        cluster.count_events("differ from those of this node"),
+        0,
+        "a comparison of checksums has failed"
+    );
+    cluster.members().into_iter().for_each(|host| cluster.sim.power_cut(host));
+    cluster.repair();
+    let differences = crate::dump::differences(&data, &cluster.common_data());
+    assert!(differences.is_empty(), "the restart has changed the data:\n{}", differences.join("\n"));
+}
+
+#[test]
+fn histories_are_strictly_serializable_under_faults() {
+    run(60, delays(), Mix::Lists).assert_all(&[
+        "acknowledged through the leader",
+        "acknowledged through a follower",
+        "READONLY read on a follower",
+        "blocking pop",
+        "large write",
+        "refused",
+        "unknown outcome",
+        "restart requested",
+        "received a snapshot",
+        "has been removed",
+        "disk wiped",
+        "on_stored full",
+        "log lost its tail",
+    ]);
+}
+
+#[test]
+fn histories_are_strictly_serializable_when_connections_are_reset() {
+    let faults = Faults { reset: 2, refuse: 100, lose_dial: 50, full: 2, ..delays() };
+    run(20, faults, Mix::Lists).assert_all(&["fault: reset", "fault: disk full", "received a snapshot"]);
+}
+
+#[test]
+fn all_nodes_have_the_same_data_after_commands_of_all_types() {
+    run(20, delays(), Mix::AllCommands).assert_all(&["received a snapshot", "restart requested"]);
+}

@@ -1,0 +1,362 @@
+//! The hosts of a simulated cluster, and the operator's knowledge of them.
+
+use crate::dump::{differences, dump_through};
+use crate::model::Data;
+use crate::resp::{Connection, Reply, Request};
+use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, Standing, View};
+use machine::{Address, CoreId, Instant, NodeId, Rng, Seed};
+use sim::{Counts, Faults, Simulation};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use wire::cluster_auth::Key;
+
+pub(super) const MS: Duration = Duration::from_millis(1);
+/// The interval at which the operator and the clients look at the cluster.
+pub(super) const TICK: Duration = Duration::from_millis(5);
+pub(super) const HOSTS: [NodeId; 5] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
+const LINK_PORT: u16 = 16_379;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+thread_local! {
+    /// The sentences that the nodes have logged since the last tick.
+    static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+fn log<const HOST: u16>(sentence: &str) {
+    LOGGED.with_borrow_mut(|logged| logged.push(format!("host {HOST}: {sentence}")));
+}
+
+/// What has happened in all seeds of a test.
+#[derive(Default)]
+pub(super) struct Coverage {
+    counts: Counts,
+    events: BTreeSet<String>,
+}
+
+impl Coverage {
+    /// Asserts that each name is a count of the simulator, or a part of an event.
+    #[track_caller]
+    pub(super) fn assert_all(&self, names: &[&str]) {
+        let is_unseen = |name: &&str| !self.events.iter().any(|event| event.contains(name));
+        self.counts.assert_all(&names.iter().copied().filter(is_unseen).collect::<Vec<_>>());
+    }
+}
+
+pub(super) fn for_clusters(seeds: u64, faults: Faults, mut test: impl FnMut(&mut Cluster<'_>)) -> Coverage {
+    let mut coverage = Coverage::default();
+    let runs = sim::seeds(seeds).nodes(HOSTS.len() as u16).stopped().faults(faults);
+    runs.run::<DhtWithSettings>(FullConfig::default(), |sim| {
+        let mut cluster = Cluster::new(sim);
+        test(&mut cluster);
+        let without_numbers = |event: &str| event.replace(|character: char| character.is_ascii_digit(), "");
+        coverage.events.extend(cluster.events.iter().map(|(_, event)| without_numbers(event)));
+        coverage.events.extend(cluster.reached.iter().map(|state| (*state).to_owned()));
+        coverage.counts.add(cluster.sim.counts());
+    });
+    coverage
+}
+
+#[derive(Default)]
+pub(super) struct Host {
+    /// The operator wants this host to be in the cluster.
+    pub(super) is_member: bool,
+    /// The node is started with `--join`.
+    pub(super) joins: bool,
+    /// A part of the message with which the node may stop.
+    pub(super) expected_failure: Option<&'static str>,
+    /// The sum of the jumps of the wall clock, and its highest value so far.
+    wall_shift_us: i64,
+    wall_shift_max_us: i64,
+    /// After SIGTERM, the time at which the process is killed.
+    exits_by: Option<Instant>,
+    /// The configuration has a secret that no process has used yet.
+    has_new_secret: bool,
+}
+
+pub(super) struct Cluster<'a> {
+    pub(super) sim: &'a mut Simulation<DhtWithSettings>,
+    pub(super) rng: Rng,
+    hosts: [Host; HOSTS.len()],
+    pub(super) tail_bytes: usize,
+    snapshot_after: u64,
+    uses_names: bool,
+    checked_failures: usize,
+    /// The logs of the nodes and the actions of the operator, which are printed if the test fails.
+    events: Vec<(Instant, String)>,
+    pub(super) reached: BTreeSet<&'static str>,
+}
+
+impl<'a> Cluster<'a> {
+    fn new(sim: &'a mut Simulation<DhtWithSettings>) -> Self {
+        sim.allow_failures();
+        LOGGED.take();
+        let mut rng = Seed::new(sim.seed()).stream("cluster");
+        Self {
+            sim,
+            hosts: Default::default(),
+            tail_bytes: [0, 500, 5000, 1 << 20][rng.below(4) as usize],
+            snapshot_after: [0, 2000, 20_000][rng.below(3) as usize],
+            uses_names: rng.below(2) == 0,
+            checked_failures: 0,
+            events: Vec::new(),
+            reached: BTreeSet::new(),
+            rng,
+        }
+    }
+
+    pub(super) fn host(&mut self, host: NodeId) -> &mut Host {
+        &mut self.hosts[usize::from(host.0)]
+    }
+
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        HOSTS.into_iter().filter(|host| self.hosts[usize::from(host.0)].is_member).collect()
+    }
+
+    pub(super) fn note(&mut self, event: String) {
+        self.events.push((self.sim.now(), event));
+    }
+
+    pub(super) fn count_events(&self, part: &str) -> usize {
+        self.events.iter().filter(|(_, event)| event.contains(part)).count()
+    }
+
+    /// Starts the first `size` hosts, and waits until they are a cluster.
+    pub(super) fn form(&mut self, size: usize) {
+        HOSTS[..size].iter().for_each(|host| self.add(*host, host.0 > 0));
+        self.settle();
+    }
+
+    /// Starts a host with an empty disk.
+    pub(super) fn add(&mut self, host: NodeId, joins: bool) {
+        self.sim.kill(host);
+        self.sim.wipe_disk(host);
+        let state = self.host(host);
+        (state.is_member, state.joins, state.expected_failure) = (true, joins, None);
+        self.start(host);
+    }
+
+    /// Starts a host that is down, with a random number of cores.
+    pub(super) fn start(&mut self, host: NodeId) {
+        if !self.sim.is_alive(host) {
+            let cores = self.rng.between(1, 3) as u16;
+            self.note(format!("start host {} with {cores} cores", host.0));
+            self.sim.set_cores(host, cores);
+            self.configure(host);
+            self.host(host).exits_by = None;
+            self.sim.restart(host);
+        }
+    }
+
+    fn configure(&mut self, host: NodeId) {
+        let log = [log::<0>, log::<1>, log::<2>, log::<3>, log::<4>][usize::from(host.0)];
+        let mut secret = [0; 32];
+        self.rng.fill(&mut secret);
+        let key = Key::new(b"the key of the cluster").expect("the key is long enough");
+        let mut replication = Replication::new(key, secret, ([0, 0, 0, 0], LINK_PORT).into());
+        replication.host = self.uses_names.then(|| format!("node{}", host.0).into());
+        replication.tail_bytes = self.tail_bytes;
+        replication.check_interval = 1500 * MS;
+        replication.inform = Some(log);
+        if self.host(host).joins {
+            let address = |other: NodeId| match self.uses_names {
+                true => Address::Name(format!("node{}", other.0).into(), LINK_PORT),
+                false => Address::Ip((self.sim.ip_address(other), LINK_PORT).into()),
+            };
+            replication.join =
+                self.members().into_iter().filter(|other| *other != host).map(address).collect();
+        }
+        let base = Config {
+            resp: Some(([0, 0, 0, 0], 6379).into()),
+            durability: Durability::Sync,
+            has_data: true,
+            limits: Limits { snapshot_after: self.snapshot_after, ..Limits::default() },
+            warn: Some(log),
+            ..Config::default()
+        };
+        let mut config = FullConfig::new(base, Settings::default());
+        config.replication = Some(replication);
+        self.sim.set_config(host, config);
+    }
+
+    pub(super) fn terminate(&mut self, host: NodeId) {
+        if self.sim.is_alive(host) && self.host(host).exits_by.is_none() {
+            self.sim.drain_within(host, DRAIN_TIMEOUT);
+            self.host(host).exits_by = Some(self.sim.now() + DRAIN_TIMEOUT);
+        }
+    }
+
+    pub(super) fn isolate(&mut self, host: NodeId) {
+        HOSTS
+            .into_iter()
+            .filter(|other| *other != host)
+            .for_each(|other| self.sim.cut_link(host, other, true));
+    }
+
+    pub(super) fn reconnect(&mut self, host: NodeId) {
+        HOSTS.into_iter().filter(|other| *other != host).for_each(|other| self.sim.heal_link(host, other));
+    }
+
+    pub(super) fn move_wall(&mut self, host: NodeId, by_us: i64) {
+        self.sim.move_wall(host, by_us);
+        let state = self.host(host);
+        state.wall_shift_us += by_us;
+        state.wall_shift_max_us = state.wall_shift_max_us.max(state.wall_shift_us);
+    }
+
+    /// Advances the time by one tick, and checks that no node has failed unexpectedly.
+    pub(super) fn tick(&mut self) {
+        self.sim.run_for(TICK);
+        LOGGED.take().into_iter().for_each(|sentence| self.note(sentence));
+        while let Some((host, why)) = self.sim.failures().get(self.checked_failures).cloned() {
+            self.checked_failures += 1;
+            self.note(format!("host {} fails: {why}", host.0));
+            assert!(
+                self.host(host).expected_failure.is_some_and(|part| why.contains(part)),
+                "{host:?}: {why}"
+            );
+        }
+        for host in HOSTS {
+            if self.host(host).exits_by.is_some_and(|by| by <= self.sim.now() || self.sim.drained(host)) {
+                self.host(host).exits_by = None;
+                self.sim.kill(host);
+            }
+            // A node that restarts by itself needs a new secret too.
+            let is_down = !self.sim.is_alive(host);
+            if !std::mem::replace(&mut self.host(host).has_new_secret, is_down) && is_down {
+                self.note(format!("host {} is down", host.0));
+                self.configure(host);
+            }
+        }
+    }
+
+    pub(super) fn run_for(&mut self, span: Duration) {
+        (0..span.as_millis() / TICK.as_millis()).for_each(|_| self.tick());
+    }
+
+    #[track_caller]
+    pub(super) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        let deadline = self.sim.now() + self.sim.patience();
+        while !holds(self) {
+            assert!(self.sim.now() < deadline, "waited in vain until {what}");
+            self.tick();
+        }
+    }
+
+    /// Returns the view of a host that has run. If the host is down, this is its last view.
+    pub(super) fn view(&self, host: NodeId) -> View {
+        self.sim.shard(host, CoreId(0)).view().expect("the node is replicated")
+    }
+
+    /// Returns the running node that leads in the highest term.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        let running = self.members().into_iter().filter(|host| self.sim.is_alive(*host));
+        let leaders =
+            running.map(|host| (host, self.view(host))).filter(|(_, view)| view.leader == Some(view.node));
+        leaders.max_by_key(|(_, view)| view.term).map(|(host, _)| host)
+    }
+
+    /// Returns the leader, and the other members.
+    pub(super) fn roles(&self) -> (NodeId, Vec<NodeId>) {
+        let leader = self.leader().expect("the cluster has a leader");
+        (leader, self.members().into_iter().filter(|host| *host != leader).collect())
+    }
+
+    /// Whether all members have data and know that the last change of the membership is complete.
+    pub(super) fn has_stable_members(&self) -> bool {
+        let views: Vec<View> = self.members().into_iter().map(|host| self.view(host)).collect();
+        let nodes: BTreeSet<u16> = views.iter().map(|view| view.node).collect();
+        views.iter().all(|view| {
+            let voters = view.members.iter().filter(|member| member.standing == Standing::Voter).count();
+            !view.lacks_data
+                && voters == (views.len() - 1) | 1
+                && view.members.iter().map(|member| member.node).eq(nodes.iter().copied())
+        })
+    }
+
+    /// Starts the members that are down, and waits until all have applied the log of one leader.
+    #[track_caller]
+    pub(super) fn settle(&mut self) {
+        self.run_until("the cluster has settled", |cluster| {
+            cluster.run_for(4 * TICK);
+            cluster.members().into_iter().for_each(|host| cluster.start(host));
+            let Some(leader) = cluster.leader().map(|leader| cluster.view(leader)) else { return false };
+            let is_current = |host: NodeId| {
+                let view = cluster.view(host);
+                let has_applied = view
+                    .members
+                    .iter()
+                    .any(|member| member.node == view.node && member.index == leader.committed);
+                has_applied
+                    && view.leader == leader.leader
+                    && cluster.hosts[usize::from(host.0)].exits_by.is_none()
+            };
+            cluster.members().into_iter().all(is_current) && cluster.has_stable_members()
+        });
+    }
+
+    /// Ends all faults. The clocks are set to the latest time that any of them has shown, so that all nodes agree on which keys have expired.
+    #[track_caller]
+    pub(super) fn repair(&mut self) {
+        self.note("repair everything".to_owned());
+        let latest = self.hosts.iter().map(|host| host.wall_shift_max_us).max().unwrap_or(0);
+        for host in HOSTS {
+            let behind = latest - self.host(host).wall_shift_us;
+            self.move_wall(host, behind);
+        }
+        self.members().into_iter().for_each(|host| self.start(host));
+        self.sim.stop_faults();
+        self.settle();
+    }
+
+    /// Sends a request on a new connection, and waits for the reply.
+    #[track_caller]
+    pub(super) fn ask(&mut self, host: NodeId, request: &str) -> Reply {
+        let request = Request::command(request);
+        let mut connection = Connection::to(self.sim, host);
+        connection.send(self.sim, std::slice::from_ref(&request));
+        let mut reply = None;
+        self.run_until("the reply has arrived", |cluster| {
+            reply = connection.poll(cluster.sim, &request);
+            reply.is_some()
+        });
+        self.sim.finish(connection.client);
+        reply.expect("the reply has arrived")
+    }
+
+    /// Sends a request without waiting for the reply.
+    pub(super) fn submit(&mut self, host: NodeId, request: &str) {
+        self.note(format!("{request} on host {}", host.0));
+        let client = self.sim.connect(host, 0);
+        self.sim.send(client, format!("{request}\r\n"));
+    }
+
+    /// Returns the data of the leader, and asserts that each follower has the same.
+    pub(super) fn common_data(&mut self) -> Data {
+        self.settle();
+        let (leader, followers) = self.roles();
+        let connection = Connection::to(self.sim, leader);
+        let data = dump_through(self.sim, connection);
+        for follower in followers {
+            let mut connection = Connection::to(self.sim, follower);
+            connection.ask(self.sim, &[Request::command("READONLY"), Request::command("EXISTS key")]);
+            let differences = differences(&data, &dump_through(self.sim, connection));
+            assert!(
+                differences.is_empty(),
+                "{follower:?} differs from the leader:\n{}",
+                differences.join("\n")
+            );
+        }
+        data
+    }
+}
+
+impl Drop for Cluster<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            LOGGED.take().into_iter().for_each(|sentence| self.note(sentence));
+            self.events.iter().for_each(|(at, event)| eprintln!("{:.3?} {event}", at.since(Instant::ZERO)));
+            self.members().into_iter().for_each(|host| eprintln!("host {}: {:?}", host.0, self.view(host)));
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Breaks random nodes and links, and changes the membership as a careful operator would.
+
+use super::cluster::{Cluster, HOSTS, MS};
+use crate::model::HOUR_MS;
+use machine::{Instant, NodeId};
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    PowerCut,
+    PowerCutOfAll,
+    Terminate,
+    Pause,
+    Isolate,
+    /// The node receives nothing, or nothing that it sends arrives.
+    IsolateOneWay,
+    CutOneLink,
+    SlowDisk,
+    FullDisk,
+    WallJump,
+    Drift,
+    Transfer,
+    Wipe,
+    Join,
+    Remove,
+}
+
+const FAULTS: [Fault; 16] = [
+    Fault::Kill,
+    Fault::PowerCut,
+    Fault::PowerCutOfAll,
+    Fault::Terminate,
+    Fault::Pause,
+    Fault::Isolate,
+    Fault::IsolateOneWay,
+    Fault::CutOneLink,
+    Fault::SlowDisk,
+    Fault::FullDisk,
+    Fault::WallJump,
+    Fault::Drift,
+    Fault::Transfer,
+    Fault::Wipe,
+    Fault::Join,
+    Fault::Remove,
+];
+
+pub(super) struct Nemesis {
+    /// Each seed uses only a few kinds of fault, so that it repeats and combines those.
+    kinds: Vec<Fault>,
+    /// The faults in effect, each with the time of its repair.
+    active: Vec<(Instant, Fault, NodeId)>,
+    /// The host that is being removed, and its node number.
+    leaving: Option<(NodeId, u16)>,
+    /// The hosts that have been removed.
+    spare: Vec<NodeId>,
+}
+
+impl Nemesis {
+    pub(super) fn new(cluster: &mut Cluster<'_>) -> Self {
+        let count = cluster.rng.between(2, 10);
+        let kinds = (0..count).filter_map(|_| cluster.rng.pick(&FAULTS).copied()).collect();
+        Self { kinds, active: Vec::new(), leaving: None, spare: Vec::new() }
+    }
+
+    /// Repairs the faults that are due, and injects another one. Half of the faults hit the leader.
+    pub(super) fn strike(&mut self, cluster: &mut Cluster<'_>) {
+        let now = cluster.sim.now();
+        self.active
+            .extract_if(.., |(until, ..)| *until <= now)
+            .for_each(|(_, fault, host)| repair(fault, host, cluster));
+        self.continue_removal(cluster);
+        let members = cluster.members();
+        let [any, other] = [(); 2].map(|()| *cluster.rng.pick(&members).expect("the cluster has members"));
+        let host = cluster.leader().filter(|_| cluster.rng.below(2) == 0).unwrap_or(any);
+        let fault = *cluster.rng.pick(&self.kinds).expect("there are faults");
+        let span = MS * cluster.rng.below(1500) as u32;
+        cluster.note(format!("{fault:?} on host {} (other host {}, {span:?})", host.0, other.0));
+        self.active.push((now + span.saturating_sub(500 * MS), fault, host));
+        let may_change_members = self.leaving.is_none() && cluster.has_stable_members();
+        match fault {
+            Fault::Kill => cluster.sim.kill(host),
+            Fault::PowerCut => cluster.sim.power_cut(host),
+            Fault::PowerCutOfAll => {
+                members.iter().for_each(|host| cluster.sim.power_cut(*host));
+                cluster.tick();
+                members.iter().filter(|other| **other != host).for_each(|host| cluster.start(*host));
+            }
+            Fault::Terminate => cluster.terminate(host),
+            Fault::Pause => cluster.sim.pause(host, span),
+            Fault::Isolate => cluster.isolate(host),
+            Fault::IsolateOneWay => {
+                let is_deaf = cluster.rng.below(2) == 0;
+                for other in members.into_iter().filter(|other| *other != host) {
+                    let (from, to) = if is_deaf { (other, host) } else { (host, other) };
+                    cluster.sim.cut_link(from, to, false);
+                }
+            }
+            Fault::CutOneLink if other != host => {
+                cluster.sim.cut_link(host, other, cluster.rng.below(2) == 0)
+            }
+            Fault::SlowDisk => cluster.sim.set_disk_delay(host, span / 3),
+            Fault::FullDisk => cluster.sim.fill_disk(host),
+            Fault::WallJump => {
+                let by_ms = *cluster.rng.pick(&[-HOUR_MS, -300, 300, HOUR_MS]).expect("there are jumps");
+                cluster.move_wall(host, by_ms * 1000);
+            }
+            Fault::Drift => {
+                cluster.sim.set_clock_drift(host, [-100_000, 100_000][cluster.rng.below(2) as usize])
+            }
+            Fault::Transfer => {
+                let request = format!("REPLICATION TRANSFER {}", cluster.view(other).node);
+                cluster.submit(cluster.leader().unwrap_or(host), &request);
+            }
+            // A cluster with one voter does not survive the loss of a disk.
+            Fault::Wipe if may_change_members && members.len() >= 3 => cluster.add(host, true),
+            Fault::Join => {
+                if let Some(host) = HOSTS.into_iter().find(|host| !members.contains(host)) {
+                    self.spare.retain(|spare| *spare != host);
+                    cluster.add(host, true);
+                }
+            }
+            Fault::Remove if may_change_members && members.len() >= 2 => {
+                cluster.host(host).expected_failure = Some("has been removed");
+                self.leaving = Some((host, cluster.view(host).node));
+                self.continue_removal(cluster);
+            }
+            Fault::CutOneLink | Fault::Wipe | Fault::Remove => {}
+        }
+    }
+
+    /// Repeats the request until a leader reports that the node is gone.
+    fn continue_removal(&mut self, cluster: &mut Cluster<'_>) {
+        let (Some((host, node)), Some(leader)) = (self.leaving, cluster.leader()) else { return };
+        if cluster.view(leader).members.iter().any(|member| member.node == node) {
+            return cluster.submit(leader, &format!("REPLICATION REMOVE {node}"));
+        }
+        cluster.host(host).is_member = false;
+        self.leaving = None;
+        self.spare.push(host);
+    }
+
+    /// Repairs all faults and completes the removal. Removed hosts then join again, because `Simulation::stop_faults` would start them anyway.
+    pub(super) fn retire(mut self, cluster: &mut Cluster<'_>) {
+        self.active.drain(..).for_each(|(_, fault, host)| repair(fault, host, cluster));
+        cluster.run_until("the removal is complete", |cluster| {
+            if self.leaving.is_some() {
+                cluster.members().into_iter().for_each(|host| cluster.start(host));
+                self.continue_removal(cluster);
+                cluster.run_for(200 * MS);
+            }
+            self.leaving.is_none()
+        });
+        self.spare.into_iter().for_each(|host| cluster.add(host, true));
+    }
+}
+
+fn repair(fault: Fault, host: NodeId, cluster: &mut Cluster<'_>) {
+    match fault {
+        Fault::Isolate | Fault::IsolateOneWay | Fault::CutOneLink => cluster.reconnect(host),
+        Fault::SlowDisk => cluster.sim.set_disk_delay(host, Duration::ZERO),
+        Fault::FullDisk => cluster.sim.free_disk(host),
+        Fault::Kill | Fault::PowerCut | Fault::PowerCutOfAll | Fault::Terminate => cluster.start(host),
+        _ => return,
+    }
+    cluster.note(format!("{fault:?} on host {} is repaired", host.0));
+}

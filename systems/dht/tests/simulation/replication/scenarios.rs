@@ -1,0 +1,210 @@
+//! Situations that random faults seldom produce.
+
+use super::clients::{Clients, LARGE, Mix};
+use super::cluster::{Cluster, Coverage, HOSTS, MS, for_clusters};
+use super::{delays, finish};
+use crate::resp::{Bytes, Connection, Reply, Request};
+use dht::Standing;
+use machine::{CoreId, NodeId};
+use sim::Faults;
+
+fn with_nodes(size: usize, seeds: u64, test: impl Fn(&mut Cluster<'_>)) -> Coverage {
+    for_clusters(seeds, Faults::none(), |cluster| {
+        cluster.form(size);
+        test(cluster);
+    })
+}
+
+fn bulk(text: &str) -> Reply {
+    Reply::Bulk(Bytes::new(text))
+}
+
+fn is_cluster_down(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("CLUSTERDOWN"))
+}
+
+fn wait_for_successor(cluster: &mut Cluster<'_>, old: NodeId) -> NodeId {
+    cluster.run_until("another node leads", |cluster| cluster.leader().is_some_and(|leader| leader != old));
+    cluster.roles().0
+}
+
+#[test]
+fn an_isolated_leader_answers_no_read_after_its_successor_has_written() {
+    with_nodes(3, 8, |cluster| {
+        let (old, followers) = cluster.roles();
+        cluster.sim.set_clock_drift(old, -100_000);
+        followers.iter().for_each(|host| cluster.sim.set_clock_drift(*host, 100_000));
+        let mut reader = Connection::to(cluster.sim, old);
+        let read = [Request::command("GET key")];
+        assert_eq!(reader.ask(cluster.sim, &[Request::command("SET key old")]), [Reply::ok()]);
+        cluster.isolate(old);
+        if cluster.sim.seed() % 2 == 0 {
+            cluster.sim.pause(old, 1000 * MS);
+        }
+        let new = wait_for_successor(cluster, old);
+        assert_eq!(cluster.ask(new, "SET key new"), Reply::ok());
+        reader.send(cluster.sim, &read);
+        cluster.run_for(4000 * MS);
+        let reply = reader.poll(cluster.sim, &read[0]);
+        assert!(reply.as_ref().map_or(cluster.sim.is_closed(reader.client), is_cluster_down), "{reply:?}");
+    });
+}
+
+#[test]
+fn an_isolated_follower_stops_answering_readonly_reads_within_a_second() {
+    with_nodes(3, 3, |cluster| {
+        let (leader, followers) = cluster.roles();
+        assert_eq!(cluster.ask(leader, "SET key old"), Reply::ok());
+        let mut reader = Connection::to(cluster.sim, followers[0]);
+        let read = [Request::command("GET key")];
+        assert_eq!(reader.ask(cluster.sim, &[Request::command("READONLY"), read[0].clone()])[1], bulk("old"));
+        cluster.run_for(50 * MS);
+        cluster.isolate(followers[0]);
+        assert_eq!(cluster.ask(leader, "SET key new"), Reply::ok());
+        assert_eq!(reader.ask(cluster.sim, &read), [bulk("old")], "the follower answers from its own data");
+        cluster.run_for(1000 * MS);
+        reader.send(cluster.sim, &read);
+        cluster.run_for(5000 * MS);
+        let reply = reader.poll(cluster.sim, &read[0]);
+        assert!(reply.as_ref().map_or(cluster.sim.is_closed(reader.client), is_cluster_down), "{reply:?}");
+    });
+}
+
+/// The receiver's disk is slow, so that the receipt, the wait for the log and the commit each take long enough to be hit.
+#[test]
+fn a_snapshot_transfer_may_be_interrupted_at_any_stage() {
+    let coverage = for_clusters(24, delays(), |cluster| {
+        cluster.tail_bytes = 0;
+        cluster.form(3);
+        let mut clients = Clients::new(cluster, Mix::Lists);
+        let (leader, followers) = cluster.roles();
+        let receiver = followers[0];
+        cluster.sim.kill(receiver);
+        cluster.submit(leader, "SETRANGE padding 40000 x");
+        clients.run_for(cluster, 400 * MS);
+        let [begun, ended] =
+            ["receiving a snapshot", "received a snapshot"].map(|event| cluster.count_events(event));
+        cluster.sim.set_disk_delay(receiver, 15 * MS);
+        cluster.start(receiver);
+        cluster.run_until("the transfer begins", |cluster| {
+            clients.run_for(cluster, MS);
+            cluster.count_events("receiving a snapshot") > begun
+        });
+        let seed = cluster.sim.seed();
+        clients.run_for(cluster, 10 * MS * (seed / 4 % 6) as u32);
+        let is_complete = cluster.count_events("received a snapshot") > ended;
+        cluster.reached.insert(if is_complete {
+            "fault after the transfer"
+        } else {
+            "fault during the transfer"
+        });
+        match seed % 4 {
+            0 => cluster.sim.power_cut(receiver),
+            1 => cluster.sim.kill(leader),
+            2 => cluster.sim.fill_disk(receiver),
+            _ => HOSTS.into_iter().for_each(|host| cluster.sim.power_cut(host)),
+        }
+        clients.run_for(cluster, 600 * MS);
+        finish(cluster, clients);
+    });
+    coverage.assert_all(&["fault during the transfer", "fault after the transfer", "restart requested"]);
+}
+
+#[test]
+fn a_record_in_pieces_is_applied_completely_or_not_at_all_after_a_change_of_the_leader() {
+    let coverage = with_nodes(3, 6, |cluster| {
+        let (old, _) = cluster.roles();
+        let transaction = |letter: &str| {
+            Request::transaction(&[
+                format!("APPEND first {letter}"),
+                format!("SET large {}", letter.repeat(4 * LARGE)),
+                format!("APPEND last {letter}"),
+            ])
+        };
+        let before = cluster.view(old).committed;
+        Connection::to(cluster.sim, old).send(cluster.sim, &[transaction("a")]);
+        cluster
+            .sim
+            .run_until(|sim| sim.shard(old, CoreId(0)).view().is_some_and(|view| view.committed > before));
+        cluster.isolate(old);
+        let new = wait_for_successor(cluster, old);
+        let is_discarded = cluster.ask(new, "EXISTS first large last") == Reply::Integer(0);
+        cluster.reached.extend(is_discarded.then_some("discarded pieces"));
+        Connection::to(cluster.sim, new).ask(cluster.sim, &[transaction("b")]);
+        let clients = Clients::new(cluster, Mix::Lists);
+        finish(cluster, clients);
+        let expected = bulk(if is_discarded { "b" } else { "ab" });
+        assert_eq!(cluster.ask(old, "MGET first last"), Reply::Array(vec![expected; 2]));
+    });
+    coverage.assert_all(&["discarded pieces"]);
+}
+
+#[test]
+fn two_nodes_are_one_voter_and_one_learner() {
+    with_nodes(2, 2, |cluster| {
+        let [voter, learner, ..] = HOSTS;
+        let standings: Vec<Standing> =
+            cluster.view(learner).members.iter().map(|member| member.standing).collect();
+        assert_eq!(standings, [Standing::Voter, Standing::Learner]);
+        cluster.sim.kill(learner);
+        assert_eq!(cluster.ask(voter, "SET key value"), Reply::ok());
+        cluster.settle();
+        cluster.sim.kill(voter);
+        cluster.run_for(100 * MS);
+        assert!(is_cluster_down(&cluster.ask(learner, "SET key other")));
+        cluster.settle();
+        assert_eq!(cluster.ask(learner, "GET key"), bulk("value"));
+    });
+}
+
+#[test]
+fn a_leader_hands_over_before_it_exits() {
+    with_nodes(3, 4, |cluster| {
+        let (old, _) = cluster.roles();
+        let began = cluster.sim.now();
+        cluster.terminate(old);
+        let new = wait_for_successor(cluster, old);
+        assert_eq!(cluster.ask(new, "SET key value"), Reply::ok());
+        cluster.run_until("the old leader has exited", |cluster| !cluster.sim.is_alive(old));
+        assert!(cluster.sim.now().since(began) <= 50 * MS);
+    });
+}
+
+#[test]
+fn a_wiped_founder_becomes_a_new_member_without_join() {
+    with_nodes(3, 4, |cluster| {
+        assert_eq!(cluster.ask(HOSTS[0], "SET key value"), Reply::ok());
+        cluster.add(HOSTS[0], false);
+        cluster.common_data();
+        assert_eq!(cluster.view(HOSTS[0]).node, 4);
+        assert_eq!(cluster.ask(HOSTS[0], "GET key"), bulk("value"));
+    });
+}
+
+#[test]
+fn a_survivor_recovers_from_a_lost_majority_and_old_members_must_join_again() {
+    with_nodes(3, 4, |cluster| {
+        let (leader, followers) = cluster.roles();
+        let [survivor, lost] = followers[..] else { panic!("there are two followers") };
+        assert!(
+            matches!(cluster.ask(survivor, "REPLICATION RECOVER"), Reply::Error(_)),
+            "the cluster has a leader"
+        );
+        cluster.sim.kill(lost);
+        // The survivor has this write, but does not learn that it is committed.
+        assert_eq!(cluster.ask(leader, "SET key value"), Reply::ok());
+        cluster.sim.kill(leader);
+        cluster.run_for(1000 * MS);
+        cluster.submit(survivor, "REPLICATION RECOVER");
+        cluster.run_until("the survivor leads", |cluster| cluster.leader() == Some(survivor));
+        assert_eq!(cluster.ask(survivor, "GET key"), bulk("value"));
+        for host in [leader, lost] {
+            cluster.host(host).expected_failure = Some("was replaced by `dht cluster recover`");
+            cluster.start(host);
+            cluster.run_until("the old member has stopped", |cluster| !cluster.sim.is_alive(host));
+        }
+        [leader, lost].into_iter().for_each(|host| cluster.add(host, true));
+        cluster.common_data();
+        assert_eq!(cluster.ask(lost, "GET key"), bulk("value"));
+    });
+}
