@@ -139,6 +139,36 @@ fn a_record_in_pieces_is_applied_completely_or_not_at_all_after_a_change_of_the_
     coverage.assert_all(&["discarded pieces"]);
 }
 
+/// The new leader cannot commit an entry before the snapshot has arrived. For odd seeds, it has applied only a part of the last record.
+#[test]
+fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
+    for_clusters(8, Faults::none(), |cluster| {
+        cluster.tail_bytes = 100_000;
+        cluster.form(3);
+        let (old, followers) = cluster.roles();
+        let [new, lagging] = followers[..] else { panic!("there are two followers") };
+        cluster.sim.kill(lagging);
+        assert_eq!(cluster.ask(old, &format!("SET padding {}", "x".repeat(200_000))), Reply::ok());
+        cluster.run_for(100 * MS);
+        if cluster.sim.seed() % 2 == 1 {
+            let before = cluster.view(old).committed;
+            Connection::to(cluster.sim, old)
+                .send(cluster.sim, &[Request::command(&format!("SET large {}", "x".repeat(8 * LARGE)))]);
+            cluster.sim.run_until(|sim| {
+                sim.shard(new, CoreId(0)).view().is_some_and(|view| view.committed > before)
+            });
+        }
+        cluster.sim.kill(old);
+        cluster.start(lagging);
+        wait_for_successor(cluster, old);
+        cluster.run_until("the two nodes commit a write", |cluster| {
+            cluster.ask(new, "SET other value") == Reply::ok()
+        });
+        let clients = Clients::new(cluster, Mix::Lists);
+        finish(cluster, clients);
+    });
+}
+
 #[test]
 fn two_nodes_are_one_voter_and_one_learner() {
     with_nodes(2, 2, |cluster| {
