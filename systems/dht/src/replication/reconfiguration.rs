@@ -96,7 +96,10 @@ impl Replica {
         let (leaving, staying): (Vec<&Member>, Vec<&Member>) =
             self.roster().members.iter().partition(|member| member.is_leaving);
         if let Some(member) = leaving.iter().find(|member| member.node != me.0) {
-            return Some(Change::Leaves(NodeId(member.node)));
+            // The cluster may depend on this member while another voter is receiving a snapshot.
+            let is_needed = self.can_store(member.node)
+                && self.voters_needing_snapshots(&group.voters).iter().any(|node| node.0 != member.node);
+            return (!is_needed).then_some(Change::Leaves(NodeId(member.node)));
         }
         if let Some(member) = staying.iter().find(|member| !is_in(group, member.node)) {
             return Some(Change::Learner(NodeId(member.node)));

@@ -6,6 +6,7 @@
 use super::{PIECE_MAX, Replica};
 use crate::log::record::RecordWriter;
 use crate::message::DhtContext;
+use crate::replication::checkpoints::SnapshotPoint;
 use crate::replication::protocol::{Control, SnapshotPart};
 use core::time::Duration;
 use machine::{ConnId, Instant, NodeId};
@@ -68,7 +69,33 @@ impl Replica {
         transfer.map(|transfer| transfer.received)
     }
 
+    /// Returns the reachable voters that need a snapshot.
+    pub(super) fn voters_needing_snapshots(&self, voters: &[NodeId]) -> Vec<NodeId> {
+        let mut nodes = self.group.needing_snapshots();
+        nodes.retain(|node| voters.contains(node) && self.can_store(node.0));
+        nodes
+    }
+
+    /// A snapshot is complete only when the writes in it are committed. If they cannot be committed without a voter that needs the snapshot, the
+    /// leader steps down. It then discards those writes from memory, is elected again, and sends a snapshot of the committed data.
+    fn step_down_if_stuck(&mut self, cx: &mut impl DhtContext) {
+        let Some(leadership) = &self.leadership else { return };
+        let awaits_commit = matches!(self.point, SnapshotPoint::Unconfirmed { .. })
+            || (self.transfers.is_empty() && leadership.uncommitted_bytes() > 0);
+        let voters = self.group.members().voters;
+        let behind = self.voters_needing_snapshots(&voters).len();
+        let reachable = voters.iter().filter(|node| self.can_store(node.0)).count();
+        if awaits_commit && behind > 0 && 2 * (reachable - behind) <= voters.len() {
+            self.inform(
+                "stepping down, because no write can be committed until a voter has received a snapshot",
+            );
+            self.snapshots.interrupt(cx);
+            self.group.step_down();
+        }
+    }
+
     pub(super) fn tick_transfers(&mut self, cx: &mut impl DhtContext) {
+        self.step_down_if_stuck(cx);
         let progress = self.group.progress();
         let has_restored = |transfer: &Transfer| {
             progress.iter().any(|(node, index)| *node == NodeId(transfer.node) && *index >= transfer.index)
