@@ -170,6 +170,23 @@ fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
 }
 
 #[test]
+fn a_leader_with_uncommitted_writes_brings_the_only_other_voter_up_to_date() {
+    for_clusters(4, Faults::none(), |cluster| {
+        cluster.tail_bytes = 0;
+        cluster.form(3);
+        let (leader, followers) = cluster.roles();
+        cluster.sim.kill(followers[0]);
+        assert_eq!(cluster.ask(leader, "SET key value"), Reply::ok());
+        cluster.sim.kill(followers[1]);
+        cluster.submit(leader, "SET key uncommitted");
+        cluster.start(followers[0]);
+        cluster.run_for(3000 * MS);
+        assert_eq!(cluster.ask(cluster.roles().0, "SET other value"), Reply::ok());
+    })
+    .assert_all(&["stepping down"]);
+}
+
+#[test]
 fn two_nodes_are_one_voter_and_one_learner() {
     with_nodes(2, 2, |cluster| {
         let [voter, learner, ..] = HOSTS;
