@@ -133,7 +133,7 @@ impl Clients {
         cluster.run_for(300 * MS);
         for host in cluster.members() {
             cluster.run_until("the node accepts a write", |cluster| {
-                cluster.ask(host, "SET last write") == Reply::ok()
+                cluster.ask(host, "SET final write") == Reply::ok()
             });
         }
     }

@@ -309,7 +309,7 @@ impl<'a> Cluster<'a> {
         self.settle();
     }
 
-    /// Sends a request on a new connection, and waits for the reply.
+    /// Sends a request on a new connection, and waits for the reply or for the end of the connection.
     #[track_caller]
     pub(super) fn ask(&mut self, host: NodeId, request: &str) -> Reply {
         let request = Request::command(request);
@@ -318,10 +318,10 @@ impl<'a> Cluster<'a> {
         let mut reply = None;
         self.run_until("the reply has arrived", |cluster| {
             reply = connection.poll(cluster.sim, &request);
-            reply.is_some()
+            reply.is_some() || cluster.sim.is_closed(connection.client)
         });
         self.sim.finish(connection.client);
-        reply.expect("the reply has arrived")
+        reply.unwrap_or_else(|| Reply::Error("the connection was closed".to_owned()))
     }
 
     /// Sends a request without waiting for the reply.

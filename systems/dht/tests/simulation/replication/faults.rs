@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, HOSTS, MS};
 use crate::model::HOUR_MS;
+use crate::resp::Reply;
 use machine::{Instant, NodeId};
 use std::time::Duration;
 
@@ -143,6 +144,9 @@ impl Nemesis {
     /// Repairs all faults and completes the removal. Removed hosts then join again, because `Simulation::stop_faults` would start them anyway.
     pub(super) fn retire(mut self, cluster: &mut Cluster<'_>) {
         self.active.drain(..).for_each(|(_, fault, host)| repair(fault, host, cluster));
+        if self.leaving.is_none() && cluster.members().len() >= 3 && cluster.has_stable_members() {
+            serve_without_one_node(cluster);
+        }
         cluster.run_until("the removal is complete", |cluster| {
             if self.leaving.is_some() {
                 cluster.members().into_iter().for_each(|host| cluster.start(host));
@@ -153,6 +157,18 @@ impl Nemesis {
         });
         self.spare.into_iter().for_each(|host| cluster.add(host, true));
     }
+}
+
+/// Checks that a majority accepts a write, in whatever state the faults have left it.
+fn serve_without_one_node(cluster: &mut Cluster<'_>) {
+    let mut others = cluster.members();
+    let lost = others.swap_remove(cluster.rng.below(others.len() as u64) as usize);
+    cluster.sim.kill(lost);
+    cluster.run_until("the majority accepts a write", |cluster| {
+        others.iter().for_each(|host| cluster.start(*host));
+        cluster.run_for(50 * MS);
+        cluster.leader().is_some_and(|leader| cluster.ask(leader, "SET majority write") == Reply::ok())
+    });
 }
 
 fn repair(fault: Fault, host: NodeId, cluster: &mut Cluster<'_>) {

@@ -112,7 +112,9 @@ fn a_snapshot_transfer_may_be_interrupted_at_any_stage() {
 
 #[test]
 fn a_record_in_pieces_is_applied_completely_or_not_at_all_after_a_change_of_the_leader() {
-    let coverage = with_nodes(3, 6, |cluster| {
+    let slow_network = Faults { delay: (MS / 4, MS / 2), ..Faults::none() };
+    let coverage = for_clusters(6, slow_network, |cluster| {
+        cluster.form(3);
         let (old, _) = cluster.roles();
         let transaction = |letter: &str| {
             Request::transaction(&[
@@ -151,6 +153,8 @@ fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
         assert_eq!(cluster.ask(old, &format!("SET padding {}", "x".repeat(200_000))), Reply::ok());
         cluster.run_for(100 * MS);
         if cluster.sim.seed() % 2 == 1 {
+            // The first pieces become durable a heartbeat earlier than the others.
+            cluster.sim.set_disk_delay(new, 60 * MS);
             let before = cluster.view(old).committed;
             Connection::to(cluster.sim, old)
                 .send(cluster.sim, &[Request::command(&format!("SET large {}", "x".repeat(8 * LARGE)))]);
