@@ -27,6 +27,7 @@ mod views;
 
 use crate::config::Config;
 use crate::config::replication::Replication;
+use crate::log::record;
 use crate::log::recovery::Summary;
 use crate::log::replicated::{EntryReader, Stored};
 use crate::log::sequencer::LogInput;
@@ -275,7 +276,11 @@ impl Replica {
                 self.group.on_logged(cx.now(), position);
                 self.set_disk_full(false, cx);
             }
-            StorageEvent::DiskFull => self.set_disk_full(true, cx),
+            StorageEvent::DiskFull => {
+                // Only a durable record shows that the disk has space again. If a snapshot has filled it, no record may be waiting.
+                cx.append_record(record::EMPTY);
+                self.set_disk_full(true, cx);
+            }
             StorageEvent::DiskFailed => {
                 self.fail("the disk has failed, so this node leaves the cluster to the other members", cx)
             }

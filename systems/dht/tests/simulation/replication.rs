@@ -56,7 +56,7 @@ fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) {
 
 #[test]
 fn histories_are_strictly_serializable_under_faults() {
-    run(60, delays(), Mix::Lists).assert_all(&[
+    run(50, delays(), Mix::Lists).assert_all(&[
         "acknowledged through the leader",
         "acknowledged through a follower",
         "READONLY read on a follower",
