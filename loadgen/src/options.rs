@@ -7,6 +7,7 @@ mod fail_if;
 mod http_args;
 mod key_choice;
 mod operation_mix;
+mod redaction;
 mod scenario_file;
 pub(crate) mod text_file;
 mod units;

@@ -1,6 +1,6 @@
 //! The options of `loadgen append`.
 
-use super::arguments::redacted;
+use super::redaction::redacted;
 use super::units::{self, Rate};
 use clap::Args;
 use std::path::PathBuf;

@@ -2,6 +2,7 @@
 //! the parser of `loadgen run`. The command therefore supports every option of `run`.
 
 use super::cli::{Cli, Command, RunArgs};
+use super::redaction::redacted;
 use clap::Parser;
 use reactor::ExitError;
 
@@ -43,22 +44,6 @@ impl RunArgs {
     }
 }
 
-/// Hides the password of a URL or the value of an `Authorization` header, because reports end up in public logs.
-pub(super) fn redacted(argument: &str) -> String {
-    const HEADER: &str = "authorization:";
-    if let Some(at) = argument.to_ascii_lowercase().find(HEADER) {
-        return format!("{} ***", &argument[..at + HEADER.len()]);
-    }
-    let url = || {
-        let (scheme, rest) = argument.split_once("://")?;
-        let (credentials, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
-        // If the credentials contain no colon, they are a password or a token, so they are hidden entirely.
-        let user = credentials.find(':').map_or("", |colon| &credentials[..=colon]);
-        Some(format!("{scheme}://{user}***{}", &rest[credentials.len()..]))
-    };
-    url().unwrap_or_else(|| argument.to_owned())
-}
-
 /// Joins the arguments into a line that a shell splits into the same arguments.
 pub(crate) fn shell_quoted(arguments: &[String]) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=+,./:@%".contains(c);
@@ -72,18 +57,6 @@ pub(crate) fn shell_quoted(arguments: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn passwords_are_redacted() {
-        for (argument, expected) in [
-            ("redis://me:p@ss@host/2", "redis://me:***@host/2"),
-            ("--metric=http://token@host/metrics", "--metric=http://***@host/metrics"),
-            ("-HAuthorization: Bearer token", "-HAuthorization: ***"),
-            ("http://host:80/people/@ada", "http://host:80/people/@ada"),
-        ] {
-            assert_eq!(redacted(argument), expected);
-        }
-    }
 
     #[test]
     fn option_is_removed_in_every_spelling() {

@@ -318,7 +318,7 @@ impl Engine {
             Shipment::Transaction(transaction) => self.submit(transaction),
             Shipment::Release(release) => self.on_release(*release),
             Shipment::BeginStrictOrder(transaction) => self
-                .park(transaction)
+                .defer_behind_directives(transaction)
                 .into_iter()
                 .for_each(|transaction| self.begin_strict_order(transaction)),
             Shipment::EndStrictOrder => self.strict_transactions -= 1,

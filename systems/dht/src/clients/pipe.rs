@@ -38,7 +38,7 @@ pub(crate) struct Pipe {
     unanswered: u64,
     may_block: bool,
     /// The most recent of the unanswered requests, and their bytes.
-    kept: VecDeque<Kept>,
+    kept: VecDeque<Repeatable>,
     kept_bytes: VecDeque<u8>,
 }
 
@@ -75,7 +75,7 @@ struct LeaderState {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Kept {
+struct Repeatable {
     length: usize,
     /// The leader had state for the client before this request.
     follows_state: bool,
@@ -121,7 +121,7 @@ impl Pipe {
         if self.state.is_opaque || self.kept_bytes.len() + bytes.len() > KEPT_BYTES_MAX {
             (self.kept, self.kept_bytes) = Default::default();
         } else {
-            self.kept.push_back(Kept { length: bytes.len(), follows_state });
+            self.kept.push_back(Repeatable { length: bytes.len(), follows_state });
             self.kept_bytes.extend(bytes);
         }
     }
@@ -138,7 +138,7 @@ impl Pipe {
         self.kept_bytes.drain(..bytes);
         if unanswered == 0 {
             self.may_block = false;
-            self.kept.shrink_to(IDLE_CAPACITY_MAX / size_of::<Kept>());
+            self.kept.shrink_to(IDLE_CAPACITY_MAX / size_of::<Repeatable>());
             self.kept_bytes.shrink_to(IDLE_CAPACITY_MAX);
         }
         true

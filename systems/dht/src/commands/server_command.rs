@@ -4,6 +4,7 @@ use crate::commands::args::Args;
 use crate::commands::tracking::TrackingCommand;
 use crate::config::parameters::ConfigChange;
 use crate::keyspace::directory::TopicKind;
+use crate::membership::discovery::SentinelQuery;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::{Version, Writer};
 
@@ -92,17 +93,6 @@ pub(crate) enum SentinelCommand<'r> {
         name: Option<&'r [u8]>,
     },
     Failover(&'r [u8]),
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum SentinelQuery {
-    Address,
-    Master,
-    Masters,
-    Replicas,
-    Sentinels,
-    Quorum,
-    MyId,
 }
 
 /// The arguments of WAIT or WAITAOF.

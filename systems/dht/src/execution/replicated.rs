@@ -34,7 +34,7 @@ pub(crate) struct Replicated {
     directives: VecDeque<Directive>,
     /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise hold those back forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
-    parked: Vec<Box<Transaction>>,
+    deferred: Vec<Box<Transaction>>,
     /// The role or the lease has changed, so clients that wait for one of them should try again.
     has_changed: bool,
 }
@@ -176,9 +176,14 @@ impl Engine {
     }
 
     /// On core 0, keeps a transaction from beginning strict order while directives are pending. Returns the transaction if it may begin.
-    pub(super) fn park(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
+    pub(super) fn defer_behind_directives(
+        &mut self,
+        transaction: Box<Transaction>,
+    ) -> Option<Box<Transaction>> {
         match (&mut self.replicated, &self.replica) {
-            (Some(state), Some(replica)) if !replica.directives.is_empty() => state.parked.push(transaction),
+            (Some(state), Some(replica)) if !replica.directives.is_empty() => {
+                state.deferred.push(transaction)
+            }
             _ => return Some(transaction),
         }
         None
@@ -195,7 +200,7 @@ impl Engine {
                 self.on_directive(directive, cx);
             }
             for transaction in
-                self.replicated.as_mut().map(|state| core::mem::take(&mut state.parked)).unwrap_or_default()
+                self.replicated.as_mut().map(|state| core::mem::take(&mut state.deferred)).unwrap_or_default()
             {
                 self.begin_strict_order(transaction);
             }
