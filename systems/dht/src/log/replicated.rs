@@ -1,8 +1,8 @@
 //! The log of a replicated node.
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group is the time of the leader in eight bytes,
-//! followed by a [record](super::record) of effects, a new roster, or the mark of a checksum. A snapshot has a membership record and the state of the group, in
-//! addition to the data.
+//! followed by a [record](super::record) of effects, a new roster, or the mark of a checksum. A snapshot has a membership record and the
+//! state of the group, in addition to the data.
 
 use crate::log::record::{CHECK, GROUP, MEMBERSHIP, ROSTER, Record, RecordReader};
 use crate::membership::roster::{FOUNDER, Roster};
@@ -20,8 +20,8 @@ pub(crate) struct Checkpoint {
     pub(crate) data_index: u64,
     /// The latest time in any entry, in microseconds.
     pub(crate) time_us: u64,
-    /// The term of a record whose last piece has not been read. An entry of a later term shows that the record will never be completed. In a
-    /// snapshot, the pieces that were read come right before the membership record.
+    /// The term of a record whose last piece has not been read. An entry of a later term shows that the record will never be completed. In
+    /// a snapshot, the pieces that were read come right before the membership record.
     pub(crate) incomplete_in: Option<u64>,
 }
 

@@ -6,10 +6,13 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Core 0 sends the view to all cores when anything other than the log indexes has changed.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
+    /// The random number that identifies the cluster.
     pub cluster: u64,
     /// The number of this node, or 0 until it has joined a cluster.
     pub node: u16,
+    /// The latest Raft term that this node knows.
     pub term: u64,
+    /// The number of the leader, if one is known.
     pub leader: Option<u16>,
     /// The number of times that this node has learned of a new leader since its start.
     pub elections: u64,
@@ -19,6 +22,7 @@ pub struct View {
     pub lacks_data: bool,
     /// The index of the last log entry that this node knows to be committed.
     pub committed: u64,
+    /// All members, including this node.
     pub members: Vec<MemberView>,
 }
 
@@ -39,11 +43,14 @@ pub struct MemberView {
     pub snapshot_bytes: Option<u64>,
 }
 
+/// The part that a member has in the Raft group.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
+    /// The member counts towards the majority.
     Voter,
     /// The member receives the data, but does not vote and cannot become the leader.
     Learner,
+    /// The member is being removed.
     Leaving,
 }
 

@@ -1,7 +1,7 @@
 //! Streams the leader's snapshot to followers that are too far behind for the log.
 //!
-//! The leader takes an ordinary snapshot, and sends each chunk to those followers as it writes the chunk to its own disk. The slowest of them
-//! limits the speed of the copy, so the memory of a transfer does not depend on the size of the data.
+//! The leader takes an ordinary snapshot, and sends each chunk to those followers as it writes the chunk to its own disk. The slowest of
+//! them limits the speed of the copy, so the memory of a transfer does not depend on the size of the data.
 
 use super::{PIECE_MAX, Replica};
 use crate::log::record::RecordWriter;
@@ -76,8 +76,9 @@ impl Replica {
         nodes
     }
 
-    /// A snapshot is complete only when the writes in it are committed. If they cannot be committed without a voter that needs the snapshot, the
-    /// leader steps down. It then discards those writes from memory, is elected again, and sends a snapshot of the committed data.
+    /// A snapshot is complete only when the writes in it are committed. If they cannot be committed without a voter that needs the
+    /// snapshot, the leader steps down. It then discards those writes from memory, is elected again, and sends a snapshot of the committed
+    /// data.
     fn step_down_if_stuck(&mut self, cx: &mut impl DhtContext) {
         let Some(leadership) = &self.leadership else { return };
         let awaits_commit = matches!(self.point, SnapshotPoint::Unconfirmed { .. })

@@ -1,7 +1,7 @@
-//! Replicated clusters under random faults. Each seed checks the history that its clients have recorded, and that all nodes end with the same
-//! data. The tests also assert that their seeds together reach the states that matter.
+//! Replicated clusters under random faults. Each seed checks the history that its clients have recorded, and that all nodes end with the
+//! same data. The tests also assert that their seeds together reach the states that matter.
 //!
-//! For a long campaign, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication`.
+//! For a long campaign, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication::`.
 
 mod clients;
 mod cluster;

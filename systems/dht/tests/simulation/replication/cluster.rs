@@ -295,7 +295,8 @@ impl<'a> Cluster<'a> {
         });
     }
 
-    /// Ends all faults. The clocks are set to the latest time that any of them has shown, so that all nodes agree on which keys have expired.
+    /// Ends all faults. The clocks are set to the latest time that any of them has shown, so that all nodes agree on which keys have
+    /// expired.
     #[track_caller]
     pub(super) fn repair(&mut self) {
         self.note("repair everything".to_owned());

@@ -141,7 +141,8 @@ impl Nemesis {
         self.spare.push(host);
     }
 
-    /// Repairs all faults and completes the removal. Removed hosts then join again, because `Simulation::stop_faults` would start them anyway.
+    /// Repairs all faults and completes the removal. Removed hosts then join again, because `Simulation::stop_faults` would start them
+    /// anyway.
     pub(super) fn retire(mut self, cluster: &mut Cluster<'_>) {
         self.active.drain(..).for_each(|(_, fault, host)| repair(fault, host, cluster));
         if self.leaving.is_none() && cluster.members().len() >= 3 && cluster.has_stable_members() {

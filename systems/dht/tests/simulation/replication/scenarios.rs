@@ -191,6 +191,32 @@ fn a_leader_with_uncommitted_writes_brings_the_only_other_voter_up_to_date() {
 }
 
 #[test]
+fn no_write_is_lost_if_the_leader_is_isolated_during_a_removal() {
+    with_nodes(5, 6, |cluster| {
+        let mut clients = Clients::new(cluster, Mix::Lists);
+        let (leader, followers) = cluster.roles();
+        let node = cluster.view(followers[0]).node;
+        let request = format!("REPLICATION REMOVE {node}");
+        cluster.host(followers[0]).expected_failure = Some("has been removed");
+        cluster.submit(leader, &request);
+        let delay = 40 * MS * (cluster.sim.seed() % 6) as u32;
+        clients.run_for(cluster, delay);
+        cluster.isolate(leader);
+        clients.send_burst(cluster);
+        clients.run_for(cluster, 1000 * MS);
+        cluster.reconnect(leader);
+        cluster.run_until("the removal is complete", |cluster| {
+            clients.run_for(cluster, 100 * MS);
+            let Some(leader) = cluster.leader() else { return false };
+            cluster.submit(leader, &request);
+            cluster.view(leader).members.iter().all(|member| member.node != node)
+        });
+        cluster.add(followers[0], true);
+        finish(cluster, clients);
+    });
+}
+
+#[test]
 fn two_nodes_are_one_voter_and_one_learner() {
     with_nodes(2, 2, |cluster| {
         let [voter, learner, ..] = HOSTS;
