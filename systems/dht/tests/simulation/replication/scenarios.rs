@@ -70,6 +70,30 @@ fn an_isolated_follower_stops_answering_readonly_reads_within_a_second() {
     });
 }
 
+/// Messages between cores are often delayed, so the cores of a follower apply a record at different times.
+#[test]
+fn readonly_reads_on_several_cores_see_whole_transactions() {
+    let slow_lanes = Faults { slow_lane: 300, slow_lane_max: 2 * MS, ..Faults::none() };
+    for_clusters(4, slow_lanes, |cluster| {
+        cluster.form(3);
+        let (leader, followers) = cluster.roles();
+        let writer = Connection::to(cluster.sim, leader);
+        let mut readers: Vec<Connection> =
+            followers.iter().map(|host| Connection::to(cluster.sim, *host)).collect();
+        readers.iter_mut().for_each(|reader| drop(reader.ask(cluster.sim, &[Request::command("READONLY")])));
+        let read = [Request::command("MGET a b c d e f")];
+        for round in 0..150 {
+            let write = ["a", "b", "c", "d", "e", "f"].map(|key| format!("SET {key} {round}"));
+            writer.send(cluster.sim, &[Request::transaction(&write)]);
+            readers.iter().for_each(|reader| reader.send(cluster.sim, &read));
+            for reader in &mut readers {
+                let reply = reader.receive(cluster.sim, &read[0]);
+                assert!(reply.items().iter().all(|value| *value == reply.items()[0]), "{reply:?}");
+            }
+        }
+    });
+}
+
 /// The receiver's disk is slow, so that the receipt, the wait for the log and the commit each take long enough to be hit.
 #[test]
 fn a_snapshot_transfer_may_be_interrupted_at_any_stage() {
