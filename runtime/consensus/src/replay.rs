@@ -15,8 +15,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Returns the initial state of a node that creates a group and is its only voter. The log begins after a snapshot, so every node that joins
-    /// gets a snapshot first. The service may therefore have data before the group exists.
+    /// Returns the initial state of a node that creates a group and is its only voter. The log begins after a snapshot, so every node that
+    /// joins gets a snapshot first. The service may therefore have data before the group exists.
     #[must_use]
     pub fn of_founder(me: NodeId) -> Self {
         let mut store = Store::default();
@@ -33,13 +33,14 @@ impl Replay {
         self.store.replay(Record::read(record)?)
     }
 
-    /// Treats all entries as committed. This is for a node that leaves its group for good, and wants every entry that may have been committed.
+    /// Treats all entries as committed. This is for a node that leaves its group for good, and wants every entry that may have been
+    /// committed.
     pub fn commit_all(&mut self) {
         self.store.hard.commit = self.store.last();
     }
 
-    /// Returns the index, the term and the bytes of the next proposal that is known to be committed. Applied entries are dropped until those in
-    /// memory use at most `tail_bytes` bytes.
+    /// Returns the index, the term and the bytes of the next proposal that is known to be committed. Applied entries are dropped until
+    /// those in memory use at most `tail_bytes` bytes.
     pub fn next_committed(&mut self, tail_bytes: usize) -> Option<(u64, u64, Vec<u8>)> {
         let store = &mut self.store;
         while store.base.index < store.hard.commit {

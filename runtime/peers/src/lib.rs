@@ -1,9 +1,10 @@
 //! Authenticated links between nodes whose addresses change while they run.
 //!
-//! [`Peers`] is a component that one core of a service owns, like `web::HttpServer`. It keeps a link to each address that the service names,
-//! and accepts links from any node that knows the cluster key. A link is an ordinary connection that carries messages in both directions, in
-//! order, until it goes down. It is identified by its `ConnId`, so the service gets back-pressure from `Context::writable_bytes` and
-//! `Service::on_writable`. A link does not identify the other node, so a service usually sends its identity in the first message.
+//! [`Peers`] is a component that one core of a service owns, like `web::HttpServer`. It keeps a link to each address that the service
+//! names, and accepts links from any node that knows the cluster key. A link is an ordinary connection that carries messages in both
+//! directions, in order, until it goes down. It is identified by its `ConnId`, so the service gets back-pressure from
+//! `Context::writable_bytes` and `Service::on_writable`. A link does not identify the other node, so a service usually sends its identity
+//! in the first message.
 //!
 //! Messages are neither encrypted nor protected against changes on the network path.
 
@@ -26,8 +27,8 @@ pub const REDIAL_TICKS: u64 = DIAL_TIMEOUT_TICKS as u64 + REDIAL_TICKS_MAX as u6
 /// The maximum length of a message in bytes. A longer message ends the link.
 pub const MESSAGE_MAX: usize = 8 << 20;
 
-/// A link is closed after this many ticks without input. Counting ticks instead of time keeps a node that was paused from closing links whose
-/// input it has not read yet.
+/// A link is closed after this many ticks without input. Counting ticks instead of time keeps a node that was paused from closing links
+/// whose input it has not read yet.
 const SILENT_TICKS_MAX: u32 = 20;
 /// An empty message is sent after this many ticks without output.
 const KEEP_ALIVE_TICKS: u32 = 5;
@@ -109,8 +110,9 @@ impl Peers {
         }
     }
 
-    /// Makes the other nodes receive `message` repeatedly while this core is stuck in a long event, so that they can distinguish a busy node from
-    /// a dead one. It travels on an extra link to each address, for which no [`Event::Up`] is reported. See `Context::send_when_stalled`.
+    /// Makes the other nodes receive `message` repeatedly while this core is stuck in a long event, so that they can distinguish a busy
+    /// node from a dead one. It travels on an extra link to each address, for which no [`Event::Up`] is reported. See
+    /// `Context::send_when_stalled`.
     #[must_use]
     pub fn with_stall_message(self, message: &[u8]) -> Self {
         Self { stall_frame: Some([&(message.len() as u32).to_be_bytes(), message].concat().into()), ..self }
@@ -121,8 +123,8 @@ impl Peers {
         self.links.get_mut(&link).into_iter().for_each(|link| link.silent_ticks = 0);
     }
 
-    /// Replaces the addresses to which links are kept. Host names are resolved at each dial. A link to a removed address stays up until either
-    /// end closes it, but is not dialled again.
+    /// Replaces the addresses to which links are kept. Host names are resolved at each dial. A link to a removed address stays up until
+    /// either end closes it, but is not dialled again.
     pub fn set_addresses(&mut self, addresses: &[Address], cx: &mut impl Context) {
         self.targets.retain(|(address, _), _| addresses.contains(address));
         let purposes = [Some(Purpose::Messages), self.stall_frame.as_ref().map(|_| Purpose::Stalls)];

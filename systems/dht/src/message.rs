@@ -25,7 +25,8 @@ pub enum Message {
         id: u64,
         result: QueryResult,
     },
-    /// Core 0 rebroadcasts each CONFIG SET and CLIENT PAUSE from another core, so that all cores end up with the same values after concurrent changes.
+    /// Core 0 rebroadcasts each CONFIG SET and CLIENT PAUSE from another core, so that all cores end up with the same values after
+    /// concurrent changes.
     Repeat(Query),
     ClientLoad(ClientLoad),
     MemoryUse(MemoryUse),

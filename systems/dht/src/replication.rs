@@ -32,7 +32,7 @@ use crate::log::recovery::Summary;
 use crate::log::replicated::{EntryReader, Stored};
 use crate::log::sequencer::LogInput;
 use crate::log::snapshots::Snapshots;
-use crate::membership::roster::Roster;
+use crate::membership::member_list::MemberList;
 use crate::membership::view::View;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
 use crate::timer::Timer;
@@ -51,8 +51,8 @@ use protocol::Control;
 use std::collections::BTreeMap;
 use transfer::Transfer;
 
-/// The maximum size of a log entry, and of a part of a snapshot, in bytes. Larger records are split into pieces, so that heartbeats never wait
-/// long behind them.
+/// The maximum size of a log entry, and of a part of a snapshot, in bytes. Larger records are split into pieces, so that heartbeats never
+/// wait long behind them.
 const PIECE_MAX: usize = 256 * 1024;
 
 /// This node's part in its cluster.
@@ -147,8 +147,8 @@ impl Replica {
         self.entries.membership.node
     }
 
-    fn roster(&self) -> &Roster {
-        &self.entries.membership.checkpoint.roster
+    fn member_list(&self) -> &MemberList {
+        &self.entries.membership.checkpoint.member_list
     }
 
     /// Whether the data in memory are a complete state of the cluster.

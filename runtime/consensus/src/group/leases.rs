@@ -1,8 +1,8 @@
 //! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each of them.
 //!
-//! A node grants no vote, and starts no election, for a fixed time after each message from a leader and after its own start. A confirmed read
-//! index shows that a majority has received a heartbeat since the read began. No other leader can therefore be elected until that fixed time
-//! has passed since the read began.
+//! A node grants no vote, and starts no election, for a fixed time after each message from a leader and after its own start. A confirmed
+//! read index shows that a majority has received a heartbeat since the read began. No other leader can therefore be elected until that
+//! fixed time has passed since the read began.
 
 use crate::config::TICKS_PER_HEARTBEAT;
 use crate::group::Group;
@@ -22,11 +22,11 @@ impl Group {
         self.raft().set_batch_append(false);
     }
 
-    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other node
-    /// becomes the leader within this time after the call. The clocks of the nodes may differ in speed by up to a quarter.
+    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other
+    /// node becomes the leader within this time after the call. The clocks of the nodes may differ in speed by up to a quarter.
     ///
-    /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step down](Self::step_down) if the
-    /// transfer fails, because its request may still be on the way.
+    /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step down](Self::step_down) if
+    /// the transfer fails, because its request may still be on the way.
     #[must_use]
     pub fn lease(&self) -> Duration {
         self.withholding_time() * 3 / 4
@@ -61,8 +61,8 @@ impl Group {
         true
     }
 
-    /// Returns how many of the `due` ticks are run. If the node has missed its timer by more than a heartbeat, it was paused, and the messages
-    /// that would prevent an election may be waiting in its sockets. A group with leases then skips the ticks of the pause.
+    /// Returns how many of the `due` ticks are run. If the node has missed its timer by more than a heartbeat, it was paused, and the
+    /// messages that would prevent an election may be waiting in its sockets. A group with leases then skips the ticks of the pause.
     pub(crate) fn ticks_to_run(&self, due: u64) -> u64 {
         let heartbeat = u64::from(TICKS_PER_HEARTBEAT);
         match (self.votes_withheld_until, self.ticks_until_due()) {

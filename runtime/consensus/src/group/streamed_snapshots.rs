@@ -1,8 +1,8 @@
 //! Snapshots that the service streams itself, because its state is too large for [`Group::offer_snapshot`].
 //!
-//! The leader sends its [`SnapshotPosition`] and its state to each node that [needs a snapshot](Group::needing_snapshots). Meanwhile it must
-//! [keep](Group::trim) the entries after that position. The receiver makes the state durable together with the
-//! [record of the restoration](Group::restoration), and only then calls [`Group::restore_streamed`].
+//! The leader sends its [`SnapshotPosition`] and its state to each node that [needs a snapshot](Group::needing_snapshots). Meanwhile it
+//! must [keep](Group::trim) the entries after that position. The receiver makes the state durable together with the [record of the
+//! restoration](Group::restoration), and only then calls [`Group::restore_streamed`].
 
 use crate::group::Group;
 use crate::members::{node_id, raft_id};
@@ -57,7 +57,8 @@ impl Group {
     /// Returns the record that replaces all of this node's records when it restores a snapshot. Returns `None` if the node must not restore
     /// the snapshot, because it already has the entries or the position is invalid.
     ///
-    /// From the time when the record is stored until [`restore_streamed`](Self::restore_streamed), pass no message and no timer to the group.
+    /// From the time when the record is stored until [`restore_streamed`](Self::restore_streamed), pass no message and no timer to the
+    /// group.
     #[must_use]
     pub fn restoration(&self, SnapshotPosition(meta): &SnapshotPosition) -> Option<Vec<u8>> {
         let node = self.running_node()?;
@@ -70,8 +71,8 @@ impl Group {
         })
     }
 
-    /// Continues from a snapshot that `leader` has sent in the current term, and reports this node's new position to the leader. Also call it
-    /// for a snapshot that has no [restoration](Self::restoration), so that the leader learns that the snapshot is not needed.
+    /// Continues from a snapshot that `leader` has sent in the current term, and reports this node's new position to the leader. Also call
+    /// it for a snapshot that has no [restoration](Self::restoration), so that the leader learns that the snapshot is not needed.
     pub fn restore_streamed(&mut self, leader: NodeId, SnapshotPosition(meta): SnapshotPosition) {
         if meta.is_valid() && meta.term <= self.term() {
             self.take_part(raft_id(leader), self.term(), meta, 0, 0, &[]);

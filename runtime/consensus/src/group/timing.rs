@@ -46,8 +46,8 @@ impl Group {
         self.raft().report_unreachable(id);
     }
 
-    /// Reports that `node` is running, but is too busy to send its messages. This postpones an election if `node` is the leader, and keeps a
-    /// leader from stepping down for lack of responses from `node`.
+    /// Reports that `node` is running, but is too busy to send its messages. This postpones an election if `node` is the leader, and keeps
+    /// a leader from stepping down for lack of responses from `node`.
     pub fn on_busy(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
         let Some(id) = self.member_of(node).filter(|id| *id != self.id) else { return };

@@ -16,13 +16,13 @@ pub struct Replication {
     pub secret: [u8; 32],
     /// The address on which this node accepts links from other nodes.
     pub links: SocketAddr,
-    /// The host name or IP address at which other nodes and clients reach this node. With `None`, it is the address of `links`. If that is a
-    /// wildcard, the node uses the local address of its first link.
+    /// The host name or IP address at which other nodes and clients reach this node. With `None`, it is the address of `links`. If that is
+    /// a wildcard, the node uses the local address of its first link.
     pub host: Option<Box<str>>,
     /// The link addresses of nodes whose cluster this node joins. If the list is empty, a node without a cluster creates one.
     pub join: Vec<Address>,
-    /// A follower starts an election after one to two of these timeouts without a message from the leader. All nodes must use the same value.
-    /// The default is 250 ms.
+    /// A follower starts an election after one to two of these timeouts without a message from the leader. All nodes must use the same
+    /// value. The default is 250 ms.
     pub election_timeout: Duration,
     /// The bytes of recent log entries that stay in memory. A node that has missed more than this gets a snapshot. The default is 64 MiB.
     pub tail_bytes: usize,

@@ -1,7 +1,7 @@
 //! This core's side of [replication](crate::replication): its role, its lease, and the directives that it carries out.
 //!
-//! A follower applies each record on all cores in parallel. A read that visits several cores could see a record on one core but not on another.
-//! Such a read therefore runs in [strict order](super::transaction::Order), and core 0 sends no directives while one is running.
+//! A follower applies each record on all cores in parallel. A read that visits several cores could see a record on one core but not on
+//! another. Such a read therefore runs in [strict order](super::transaction::Order), and core 0 sends no directives while one is running.
 
 use super::Engine;
 use crate::config::replication::Replication;
@@ -18,8 +18,8 @@ use core::time::Duration;
 use machine::Instant;
 use std::collections::VecDeque;
 
-/// The clock of commands follows that of earlier leaders, so that it never goes back. It is not moved further ahead of this machine's clock than
-/// this, because one leader with a wrong date would otherwise stop expiry in the whole cluster until that date.
+/// The clock of commands follows that of earlier leaders, so that it never goes back. It is not moved further ahead of this machine's clock
+/// than this, because one leader with a wrong date would otherwise stop expiry in the whole cluster until that date.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 
 /// The state of one core of a replicated node.
@@ -32,7 +32,8 @@ pub(crate) struct Replicated {
     log_state: LogState,
     /// The directives that wait until no transaction uses this core's store.
     directives: VecDeque<Directive>,
-    /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise hold those back forever.
+    /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise hold those back
+    /// forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     deferred: Vec<Box<Transaction>>,
     /// The role or the lease has changed, so clients that wait for one of them should try again.

@@ -1,5 +1,5 @@
-//! Changes the cached scripts of all stores. A replicated node logs SCRIPT LOAD and SCRIPT FLUSH, so that loaded scripts survive a failover.
-//! Other changes are not logged.
+//! Changes the cached scripts of all stores. A replicated node logs SCRIPT LOAD and SCRIPT FLUSH, so that loaded scripts survive a
+//! failover. Other changes are not logged.
 
 use super::Keyspace;
 use crate::keyspace::effect::Effect;

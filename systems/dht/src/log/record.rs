@@ -14,7 +14,7 @@ const SNAPSHOT_START: u8 = 132;
 pub(crate) const GROUP: u8 = 133;
 pub(crate) const MEMBERSHIP: u8 = 134;
 /// These two kinds appear only inside an entry of the Raft group.
-pub(crate) const ROSTER: u8 = 135;
+pub(crate) const MEMBER_LIST: u8 = 135;
 pub(crate) const CHECK: u8 = 136;
 
 /// A record without effects.

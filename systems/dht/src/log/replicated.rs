@@ -1,11 +1,11 @@
 //! The log of a replicated node.
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group is the time of the leader in eight bytes,
-//! followed by a [record](super::record) of effects, a new roster, or the mark of a checksum. A snapshot has a membership record and the
-//! state of the group, in addition to the data.
+//! followed by a [record](super::record) of effects, a new member list, or the mark of a checksum. A snapshot has a membership record and
+//! the state of the group, in addition to the data.
 
-use crate::log::record::{CHECK, GROUP, MEMBERSHIP, ROSTER, Record, RecordReader};
-use crate::membership::roster::{FOUNDER, Roster};
+use crate::log::record::{CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, Record, RecordReader};
+use crate::membership::member_list::{FOUNDER, MemberList};
 use crate::protocol::archive;
 use consensus::Replay;
 use machine::{NodeId, WallTime};
@@ -14,7 +14,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// The replicated state, apart from the data.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    pub(crate) roster: Roster,
+    pub(crate) member_list: MemberList,
     /// The data include the effects of all entries up to this index. A leader executes commands before their entries are committed, so its
     /// data, and the data of its snapshots, may be ahead of the last entry that the group has applied.
     pub(crate) data_index: u64,
@@ -54,8 +54,8 @@ pub(crate) fn entry(now: WallTime, record: &[u8]) -> Vec<u8> {
     [&now.micros().to_le_bytes()[..], record].concat()
 }
 
-pub(crate) fn roster_entry(now: WallTime, roster: &Roster) -> Vec<u8> {
-    entry(now, &[&[ROSTER][..], &archive::encode(roster)].concat())
+pub(crate) fn member_list_entry(now: WallTime, member_list: &MemberList) -> Vec<u8> {
+    entry(now, &[&[MEMBER_LIST][..], &archive::encode(member_list)].concat())
 }
 
 pub(crate) fn check_entry(now: WallTime, cutoff: WallTime) -> Vec<u8> {
@@ -66,7 +66,7 @@ pub(crate) fn check_entry(now: WallTime, cutoff: WallTime) -> Vec<u8> {
 #[derive(Debug)]
 pub(crate) enum Committed<'a> {
     Effects(&'a [u8]),
-    Roster,
+    MemberList,
     /// The nodes compute checksums of their data as of this entry.
     Check {
         cutoff: WallTime,
@@ -105,9 +105,9 @@ impl EntryReader {
         let (time, record) = entry.split_first_chunk()?;
         state.time_us = state.time_us.max(u64::from_le_bytes(*time));
         state.incomplete_in.take_if(|begun| *begun != term);
-        if let [ROSTER, roster @ ..] = record {
-            state.roster = archive::decode(roster)?;
-            return Some(Committed::Roster);
+        if let [MEMBER_LIST, member_list @ ..] = record {
+            state.member_list = archive::decode(member_list)?;
+            return Some(Committed::MemberList);
         }
         if index <= state.data_index {
             return Some(Committed::Nothing);

@@ -1,6 +1,6 @@
 //! Presents a [`View`] as Redis Sentinel would: the leader is the master, the others are its replicas, and every member is a Sentinel.
 
-use crate::membership::roster::Endpoint;
+use crate::membership::member_list::Endpoint;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::write_field;

@@ -1,6 +1,6 @@
 //! The state of the cluster as one node sees it.
 
-use crate::membership::roster::Endpoint;
+use crate::membership::member_list::Endpoint;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Core 0 sends the view to all cores when anything other than the log indexes has changed.

@@ -26,14 +26,14 @@ impl Replica {
         if !self.may_reconfigure() {
             return Err(BUSY.to_owned());
         }
-        let mut roster = self.roster().clone();
-        roster
+        let mut member_list = self.member_list().clone();
+        member_list
             .members
             .iter_mut()
             .find(|member| member.node == node)
             .ok_or_else(|| format!("the cluster has no node {node}"))?
             .is_leaving = true;
-        let mut remaining = roster
+        let mut remaining = member_list
             .members
             .iter()
             .filter(|member| !member.is_leaving)
@@ -52,11 +52,11 @@ impl Replica {
                 "without node {node}, no majority would be reachable: remove or restart the unreachable members first"
             ));
         }
-        self.propose_roster(roster, cx).then_some(()).ok_or_else(|| BUSY.to_owned())
+        self.propose_member_list(member_list, cx).then_some(()).ok_or_else(|| BUSY.to_owned())
     }
 
-    /// Replaces a cluster that has lost its majority with a new cluster of this node alone. The node restarts once the record is durable, and its
-    /// recovery then applies all entries of the old cluster.
+    /// Replaces a cluster that has lost its majority with a new cluster of this node alone. The node restarts once the record is durable,
+    /// and its recovery then applies all entries of the old cluster.
     fn recover(&mut self, cx: &mut impl DhtContext) -> Result<(), String> {
         if self.group.leader().is_some() || self.leadership.is_some() {
             return Err("the cluster has a leader, so it needs no recovery".to_owned());
@@ -64,7 +64,7 @@ impl Replica {
         if self.is_suspended() || !self.has_data() || self.is_disk_full {
             return Err("this node has no complete copy of the data, or its disk is full".to_owned());
         }
-        if let Some(other) = self.roster().members.iter().find(|member| {
+        if let Some(other) = self.member_list().members.iter().find(|member| {
             self.links
                 .status_of(member.node)
                 .is_some_and(|status| status.log_end > (self.group.last_term(), self.group.last_index()))
@@ -74,7 +74,7 @@ impl Replica {
                 other.node, other.endpoint
             ));
         }
-        let membership = self.new_cluster(Some(self.roster().cluster), cx);
+        let membership = self.new_cluster(Some(self.member_list().cluster), cx);
         self.recovery_at = Some(cx.append_record(&membership.record()));
         self.end(cx);
         Ok(())

@@ -1,7 +1,8 @@
-//! The point of a snapshot on a replicated node. Besides the data, the snapshot stores the node's membership and the state of the Raft group.
+//! The point of a snapshot on a replicated node. Besides the data, the snapshot stores the node's membership and the state of the Raft
+//! group.
 //!
-//! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in the
-//! sequence of directives. The same holds for a new leader that has not committed an entry yet. It may be unable to commit one until a
+//! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in
+//! the sequence of directives. The same holds for a new leader that has not committed an entry yet. It may be unable to commit one until a
 //! follower has received its snapshot.
 
 use super::{PIECE_MAX, Replica};

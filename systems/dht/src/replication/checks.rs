@@ -38,7 +38,7 @@ impl Replica {
         if is_leading
             && !interval.is_zero()
             && cx.now().since(last_at) >= interval
-            && self.roster().members.len() > 1
+            && self.member_list().members.len() > 1
         {
             self.checks.last_at = Some(cx.now());
             cx.send_to_core(
@@ -89,7 +89,7 @@ impl Replica {
 
     fn compare_checksums(&mut self) {
         let Some((check, ours)) = self.checks.result else { return };
-        for member in &self.entries.membership.checkpoint.roster.members {
+        for member in &self.entries.membership.checkpoint.member_list.members {
             match self
                 .links
                 .status_of(member.node)

@@ -1,5 +1,5 @@
-//! A planned change of the leader. The cores first finish their commands, so that no write is left with an unknown outcome, and no core uses the
-//! lease after the successor has been elected.
+//! A planned change of the leader. The cores first finish their commands, so that no write is left with an unknown outcome, and no core
+//! uses the lease after the successor has been elected.
 
 use super::Replica;
 use crate::message::DhtContext;
@@ -37,7 +37,7 @@ impl Replica {
 
     fn successor(&self, wanted: Option<u16>) -> Option<NodeId> {
         let voters = self.group.members().voters;
-        let is_staying = |node| self.roster().member(node).is_some_and(|member| !member.is_leaving);
+        let is_staying = |node| self.member_list().member(node).is_some_and(|member| !member.is_leaving);
         let candidates = self.group.progress().into_iter().filter(|(node, _)| {
             wanted.is_none_or(|wanted| wanted == node.0)
                 && voters.contains(node)

@@ -1,7 +1,7 @@
 //! Receives a snapshot from the leader. Each part is written to disk and applied to the stores as it arrives.
 //!
-//! The old snapshot and log stay valid until the new snapshot is durable. Only then does the Raft group learn of it, so a crash at any moment
-//! leaves either the old state or the new one.
+//! The old snapshot and log stay valid until the new snapshot is durable. Only then does the Raft group learn of it, so a crash at any
+//! moment leaves either the old state or the new one.
 
 use super::Replica;
 use crate::log::record::{self, Record, RecordReader};
@@ -181,7 +181,7 @@ impl Replica {
         self.apply_effects(&[]);
         self.inform(&format!("received a snapshot of {} bytes", install.received));
         self.drive(cx);
-        self.on_roster_changed(cx);
+        self.on_member_list_changed(cx);
     }
 
     /// Abandons the snapshot, unless all of it has arrived.

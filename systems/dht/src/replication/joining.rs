@@ -1,14 +1,14 @@
 //! Decides which cluster this node belongs to, from the statuses that other nodes send.
 //!
-//! A node without a cluster joins one if it has `--join`, or if a cluster dials it because it expects a member at this address. The second case
-//! is a member whose disk was wiped. Otherwise the node creates a cluster, but first waits long enough for such a dial. A node whose data
-//! cannot belong to the cluster around it stops with an error, and leaves its data unchanged.
+//! A node without a cluster joins one if it has `--join`, or if a cluster dials it because it expects a member at this address. The second
+//! case is a member whose disk was wiped. Otherwise the node creates a cluster, but first waits long enough for such a dial. A node whose
+//! data cannot belong to the cluster around it stops with an error, and leaves its data unchanged.
 
 use super::{Replica, start_group};
 use crate::config::replication::Replication;
 use crate::log::record::RecordReader;
 use crate::log::replicated::{Checkpoint, EntryReader, Membership};
-use crate::membership::roster::{FOUNDER, Roster};
+use crate::membership::member_list::{FOUNDER, MemberList};
 use crate::message::DhtContext;
 use crate::replication::links::{Link, process_id};
 use crate::replication::protocol::{Control, Status};
@@ -34,8 +34,8 @@ const TO_JOIN_AGAIN: &str =
 pub(super) struct Joining {
     /// The addresses of `--join`, except those that have turned out to be this node's own.
     seeds: Vec<Address>,
-    /// The newest roster that another node has sent, if this node belongs to that cluster or is joining it.
-    seen: Roster,
+    /// The newest member list that another node has sent, if this node belongs to that cluster or is joining it.
+    seen: MemberList,
     /// Whether the node has data from before it was replicated.
     has_data: bool,
     ticks: u64,
@@ -47,7 +47,7 @@ impl Joining {
     pub(super) fn new(config: &Replication, has_data: bool) -> Self {
         Self {
             seeds: config.join.clone(),
-            seen: Roster::default(),
+            seen: MemberList::default(),
             has_data,
             ticks: 0,
             warnings: BTreeSet::new(),
@@ -57,11 +57,12 @@ impl Joining {
 
 impl Replica {
     pub(super) fn is_waiting_for_claims(&self) -> bool {
-        self.roster().is_empty() || (self.roster().members.len() == 1 && self.joining.ticks < CLAIM_TICKS)
+        self.member_list().is_empty()
+            || (self.member_list().members.len() == 1 && self.joining.ticks < CLAIM_TICKS)
     }
 
     fn is_joining(&self) -> bool {
-        self.roster().is_empty() && !(self.joining.seeds.is_empty() && self.joining.seen.is_empty())
+        self.member_list().is_empty() && !(self.joining.seeds.is_empty() && self.joining.seen.is_empty())
     }
 
     pub(super) fn tick_joining(&mut self, cx: &mut impl DhtContext) {
@@ -85,7 +86,7 @@ impl Replica {
                 "no leader has admitted it"
             };
             self.warn_once(format!("this node is still waiting to join, because {why}"));
-        } else if self.roster().is_empty() && !self.is_joining() && ticks >= FOUNDING_TICKS {
+        } else if self.member_list().is_empty() && !self.is_joining() && ticks >= FOUNDING_TICKS {
             let membership = self.new_cluster(None, cx);
             self.enter(membership, cx);
             self.inform("created a cluster with this node as its only member");
@@ -102,12 +103,12 @@ impl Replica {
     pub(super) fn new_cluster(&self, predecessor: Option<u64>, cx: &impl DhtContext) -> Membership {
         let cluster = cx.seed().derive("cluster", process_id(&self.config)).stream("id").next_u64();
         let disk = self.entries.membership.disk;
-        let roster = Roster::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
+        let member_list = MemberList::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
         Membership {
             node: FOUNDER,
             disk,
             checkpoint: Checkpoint {
-                roster,
+                member_list,
                 data_index: 0,
                 incomplete_in: None,
                 ..self.entries.membership.checkpoint
@@ -120,11 +121,11 @@ impl Replica {
         cx.append_record(&membership.record());
         self.group = start_group(membership.node, membership.initial_group(), &self.config, cx);
         self.entries = EntryReader::new(membership, RecordReader::default());
-        self.on_roster_changed(cx);
+        self.on_member_list_changed(cx);
     }
 
-    pub(super) fn on_roster_changed(&mut self, cx: &mut impl DhtContext) {
-        if self.roster().member(self.me()).is_none() {
+    pub(super) fn on_member_list_changed(&mut self, cx: &mut impl DhtContext) {
+        if self.member_list().member(self.me()).is_none() {
             return self.leave_as_removed(cx);
         }
         self.identify_links();
@@ -133,18 +134,18 @@ impl Replica {
         self.publish_view(cx);
     }
 
-    /// Returns the newest roster of this node's cluster, which may not be in its log yet.
-    fn newest_roster(&self) -> &Roster {
+    /// Returns the newest member list of this node's cluster, which may not be in its log yet.
+    fn newest_member_list(&self) -> &MemberList {
         let seen = &self.joining.seen;
-        let is_newer = self.roster().is_empty()
-            || (seen.cluster == self.roster().cluster && seen.version > self.roster().version);
-        if is_newer { seen } else { self.roster() }
+        let is_newer = self.member_list().is_empty()
+            || (seen.cluster == self.member_list().cluster && seen.version > self.member_list().version);
+        if is_newer { seen } else { self.member_list() }
     }
 
-    /// Returns the link addresses of the members. This node's own recorded address is included if it has changed, in order to find out whether
-    /// the data directory is a copy of one that is still in use there.
+    /// Returns the link addresses of the members. This node's own recorded address is included if it has changed, in order to find out
+    /// whether the data directory is a copy of one that is still in use there.
     fn member_addresses(&self) -> impl Iterator<Item = Address> {
-        let endpoints = self.newest_roster().members.iter().map(|member| &member.endpoint);
+        let endpoints = self.newest_member_list().members.iter().map(|member| &member.endpoint);
         endpoints
             .filter(|endpoint| !endpoint.host.is_empty() && **endpoint != self.links.endpoint)
             .map(|endpoint| endpoint.link_address())
@@ -157,14 +158,14 @@ impl Replica {
 
     /// Finds the member at the other end of each link.
     fn identify_links(&mut self) {
-        let Membership { node: me, checkpoint: Checkpoint { roster, .. }, .. } = &self.entries.membership;
+        let Membership { node: me, checkpoint: Checkpoint { member_list, .. }, .. } =
+            &self.entries.membership;
         for (conn, link) in &mut self.links.up {
-            let status = link
-                .status
-                .as_ref()
-                .filter(|status| !roster.is_empty() && status.roster.cluster == roster.cluster);
+            let status = link.status.as_ref().filter(|status| {
+                !member_list.is_empty() && status.member_list.cluster == member_list.cluster
+            });
             link.node = status
-                .and_then(|status| status.roster.member_with_disk(status.disk))
+                .and_then(|status| status.member_list.member_with_disk(status.disk))
                 .map(|member| member.node)
                 .filter(|node| node != me);
             let is_dialled = self.links.peers.address(*conn).is_some_and(|(_, is_dialled)| is_dialled);
@@ -194,7 +195,7 @@ impl Replica {
             _ => None,
         };
         let is_other_member = |address: &Address| {
-            self.roster().members.iter().any(|member| {
+            self.member_list().members.iter().any(|member| {
                 member.node != self.me() && !member.is_leaving && member.endpoint.link_address() == *address
             })
         };
@@ -202,7 +203,7 @@ impl Replica {
             process: process_id(&self.config),
             disk: self.entries.membership.disk,
             endpoint: self.links.endpoint.clone(),
-            roster: self.roster().clone(),
+            member_list: self.member_list().clone(),
             is_joining: self.is_joining() && !self.joining.has_data,
             expects_member: dialled.is_some_and(is_other_member),
             seen_from,
@@ -243,10 +244,10 @@ impl Replica {
         outdated.into_iter().for_each(|conn| self.close_link(conn, cx));
         let is_seed = dialled.is_some_and(|address| self.joining.seeds.contains(&address));
         self.links.up.get_mut(&conn).into_iter().for_each(|link| link.status = Some(status.clone()));
-        if status.roster.is_empty() {
-        } else if self.roster().is_empty() {
+        if status.member_list.is_empty() {
+        } else if self.member_list().is_empty() {
             self.on_status_without_cluster(status, is_seed, cx);
-        } else if status.roster.cluster == self.roster().cluster {
+        } else if status.member_list.cluster == self.member_list().cluster {
             self.on_member_status(status, cx);
         } else {
             self.on_foreign_status(&status, is_seed, cx);
@@ -261,23 +262,23 @@ impl Replica {
         // A node that has --join ignores other clusters that dial it.
         let is_wanted = match seen.is_empty() {
             true => is_seed || (status.expects_member && self.joining.seeds.is_empty()),
-            false => status.roster.cluster == seen.cluster && status.roster.version > seen.version,
+            false => status.member_list.cluster == seen.cluster && status.member_list.version > seen.version,
         };
         let disk = self.entries.membership.disk;
-        if let Some(member) = status.roster.member_with_disk(disk) {
+        if let Some(member) = status.member_list.member_with_disk(disk) {
             self.inform(&format!("joined the cluster as node {}", member.node));
             self.enter(
                 Membership {
                     node: member.node,
                     disk,
-                    checkpoint: Checkpoint { roster: status.roster, ..Checkpoint::default() },
+                    checkpoint: Checkpoint { member_list: status.member_list, ..Checkpoint::default() },
                 },
                 cx,
             );
         } else if is_wanted && self.joining.has_data {
             self.refuse_own_data(cx);
         } else if is_wanted {
-            self.joining.seen = status.roster;
+            self.joining.seen = status.member_list;
             self.dial_members(cx);
             self.send_status_to_all(cx);
         }
@@ -289,7 +290,7 @@ impl Replica {
 
     fn on_member_status(&mut self, status: Status, cx: &mut impl DhtContext) {
         if status.disk == self.entries.membership.disk {
-            if self.roster().member(self.me()).is_some_and(|me| me.endpoint != self.links.endpoint) {
+            if self.member_list().member(self.me()).is_some_and(|me| me.endpoint != self.links.endpoint) {
                 self.fail(
                     &format!(
                         "the data directory is a copy of that of the node at {}; {TO_JOIN_AGAIN}",
@@ -298,11 +299,11 @@ impl Replica {
                     cx,
                 );
             }
-        } else if status.roster.version > self.newest_roster().version {
-            if status.roster.member(self.me()).is_none() {
+        } else if status.member_list.version > self.newest_member_list().version {
+            if status.member_list.member(self.me()).is_none() {
                 return self.leave_as_removed(cx);
             }
-            self.joining.seen = status.roster;
+            self.joining.seen = status.member_list;
             self.dial_members(cx);
         }
     }
@@ -313,18 +314,20 @@ impl Replica {
 
     /// Handles a node of another cluster. This node stops if it is the one that is out of place, and otherwise only warns.
     fn on_foreign_status(&mut self, status: &Status, is_seed: bool, cx: &mut impl DhtContext) {
-        let (ours, at) = (self.roster(), &status.endpoint);
-        if status.roster.predecessor == Some(ours.cluster) {
-            return self.fail(&format!("this node's cluster was replaced by `dht cluster recover` on the node at {at}; {TO_JOIN_AGAIN}"), cx);
+        let (ours, at) = (self.member_list(), &status.endpoint);
+        if status.member_list.predecessor == Some(ours.cluster) {
+            let why =
+                format!("this node's cluster was replaced by `dht cluster recover` on the node at {at}");
+            return self.fail(&format!("{why}; {TO_JOIN_AGAIN}"), cx);
         }
-        if ours.predecessor == Some(status.roster.cluster) {
+        if ours.predecessor == Some(status.member_list.cluster) {
             return;
         }
         // The --join of a recovered node still names a member of the cluster that it has replaced.
         let is_expected = status.expects_member || (is_seed && ours.predecessor.is_none());
         let is_alone = ours.members.len() == 1 && (self.me() == FOUNDER || status.expects_member);
         // A former member may have created a cluster of one at an address in --join. Its old cluster must not stop because of that.
-        let is_stray = status.roster.members.len() > 1
+        let is_stray = status.member_list.members.len() > 1
             && self.joining.ticks >= FOUNDING_TICKS
             && self.elections == 0
             && self.links.up.values().all(|link| link.node.is_none());
@@ -336,7 +339,7 @@ impl Replica {
     }
 
     pub(super) fn on_refused(&mut self, peer: &Address, why: &str, cx: &mut impl DhtContext) {
-        if self.roster().is_empty() && self.joining.seeds.contains(peer) {
+        if self.member_list().is_empty() && self.joining.seeds.contains(peer) {
             return self.fail(&format!("cannot join the cluster through its link address {peer}: {why}"), cx);
         }
         // The source port of an accepted link differs each time.

@@ -33,8 +33,8 @@ pub(super) struct Leadership {
     proposed: VecDeque<Proposed>,
     /// The bytes in `queued` and `proposed`.
     bytes: usize,
-    /// The index of the last roster that was proposed.
-    pub(super) roster_index: u64,
+    /// The index of the last member list that was proposed.
+    pub(super) member_list_index: u64,
     pub(super) handover: Option<Handover>,
     /// The commit index at the last step of reconfiguration. A learner must have reached it before it may vote.
     pub(super) earlier_commit: u64,
@@ -156,8 +156,8 @@ impl Replica {
         }
     }
 
-    /// Proposes the effects that have arrived. With `is_urgent`, none are left for a later entry or turn. Returns whether the next turn must
-    /// continue.
+    /// Proposes the effects that have arrived. With `is_urgent`, none are left for a later entry or turn. Returns whether the next turn
+    /// must continue.
     pub(super) fn propose_records(&mut self, is_urgent: bool, cx: &mut impl DhtContext) -> bool {
         let Some(leadership) = &mut self.leadership else { return false };
         let waiting = leadership.record.len();
@@ -167,7 +167,8 @@ impl Replica {
             leadership.close_record(cx);
         }
         let mut turn_bytes = 0;
-        // A proposal is refused only if this node is transferring or losing its leadership. The entries then stay queued until that is decided.
+        // A proposal is refused only if this node is transferring or losing its leadership. The entries then stay queued until that is
+        // decided.
         while self.group.role() == consensus::Role::Leader
             && self.group.term() == leadership.term
             && !self.group.is_transferring()

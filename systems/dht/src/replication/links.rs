@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::config::replication::Replication;
-use crate::membership::roster::Endpoint;
+use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
 use crate::protocol::archive;
 use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};

@@ -1,10 +1,10 @@
 //! The messages between nodes. Each is one byte for its kind, usually followed by an rkyv archive.
 //!
-//! The layout of an archive is fixed within a protocol version. A release that changes one adds a version to [`VERSIONS`], and keeps using the
-//! old layout on links that have agreed on the old version.
+//! The layout of an archive is fixed within a protocol version. A release that changes one adds a version to [`VERSIONS`], and keeps using
+//! the old layout on links that have agreed on the old version.
 
 use crate::log::replicated::Checkpoint;
-use crate::membership::roster::{Endpoint, Roster};
+use crate::membership::member_list::{Endpoint, MemberList};
 use crate::protocol::archive;
 use consensus::SnapshotPosition;
 use core::ops::RangeInclusive;
@@ -66,11 +66,11 @@ pub(super) struct Status {
     pub(super) process: u64,
     pub(super) disk: u64,
     pub(super) endpoint: Endpoint,
-    /// The sender's committed roster, which is empty if it has no cluster.
-    pub(super) roster: Roster,
+    /// The sender's committed member list, which is empty if it has no cluster.
+    pub(super) member_list: MemberList,
     /// The sender has no cluster and no data, and wants to become a member.
     pub(super) is_joining: bool,
-    /// The sender has dialled this link because its roster has a member at the receiver's address.
+    /// The sender has dialled this link because its member list has a member at the receiver's address.
     pub(super) expects_member: bool,
     /// If the sender has accepted this link, the IP address from which it came.
     pub(super) seen_from: Option<String>,

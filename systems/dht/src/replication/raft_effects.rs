@@ -75,7 +75,7 @@ impl Replica {
                 self.directives.push(Directive::Apply { effects, time: self.cluster_time() });
             }
             Some(Committed::Check { cutoff }) => self.on_check_entry(cutoff, cx.now()),
-            Some(Committed::Roster) => self.on_roster_changed(cx),
+            Some(Committed::MemberList) => self.on_member_list_changed(cx),
             Some(Committed::Nothing) => {}
             None => self.fail(
                 "the leader has sent a log entry that this version does not recognize: upgrade this node",

@@ -1,11 +1,11 @@
-//! The leader's changes to the roster and to the voters of the Raft group.
+//! The leader's changes to the member list and to the voters of the Raft group.
 //!
-//! The leader compares the roster with the nodes that it can reach, and the group with the roster. It then makes the one change that is due
-//! next. No state is kept between steps, so a new leader continues where its predecessor stopped.
+//! The leader compares the member list with the nodes that it can reach, and the group with the member list. It then makes the one change
+//! that is due next. No state is kept between steps, so a new leader continues where its predecessor stopped.
 
 use super::Replica;
 use crate::log::replicated;
-use crate::membership::roster::{Member, Roster};
+use crate::membership::member_list::{Member, MemberList};
 use crate::message::DhtContext;
 use consensus::{Change, Members};
 use machine::NodeId;
@@ -14,11 +14,11 @@ use machine::NodeId;
 const MEMBERS_MAX: usize = 9;
 
 impl Replica {
-    /// Whether this node is the leader, and no earlier change of the roster or of the leader is in progress.
+    /// Whether this node is the leader, and no earlier change of the member list or of the leader is in progress.
     pub(super) fn may_reconfigure(&self) -> bool {
         let leadership = self.leadership.as_ref().filter(|_| !self.has_ended);
         leadership.is_some_and(|leadership| {
-            leadership.handover.is_none() && leadership.roster_index <= self.group.applied()
+            leadership.handover.is_none() && leadership.member_list_index <= self.group.applied()
         })
     }
 
@@ -27,10 +27,10 @@ impl Replica {
             return;
         }
         let members = self.group.members();
-        let roster = self.next_roster(&members);
-        if roster != *self.roster() {
-            self.propose_roster(roster, cx);
-        } else if roster.member(self.me()).is_some_and(|me| me.is_leaving)
+        let member_list = self.next_member_list(&members);
+        if member_list != *self.member_list() {
+            self.propose_member_list(member_list, cx);
+        } else if member_list.member(self.me()).is_some_and(|me| me.is_leaving)
             && self.begin_handover(None, cx).is_ok()
         {
         } else if let Some(change) = self.next_change(&members) {
@@ -39,19 +39,21 @@ impl Replica {
         }
     }
 
-    pub(super) fn propose_roster(&mut self, mut roster: Roster, cx: &impl DhtContext) -> bool {
-        roster.version += 1;
+    pub(super) fn propose_member_list(&mut self, mut member_list: MemberList, cx: &impl DhtContext) -> bool {
+        member_list.version += 1;
         let is_proposed =
-            self.group.propose(cx.now(), replicated::roster_entry(cx.wall_time(), &roster)).is_ok();
-        self.leadership.iter_mut().for_each(|leadership| leadership.roster_index = self.group.last_index());
+            self.group.propose(cx.now(), replicated::member_list_entry(cx.wall_time(), &member_list)).is_ok();
+        self.leadership
+            .iter_mut()
+            .for_each(|leadership| leadership.member_list_index = self.group.last_index());
         is_proposed
     }
 
-    /// Returns the roster with current addresses, with a node that wants to join, and without the members that have left the group.
-    fn next_roster(&mut self, group: &Members) -> Roster {
-        let mut roster = self.roster().clone();
-        roster.members.retain(|member| !member.is_leaving || is_in(group, member.node));
-        for member in &mut roster.members {
+    /// Returns the member list with current addresses, with a node that wants to join, and without the members that have left the group.
+    fn next_member_list(&mut self, group: &Members) -> MemberList {
+        let mut member_list = self.member_list().clone();
+        member_list.members.retain(|member| !member.is_leaving || is_in(group, member.node));
+        for member in &mut member_list.members {
             let endpoint = if member.node == self.me() {
                 Some(&self.links.endpoint)
             } else {
@@ -65,14 +67,22 @@ impl Replica {
             self.links.statuses().filter(|status| status.is_joining && !status.endpoint.host.is_empty());
         let newcomers: Vec<_> = newcomers.map(|status| (status.disk, status.endpoint.clone())).collect();
         for (disk, endpoint) in newcomers {
-            if roster.member_with_disk(disk).is_some() {
+            if member_list.member_with_disk(disk).is_some() {
                 continue;
             }
-            let is_full = roster.members.iter().filter(|member| !member.is_leaving).count() >= MEMBERS_MAX;
+            let is_full =
+                member_list.members.iter().filter(|member| !member.is_leaving).count() >= MEMBERS_MAX;
             // A new disk at the address of a member replaces that member.
-            match roster.members.iter_mut().find(|member| member.endpoint == endpoint && !member.is_leaving) {
+            match member_list
+                .members
+                .iter_mut()
+                .find(|member| member.endpoint == endpoint && !member.is_leaving)
+            {
                 Some(old) if old.node == self.me() || self.links.to(old.node).is_some() => {
-                    self.warn_once(format!("a new node cannot join with the address {endpoint}, because node {} is still reachable there", old.node));
+                    let why = format!("node {} is still reachable there", old.node);
+                    self.warn_once(format!(
+                        "a new node cannot join with the address {endpoint}, because {why}"
+                    ));
                     continue;
                 }
                 Some(old) => old.is_leaving = true,
@@ -82,19 +92,21 @@ impl Replica {
                 }
                 None => {}
             }
-            let Some(node) = roster.last_node.checked_add(1).filter(|node| *node < u16::MAX) else { break };
-            roster.last_node = node;
-            roster.members.push(Member { node, disk, endpoint, is_leaving: false });
+            let Some(node) = member_list.last_node.checked_add(1).filter(|node| *node < u16::MAX) else {
+                break;
+            };
+            member_list.last_node = node;
+            member_list.members.push(Member { node, disk, endpoint, is_leaving: false });
         }
-        roster
+        member_list
     }
 
-    /// Returns the next change that makes the group match the roster. The number of voters is kept odd, because one more voter would add a node
-    /// that can fail without allowing one more failure.
+    /// Returns the next change that makes the group match the member list. The number of voters is kept odd, because one more voter would
+    /// add a node that can fail without allowing one more failure.
     fn next_change(&mut self, group: &Members) -> Option<Change> {
         let me = NodeId(self.me());
         let (leaving, staying): (Vec<&Member>, Vec<&Member>) =
-            self.roster().members.iter().partition(|member| member.is_leaving);
+            self.member_list().members.iter().partition(|member| member.is_leaving);
         if let Some(member) = leaving.iter().find(|member| member.node != me.0) {
             // The cluster may depend on this member while another voter is receiving a snapshot.
             let is_needed = self.can_store(member.node)
@@ -121,8 +133,8 @@ impl Replica {
         (voters < wanted && ready.len() >= needed).then(|| Change::Voter(ready[0]))
     }
 
-    /// A learner has caught up when it has the entries that were committed at the previous step. Under constant load it might never reach the
-    /// current commit index.
+    /// A learner has caught up when it has the entries that were committed at the previous step. Under constant load it might never reach
+    /// the current commit index.
     fn caught_up_learners(&mut self, group: &Members) -> Vec<NodeId> {
         let committed = self.group.committed();
         let Some(earlier) = self

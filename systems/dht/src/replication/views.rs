@@ -9,14 +9,14 @@ use machine::NodeId;
 impl Replica {
     pub(crate) fn view(&self) -> View {
         let (voters, progress) = (self.group.members().voters, self.group.progress());
-        let members = self.roster().members.iter().map(|member| {
+        let members = self.member_list().members.iter().map(|member| {
             let is_me = member.node == self.me();
             let status = self.links.status_of(member.node);
             let replicated = progress.iter().find(|(node, _)| node.0 == member.node).map(|(_, index)| *index);
             MemberView {
                 node: member.node,
                 disk: member.disk,
-                // A member that has moved is reachable at its new address before the roster has it.
+                // A member that has moved is reachable at its new address before the member list has it.
                 endpoint: [is_me.then_some(&self.links.endpoint), status.map(|status| &status.endpoint)]
                     .into_iter()
                     .flatten()
@@ -44,7 +44,7 @@ impl Replica {
             }
         });
         View {
-            cluster: self.roster().cluster,
+            cluster: self.member_list().cluster,
             node: self.me(),
             term: self.group.term(),
             leader: self.group.leader().filter(|_| !self.has_ended).map(|node| node.0),

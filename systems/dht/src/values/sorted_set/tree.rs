@@ -1,8 +1,8 @@
 //! The order of a large sorted set: a copy-on-write B+ tree with subtree counts.
 //!
-//! A leaf is a [run](super::packed_run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the number
-//! of elements for each child, so one descent finds a rank. Leaves are not linked, because linked leaves could not be shared between copies
-//! of the tree.
+//! A leaf is a [run](super::packed_run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the
+//! number of elements for each child, so one descent finds a rank. Leaves are not linked, because linked leaves could not be shared between
+//! copies of the tree.
 
 use super::leaf::{LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;

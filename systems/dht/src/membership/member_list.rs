@@ -1,7 +1,7 @@
 //! The list of a cluster's members, which is replicated through the log.
 //!
-//! The roster defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft group
-//! until they match it. These types are stored on disk and sent to other nodes, so their layout never changes.
+//! The member list defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft
+//! group until they match it. These types are stored on disk and sent to other nodes, so their layout never changes.
 
 use core::fmt;
 use machine::Address;
@@ -26,7 +26,8 @@ impl Endpoint {
         self.address(self.port)
     }
 
-    /// Returns the host for a client that has connected to `listener`. Only a node's own host can be unknown, and the client has reached it.
+    /// Returns the host for a client that has connected to `listener`. Only a node's own host can be unknown, and the client has reached
+    /// it.
     pub(crate) fn host_for(&self, listener: Option<SocketAddr>) -> String {
         listener
             .filter(|_| self.host.is_empty())
@@ -54,16 +55,17 @@ impl fmt::Display for Endpoint {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) node: u16,
-    /// A random number that identifies the member's data directory. A node that has lost its data gets a new one, and so becomes a new member.
+    /// A random number that identifies the member's data directory. A node that has lost its data gets a new one, and so becomes a new
+    /// member.
     pub(crate) disk: u64,
     pub(crate) endpoint: Endpoint,
-    /// The member is being removed. It stays in the roster until it has left the Raft group, because that change may need its vote.
+    /// The member is being removed. It stays in the member list until it has left the Raft group, because that change may need its vote.
     pub(crate) is_leaving: bool,
 }
 
-/// The default is the roster of a node that has no cluster.
+/// The default is the member list of a node that has no cluster.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Roster {
+pub(crate) struct MemberList {
     /// A random number that identifies the cluster.
     pub(crate) cluster: u64,
     /// The cluster that this one has replaced after its majority was lost.
@@ -75,7 +77,7 @@ pub(crate) struct Roster {
     pub(crate) members: Vec<Member>,
 }
 
-impl Roster {
+impl MemberList {
     pub(crate) fn of_new_cluster(
         cluster: u64,
         predecessor: Option<u64>,
