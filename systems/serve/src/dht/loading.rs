@@ -207,6 +207,10 @@ impl StandIn for Loading {
             if name == b"POST" || name == b"HOST:" {
                 return false;
             }
+            // A Sentinel never loads data, so its clients do not expect `LOADING`. They do try the next address after a lost connection.
+            if self.is_replica && matches!(&name[..], b"SENTINEL" | b"SUBSCRIBE" | b"PSUBSCRIBE") {
+                return false;
+            }
             let arguments: Vec<&[u8]> = request.arguments(1).collect();
             if let Err(error) = self.execute(session, &name, &arguments, output) {
                 Writer::new(output, session.version).error(error);
@@ -221,5 +225,21 @@ impl StandIn for Loading {
 
     fn can_hand_over(&self, session: &Session) -> bool {
         !session.has_state && !session.is_authenticated && session.version == Version::Two
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replicated_node_disconnects_sentinel_clients() {
+        for (is_replica, expected) in [(true, String::new()), (false, format!("-{LOADING}\r\n"))] {
+            let loading = Loading { is_replica, ..Loading::new(&FullConfig::default()) };
+            let mut input = b"SENTINEL get-master-addr-by-name mymaster\r\n".to_vec();
+            let mut output = Vec::new();
+            let stays_open = loading.on_bytes(&mut Session::default(), &mut input, &mut output);
+            assert_eq!((stays_open, output), (!is_replica, expected.into_bytes()));
+        }
     }
 }
