@@ -114,6 +114,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn note(&mut self, event: String) {
+        assert!(std::thread::panicking() || !event.contains("differ from those of this node"), "{event}");
         self.events.push((self.sim.now(), event));
     }
 

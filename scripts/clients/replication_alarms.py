@@ -1,0 +1,93 @@
+"""A replicated cluster reports data that differ between its nodes, and does not mistake a busy node for a dead one.
+
+replication_alarms.py DHT
+"""
+
+import re
+import sys
+import time
+from pathlib import Path
+
+import redis
+from _replicas import Cluster, until
+
+VALUE = b"a value that occurs nowhere else"
+CHUNK_BYTES = 1 << 24
+# Twice the longest time after which a follower starts an election.
+STALL_SECONDS = 1
+
+
+def client(cluster, node):
+    return redis.Redis(*cluster.addresses[node])
+
+
+def corrupt_memory(pid, old, new):
+    """Replaces each occurrence of some bytes in the heap of a running process, as faulty memory would."""
+    maps = Path(f"/proc/{pid}/maps").read_text()
+    regions = re.findall(r"^(\w+)-(\w+) rw-p \w+ 00:00 0 *(?:\[anon.*)?$", maps, re.MULTILINE)
+    with open(f"/proc/{pid}/mem", "r+b", buffering=0) as memory:
+        for start, end in ((int(start, 16), int(end, 16)) for start, end in regions):
+            for offset in range(start, end, CHUNK_BYTES):
+                memory.seek(offset)
+                for match in re.finditer(re.escape(old), memory.read(min(CHUNK_BYTES + len(old), end - offset))):
+                    memory.seek(offset + match.start())
+                    memory.write(new)
+
+
+def differing(cluster, node):
+    return [member["address"] for member in cluster.status(node)["members"] if member["data_differs"]]
+
+
+def test_a_changed_value_raises_an_alarm_for_its_node_alone(cluster):
+    leader = cluster.settle()
+    faulty = next(node for node in cluster.members if node != leader)
+    with client(cluster, leader) as writer:
+        writer.set("small", VALUE)
+        writer.set("long", "x" * 100_000, ex=100_000)
+        for size in (10, 10_000):
+            elements = {f"element {number}": number for number in range(size)}
+            writer.hset(f"hash {size}", mapping=elements)
+            writer.sadd(f"set {size}", *elements)
+            writer.zadd(f"sorted set {size}", elements)
+            writer.rpush(f"list {size}", *elements)
+            writer.xadd(f"stream {size}", elements)
+    with client(cluster, faulty) as reader:
+        reader.execute_command("READONLY")
+        until(lambda: reader.get("small") == VALUE, "the value on the follower")
+        corrupt_memory(cluster.processes[faulty].pid, VALUE, VALUE.upper())
+        assert reader.get("small") == VALUE.upper()
+    until(lambda: differing(cluster, leader), "the alarm")
+    until(lambda: len(differing(cluster, faulty)) == 2, "the faulty node to differ from both others")
+    assert differing(cluster, leader) == [cluster.endpoint(faulty)]
+    assert "differ from those of this node" in cluster.log(leader).read_text()
+    with client(cluster, leader) as writer:
+        writer.set("small", "repaired")
+    until(lambda: not differing(cluster, leader), "the end of the alarm")
+
+
+def test_a_long_command_causes_no_election(cluster):
+    leader = cluster.settle()
+    term = cluster.status(leader)["term"]
+    with client(cluster, leader) as busy:
+        busy.rpush("numbers", *range(20_000))
+        # Sorting is repeated more and more often within one transaction, until that takes long enough.
+        repeats, seconds = 4, 0
+        while seconds < STALL_SECONDS:
+            repeats *= 2
+            transaction = busy.pipeline()
+            for _ in range(repeats):
+                transaction.sort("numbers", start=0, num=1, by="weight *")
+            start = time.monotonic()
+            assert len(transaction.execute()) == repeats
+            seconds = time.monotonic() - start
+        assert busy.set("after", 1)
+    assert (cluster.leader(), cluster.status(leader)["term"]) == (leader, term)
+
+
+if __name__ == "__main__":
+    # With one core, the long command runs on the core that sends the heartbeats.
+    with Cluster(sys.argv[1], "--checksum-interval", "300ms", "--cores", "0") as three:
+        three.form()
+        for test in (test_a_long_command_causes_no_election, test_a_changed_value_raises_an_alarm_for_its_node_alone):
+            test(three)
+            print(f"  {test.__name__}: held")
