@@ -204,7 +204,19 @@ def contradictory_options_are_refused(machine: Machine) -> None:
     machine.expect_data("b")
 
 
+def different_options_are_reported(machine: Machine) -> None:
+    machine.start_three()
+    assert "Warning" not in machine.cluster("a", "status")
+    machine.client("b").config_set("maxmemory", 1 << 30)
+    deadline = time.monotonic() + SECONDS_MAX
+    while 'maxmemory is "1073741824" instead of "0"' not in machine.cluster("a", "status"):
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+    assert "has other options than this node" in (machine.folder / "a.log").read_text()
+
+
 TESTS = [
+    different_options_are_reported,
     a_wiped_node_becomes_a_new_member,
     a_member_keeps_its_number_at_a_new_address,
     foreign_nodes_are_refused_and_keep_their_data,

@@ -18,6 +18,7 @@ mod joining;
 mod leadership;
 mod leases;
 mod links;
+mod options;
 mod progress;
 mod protocol;
 mod raft_effects;
@@ -59,6 +60,8 @@ const PIECE_MAX: usize = 256 * 1024;
 #[derive(Debug)]
 pub(crate) struct Replica {
     config: Replication,
+    /// The names and values of the options that other nodes should share.
+    options: Vec<(String, String)>,
     cores: u16,
     warn: Option<fn(&str)>,
     /// Until the node has a cluster, this is a group without members, which does nothing.
@@ -110,6 +113,7 @@ impl Replica {
                 cx.seed().derive("disk", links::process_id(&replication)).stream("id").next_u64();
         }
         let mut replica = Self {
+            options: Vec::new(),
             cores: cx.shard().cores,
             warn: config.warn,
             group: start_group(entries.membership.node, group, &replication, cx),

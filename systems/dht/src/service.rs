@@ -421,6 +421,7 @@ impl Dht {
     /// Gives the limits, which may have changed, to the parts that enforce them.
     fn apply_limits(&mut self, cx: &mut impl DhtContext) {
         self.engine.configure(&self.config.limits, &self.settings, self.encoding);
+        self.engine.replica.iter_mut().for_each(|replica| replica.set_options(&self.config, &self.settings));
         self.clients.limits = self.config.limits;
         self.clients.arm_idle_timer(cx);
     }

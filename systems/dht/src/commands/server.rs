@@ -71,7 +71,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("replication|recover", 2, OPERATOR | NO_MULTI, |_| query(Query::ChangeCluster(ClusterChange::Recover)),
         "Starts a new cluster with this node's data after a lost majority, which can lose writes."),
     on_server("replication|remove", 3, OPERATOR | NO_MULTI, remove_member, "Begins to remove a member."),
-    on_server("replication|status", 2, OPERATOR | NO_MULTI, |_| query(Query::ClusterStatus),
+    on_server("replication|status", 2, OPERATOR | NO_MULTI | ALLOW_BUSY, |_| query(Query::ClusterStatus),
         "Returns this node's view of the cluster as JSON."),
     on_server("replication|transfer", -2, OPERATOR | NO_MULTI, transfer_leadership, "Begins to make another member the leader."),
     on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| query(Query::Role), "Returns the role of the node in replication.").in_categories(DANGEROUS),

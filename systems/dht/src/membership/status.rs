@@ -20,6 +20,7 @@ impl View {
                 "reachable": member.is_reachable,
                 "disk_full": member.is_disk_full,
                 "data_differs": member.has_different_data,
+                "different_options": member.different_options,
                 "index": member.index,
                 "snapshot_bytes": member.snapshot_bytes,
             })

@@ -37,6 +37,8 @@ pub struct MemberView {
     pub is_disk_full: bool,
     /// The member's checksum differed from this node's in the last comparison.
     pub has_different_data: bool,
+    /// A description of each option in which the member differs from this node.
+    pub different_options: Vec<String>,
     /// The index of the last log entry that the member is known to have. On a follower, the values of other members may be a second old.
     pub index: u64,
     /// While this node sends a snapshot to the member, the number of bytes that have arrived.

@@ -83,7 +83,9 @@ impl Replica {
         }
         (*total, *cores) = (total.wrapping_add(sum), *cores + 1);
         if *cores == self.cores {
-            self.checks.result = Some((check, *total));
+            let total = *total;
+            self.checks.result = Some((check, total));
+            self.inform(&format!("the checksum of this node's data is {total:016x}"));
         }
     }
 

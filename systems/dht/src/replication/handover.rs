@@ -7,7 +7,7 @@ use crate::replication::directive::Directive;
 use core::time::Duration;
 use machine::{Instant, NodeId};
 
-/// A handover is abandoned if the cores have not finished their commands within this time.
+/// A handover is abandoned if the cores have not finished their commands, or the successor has not caught up, within this time.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -52,22 +52,31 @@ impl Replica {
         match leadership.handover {
             Some(Handover::Settling { to, until }) => {
                 let is_ready = leadership.is_settled(cx.shard().cores) && leadership.uncommitted_bytes() == 0;
-                if let Some(successor) = is_ready.then(|| self.successor(to)).flatten() {
+                let successor = self.successor(to);
+                // Waiting for a successor that lags is better than a failed transfer, which would cause an election.
+                let has_caught_up =
+                    |node: &NodeId| self.group.progress().contains(&(*node, self.group.last_index()));
+                if let Some(successor) = successor.filter(|node| is_ready && has_caught_up(node)) {
                     self.set_handover(Some(Handover::Transferring));
                     self.group.transfer_leadership(cx.now(), Some(successor));
-                } else if is_ready || cx.now() >= until {
+                } else if successor.is_none() || cx.now() >= until {
                     self.abandon_handover(cx);
                 }
             }
             // The successor may still receive the request and be elected despite the lease, so this node must not serve again in this term.
-            Some(Handover::Transferring) if !self.group.is_transferring() => self.group.step_down(),
+            Some(Handover::Transferring) if !self.group.is_transferring() => {
+                if self.group.role() == consensus::Role::Leader {
+                    self.inform("the successor has not taken over in time, so an election follows");
+                }
+                self.group.step_down();
+            }
             Some(Handover::Transferring) | None => {}
         }
     }
 
     fn abandon_handover(&mut self, cx: &mut impl DhtContext) {
         self.inform(
-            "the handover was abandoned, because commands are still running or the successor is unreachable",
+            "the handover was abandoned, because commands are still running or the successor lags or is unreachable",
         );
         if self.drained == cx.shard().cores {
             return self.end(cx);

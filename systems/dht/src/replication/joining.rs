@@ -81,9 +81,13 @@ impl Replica {
             self.refuse_own_data(cx);
         } else if self.is_joining() && ticks >= PATIENCE_TICKS {
             let why = if self.joining.seen.is_empty() {
-                "no node at --join has a cluster, or none is reachable"
+                let addresses: Vec<_> = self.joining.seeds.iter().map(Address::to_string).collect();
+                format!(
+                    "no node with a cluster answers at the link address of --join ({})",
+                    addresses.join(", ")
+                )
             } else {
-                "no leader has admitted it"
+                "no leader has admitted it".to_owned()
             };
             self.warn_once(format!("this node is still waiting to join, because {why}"));
         } else if self.member_list().is_empty() && !self.is_joining() && ticks >= FOUNDING_TICKS {
@@ -208,6 +212,8 @@ impl Replica {
             expects_member: dialled.is_some_and(is_other_member),
             seen_from,
             is_disk_full: self.is_disk_full,
+            election_timeout_us: self.config.election_timeout.as_micros() as u64,
+            options: self.options.clone(),
             applied: self.group.applied(),
             log_end: (self.group.last_term(), self.group.last_index()),
             checksum: self.checks.result,
@@ -248,6 +254,7 @@ impl Replica {
         } else if self.member_list().is_empty() {
             self.on_status_without_cluster(status, is_seed, cx);
         } else if status.member_list.cluster == self.member_list().cluster {
+            self.warn_of_different_options(&status);
             self.on_member_status(status, cx);
         } else {
             self.on_foreign_status(&status, is_seed, cx);

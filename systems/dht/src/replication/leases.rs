@@ -47,7 +47,7 @@ impl Replica {
             return self.request_lease(cx.now());
         }
         self.leases.is_wanted = false;
-        let until = at + if term.is_some() { self.group.lease() } else { STALENESS_MAX };
+        let until = at + if term.is_some() { self.lease_length() } else { STALENESS_MAX };
         self.leases.granted_until = self.leases.granted_until.max(until);
         match term {
             Some(_) => {

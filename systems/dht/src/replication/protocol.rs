@@ -75,6 +75,9 @@ pub(super) struct Status {
     /// If the sender has accepted this link, the IP address from which it came.
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
+    pub(super) election_timeout_us: u64,
+    /// The names and values of the options that all nodes should share.
+    pub(super) options: Vec<(String, String)>,
     pub(super) applied: u64,
     /// The term and the index of the last entry in the sender's log.
     pub(super) log_end: (u64, u64),

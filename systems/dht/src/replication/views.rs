@@ -30,6 +30,7 @@ impl Replica {
                 },
                 has_different_data: self.checks.different.contains(&member.node),
                 snapshot_bytes: self.transferred_bytes(member.node),
+                different_options: status.map(|status| self.different_options(status)).unwrap_or_default(),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.is_disk_full

@@ -21,11 +21,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a change may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A leader abandons a transfer well within this time.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How long a recovery may take. The node loads all its data again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long a subcommand waits for a leader. An election, or the creation of a cluster, takes about a second.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a subcommand waits for a leader. The creation of a cluster takes about two seconds, and an election takes less.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub(super) struct Options {
@@ -107,11 +110,21 @@ fn remove(nodes: &mut Nodes<'_>, name: &str) -> Result<(), ExitError> {
 
 fn transfer(nodes: &mut Nodes<'_>, name: Option<&str>) -> Result<(), ExitError> {
     let before = current(nodes)?;
-    let status = match name.map(|name| before.find(name)).transpose()? {
-        Some(node) => change(nodes, &["TRANSFER", &node.to_string()], |status| status.leader == Some(node))?,
-        None => change(nodes, &["TRANSFER"], |status| status.leader != before.leader)?,
+    let target = name.map(|name| before.find(name)).transpose()?;
+    let has_succeeded = |status: &Status| {
+        if target.is_some() { status.leader == target } else { status.leader != before.leader }
     };
-    print(&format!("The leader is {}.", status.name(status.require_leader()?)));
+    let number = target.map(|node| node.to_string());
+    let words: Vec<&str> = ["TRANSFER"].into_iter().chain(number.as_deref()).collect();
+    let began = Instant::now();
+    let status = change(nodes, &words, |status| has_succeeded(status) || began.elapsed() > TRANSFER_TIMEOUT)?;
+    let leader = status.name(status.require_leader()?);
+    if !has_succeeded(&status) {
+        return Err(failed(format!(
+            "the transfer has failed, because a node was busy or lagging; the leader is {leader}"
+        )));
+    }
+    print(&format!("The leader is {leader}."));
     Ok(())
 }
 

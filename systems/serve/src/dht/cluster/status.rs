@@ -30,6 +30,7 @@ pub(super) struct Member {
     pub(super) reachable: bool,
     disk_full: bool,
     data_differs: bool,
+    different_options: Vec<String>,
     index: u64,
     #[serde(flatten)]
     rest: serde_json::Map<String, serde_json::Value>,
@@ -144,6 +145,10 @@ impl Status {
             let lag = if member.reachable { self.lag(member).to_string() } else { "-".to_owned() };
             row(&member.node.to_string(), &member.address, &member.role, state, &lag);
         }
+        for member in self.members.iter().filter(|member| !member.different_options.is_empty()) {
+            let _ =
+                writeln!(text, "Warning: on node {}, {}.", member.node, member.different_options.join(", "));
+        }
         text + &self.summary()
     }
 
@@ -167,7 +172,7 @@ mod tests {
             json!({
                 "node": node, "address": format!("db:{node}"), "role": word.trim_end_matches(['!', '~']),
                 "reachable": !word.ends_with('!'), "disk_full": false, "data_differs": false,
-                "index": if word.ends_with('~') { 1 } else { 5000 },
+                "different_options": [], "index": if word.ends_with('~') { 1 } else { 5000 },
             })
         };
         let members: Vec<_> = (1..).zip(roles.split(' ')).map(member).collect();

@@ -51,7 +51,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     } else if options.from.contains('/') && !is_socket {
         return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
     } else {
-        Origin::Server(server::connect(&options.from, options.auth_file.as_deref())?)
+        Origin::Server(Box::new(server::connect(&options.from, options.auth_file.as_deref())?))
     };
     let writer = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, Output::new(writer)) }
@@ -59,7 +59,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
 
 enum Origin {
     Directory(Box<Restored>),
-    Server(Connection),
+    Server(Box<Connection>),
 }
 
 fn write_rdb(origin: Origin, mut writer: impl Write) -> Result<(), ExitError> {
@@ -82,7 +82,7 @@ fn write_rdb(origin: Origin, mut writer: impl Write) -> Result<(), ExitError> {
 fn write_commands(origin: Origin, mut output: Output<impl Write>) -> Result<(), ExitError> {
     let left_out = match origin {
         Origin::Directory(restored) => write_restored(&restored, &mut output).map(|()| LeftOut::default())?,
-        Origin::Server(server) => server::export(server, &mut output)?,
+        Origin::Server(server) => server::export(*server, &mut output)?,
     };
     let keys = output.finish(left_out.other_types + left_out.unreadable)?;
     let counts = [(left_out.other_types, "have another type"), (left_out.unreadable, "could not be read")];

@@ -1,0 +1,55 @@
+//! Compares the options that should be the same on all nodes, because any node may become the leader.
+
+use super::Replica;
+use crate::config::Config;
+use crate::config::settings::Settings;
+use crate::replication::protocol::Status;
+use core::time::Duration;
+
+impl Replica {
+    /// Records this node's options, which may have changed.
+    pub(crate) fn set_options(&mut self, config: &Config, settings: &Settings) {
+        let options = [
+            ("election-timeout", format!("{:?}", self.config.election_timeout)),
+            ("sentinel-name", self.config.sentinel_name.to_string()),
+            ("maxmemory", config.limits.memory_max.to_string()),
+            ("maxmemory-policy", config.limits.policy.name().to_owned()),
+            ("max-value", config.limits.value_max.to_string()),
+            ("databases", config.limits.databases.to_string()),
+            ("notify-keyspace-events", settings.keyspace_events.to_string()),
+            ("authentication", if config.users.is_open() { "off" } else { "on" }.to_owned()),
+        ];
+        self.options = options.map(|(name, value)| (name.to_owned(), value)).into();
+    }
+
+    /// Describes each option that another node has set differently.
+    pub(super) fn different_options(&self, status: &Status) -> Vec<String> {
+        let describe = |(name, ours): &(String, String)| {
+            let (_, theirs) =
+                status.options.iter().find(|(other, theirs)| other == name && theirs != ours)?;
+            Some(format!("{name} is {theirs:?} instead of {ours:?}"))
+        };
+        self.options.iter().filter_map(describe).collect()
+    }
+
+    pub(super) fn warn_of_different_options(&mut self, status: &Status) {
+        let differences = self.different_options(status);
+        if !differences.is_empty() {
+            self.warn_once(format!(
+                "the node at {} has other options than this node: {}",
+                status.endpoint,
+                differences.join(", ")
+            ));
+        }
+    }
+
+    /// Returns the length of the leader's lease. A follower with a shorter election timeout withholds its vote for a shorter time.
+    pub(super) fn lease_length(&self) -> Duration {
+        let ours = self.config.election_timeout;
+        let members =
+            self.member_list().members.iter().filter_map(|member| self.links.status_of(member.node));
+        let shortest =
+            members.map(|status| Duration::from_micros(status.election_timeout_us)).fold(ours, Duration::min);
+        self.group.lease().mul_f64(shortest.div_duration_f64(ours))
+    }
+}
