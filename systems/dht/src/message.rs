@@ -157,7 +157,7 @@ pub enum ToReplica {
     RequestLease,
     /// The checksum of the sender's keys. `check` is its cutoff in microseconds.
     Checksum { check: u64, sum: u64 },
-    /// This core needs a report of [`Progress`], as soon as the report's sum differs from `known`.
+    /// The core `core` needs a report of [`Progress`] as soon as the report's sum differs from `known`.
     RequestProgress { core: u16, known: Option<u64> },
     /// The sender has carried out the directive of this round.
     Settled { round: u64 },

@@ -357,7 +357,7 @@ impl Replica {
     /// Leaves the group. If the process is shutting down, it may now exit.
     fn end(&mut self, cx: &mut impl DhtContext) {
         self.has_ended = true;
-        // The copy may include writes that are not in the log.
+        // A snapshot in progress may include writes that are not in the log.
         self.snapshots.interrupt(cx);
         self.publish_view(cx);
         if self.drained == cx.shard().cores {
@@ -391,7 +391,7 @@ fn start_group(node: u16, replay: Replay, config: &Replication, cx: &impl DhtCon
         heartbeat: config.election_timeout * 4 / 25,
         election: config.election_timeout,
         pipeline_max: 16,
-        // The replica bounds these two in bytes.
+        // These two limits count entries. They are disabled because the replica enforces its own limits in bytes.
         uncommitted_max: usize::MAX / 2,
         tail: u64::MAX,
         ..consensus::Config::default()

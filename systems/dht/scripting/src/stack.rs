@@ -1,7 +1,7 @@
 //! Reads and creates values directly on the Lua stack. This is the only `unsafe` code of the crate.
 //!
-//! mlua gives each string and table a counted reference, which costs more than a simple command does. The frequent conversions use this
-//! module instead. mlua still owns the state, and still turns the errors and panics of native functions into Lua errors.
+//! mlua creates a counted reference for each string and table, which takes longer than executing a simple command. The frequent conversions
+//! use this module instead. mlua still owns the state, and still turns the errors and panics of native functions into Lua errors.
 //!
 //! Lua reports an error with `longjmp`, which must not skip a Rust destructor. Any operation that creates a value can fail, either at the
 //! memory limit or in a finalizer. Two rules keep that safe:
@@ -103,10 +103,11 @@ pub(crate) struct TableItem<'s> {
     position: c_int,
 }
 
-/// The number of values that a [`Builder`] has left on top of the stack. A native function returns it to return these values.
+/// The number of values that a [`Builder`] has left on top of the stack. When a native function returns a `Built`, these values become its
+/// results.
 pub(crate) struct Built(c_int);
 
-/// Removes the values above a position when it is dropped.
+/// A guard that removes all values above a stack position when the guard is dropped.
 struct Restore(*mut ffi::lua_State, c_int);
 
 impl Drop for Restore {
@@ -261,7 +262,7 @@ pub(crate) struct Builder<'s, 'a> {
 }
 
 impl<'a> Builder<'_, 'a> {
-    /// Adds a step. The error may be that of an earlier step.
+    /// Adds a step. Steps are performed in batches, so a returned error may come from an earlier step.
     #[inline]
     pub(crate) fn add(&mut self, step: Step<'a>) -> Result<()> {
         if self.steps.len() == STEPS_MAX {
@@ -331,7 +332,7 @@ impl<'a> Builder<'_, 'a> {
     }
 }
 
-/// Performs steps on its other arguments, and returns the resulting values.
+/// Performs the steps in its last argument on the values in its other arguments, and returns the resulting values.
 ///
 /// # Safety
 ///

@@ -1,6 +1,7 @@
 //! One Lua state, which compiles and runs code within a memory limit.
 //!
-//! The limit is set only while Lua code is compiled or executed. The collector and the registry must also work in a full state.
+//! The limit is set only while Lua code is compiled or executed. The collector and the registry must keep working when the state has
+//! reached the limit.
 
 use crate::conversion::to_resp::Encoder;
 use crate::current_run::{self, Compiled, OUT_OF_MEMORY, Progress};

@@ -22,10 +22,10 @@ pub(crate) struct ClientInfo {
     pub(crate) purpose: Purpose,
 }
 
-/// The use that a client makes of a replicated node, which is both a Sentinel and a data server.
+/// Whether a client uses a replicated node as a Sentinel or as a data server. The node acts as both.
 ///
-/// StackExchange.Redis sends SENTINEL and INFO on both kinds of connection, and requires INFO to report the matching `redis_mode`. Only on
-/// a connection for data does it send CLIENT or CONFIG first.
+/// StackExchange.Redis sends SENTINEL and INFO on both kinds of connection, and requires INFO to report the matching `redis_mode`. It sends
+/// CLIENT or CONFIG first only on a data connection, which distinguishes the two kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Purpose {
     #[default]

@@ -9,7 +9,7 @@ use crate::message::Progress;
 use machine::Context;
 
 impl Clients {
-    /// Ends the waits that the progress satisfies. Returns whether any client is still waiting.
+    /// Ends each wait for which enough followers have reached the awaited index. Returns whether any client is still waiting.
     pub(crate) fn on_progress(&mut self, progress: &Progress, cx: &mut impl Context) -> bool {
         for conn in self.sessions.awaiting_followers.clone() {
             let Some(mut session) = self.sessions.take(conn) else { continue };

@@ -9,9 +9,10 @@ use crate::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::{ConnId, Instant};
 use std::collections::VecDeque;
 
-/// The most bytes of unanswered requests that are kept for a successor. A client that has more is disconnected by a handover.
+/// The maximum bytes of unanswered requests that are kept so that they can be sent again to a new leader. A client with more unanswered
+/// bytes than this is disconnected when the leader hands over.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
-/// The capacity, in bytes, that an idle pipe keeps for those requests.
+/// The capacity, in bytes, that an idle pipe keeps in its buffers of unanswered requests.
 const IDLE_CAPACITY_MAX: usize = 4096;
 
 /// How a session has reached this node.
@@ -33,7 +34,7 @@ pub(crate) struct Pipe {
     pub(crate) unlinked_at: Instant,
     /// The client has changed a setting that the leader must learn before the next request.
     pub(crate) has_new_settings: bool,
-    /// The leader's state after it has executed all forwarded requests.
+    /// The state that the leader will hold for this client once it has executed all forwarded requests.
     state: LeaderState,
     unanswered: u64,
     may_block: bool,
@@ -153,7 +154,7 @@ impl Pipe {
         self.state.is_opaque
     }
 
-    /// Whether even those requests are forwarded that the follower would otherwise answer.
+    /// Whether all requests must be forwarded, including those that the follower normally answers itself.
     pub(crate) fn takes_all_requests(&self) -> bool {
         self.state.is_in_multi || self.state.is_opaque
     }

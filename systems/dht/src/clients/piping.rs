@@ -39,7 +39,8 @@ impl Clients {
     /// Passes the client's back-pressure, and the end of its input, on to the leader.
     pub(super) fn regulate_pipe(&self, session: &mut Session, cx: &mut impl Context) {
         let has_ended = session.is_read_closed || self.is_shutting_down;
-        // Many clients read nothing until they have sent a whole pipeline. If a request in it waits for the link, the link must be read.
+        // Many clients read nothing until they have sent a whole pipeline. While one of their requests waits for the link, the follower
+        // must keep reading the leader's replies, or neither side could continue.
         let is_full = if session.awaits_access {
             self.reply_room(session, cx) == 0
         } else {
@@ -85,7 +86,8 @@ impl Clients {
         cx.write(session.conn, &[farewell as u8]);
     }
 
-    /// Makes the follower close the client of a pipe that is being killed. If replies are missing, the follower does that anyway.
+    /// On the leader, asks the follower to disconnect the client of a pipe that is being killed. If replies are still outstanding, nothing
+    /// is sent, because the follower then disconnects the client anyway.
     pub(super) fn announce_kill(&self, conn: ConnId, cx: &mut impl Context) {
         if self
             .sessions

@@ -20,7 +20,7 @@ const SUBSCRIPTIONS_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Audience {
     Users,
-    /// Also the Sentinel clients that have not authenticated.
+    /// All subscribers, including Sentinel clients that have not authenticated.
     Anyone,
 }
 

@@ -59,7 +59,7 @@ pub(crate) struct Session {
     pub(crate) is_at_barrier: bool,
     /// The next request waits until this node may serve it, or until the pipe can take it.
     pub(crate) awaits_access: bool,
-    /// The time since which requests have waited in vain for a leader or a lease.
+    /// The time at which the client's requests began to wait for a leader or a lease.
     pub(crate) unserved_since: Option<Instant>,
     /// On a follower, the requests that have been forwarded to the leader.
     pub(crate) pipe: Option<Box<Pipe>>,
@@ -387,7 +387,7 @@ impl Session {
     #[inline]
     pub(super) fn end_reading(&mut self, before: usize, unread: usize) {
         self.unread = unread;
-        // After a refusal, the next request gets its own time to wait, unless it has been waiting too.
+        // After a refusal, the timeout starts again for the next request, unless that request is already waiting in the input.
         if !self.has_unread {
             self.unserved_since = None;
         }

@@ -1,12 +1,12 @@
-//! Classifies requests for a replicated node: which node can answer one, and which state it leaves on the connection.
+//! Classifies requests for a replicated node: which node can answer a request, and what state the request leaves on the connection.
 
 use crate::commands::row::{Command, Handler, READONLY};
 
 /// The name of the hidden command that begins a pipe. It has no row in the table of commands.
 pub(crate) const PIPE_COMMAND: &[u8] = b"DHT.PIPE";
 
-/// The channels on which Sentinel announces events, without their sign. Other names that begin with a sign, such as phone numbers, belong
-/// to applications.
+/// The channels on which Sentinel announces events, without the leading `+` or `-`. Other names that begin with one of these signs, such as
+/// phone numbers, belong to applications.
 const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot new-epoch try-failover elected-leader failover-end \
     failover-end-for-timeout promoted-slave selected-slave convert-to-slave slave-reconf-done replica-reconf-done reset-master tilt";
 
@@ -15,7 +15,7 @@ const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot n
 pub(crate) enum Need {
     /// The request concerns the node that the client is connected to.
     Nothing,
-    /// Every node gives the same reply, so the request follows the requests before it.
+    /// Every node gives the same reply, so the request is forwarded only if the client's pipe is in use.
     AnyNode,
     /// The request subscribes to events that every node publishes itself.
     Events,

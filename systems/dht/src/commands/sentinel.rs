@@ -6,7 +6,7 @@ use crate::commands::server_command::{SentinelCommand, ServerCommand};
 use crate::membership::discovery::SentinelQuery;
 use crate::protocol::errors::{Error, Result};
 
-/// Most client libraries do not send the data's password to a Sentinel.
+/// Most client libraries do not send the data server's password to a Sentinel, so these commands need no authentication.
 const DISCOVERY: Flags = REPLICATED | NO_AUTH | NOSCRIPT | LOADING | STALE | ALLOW_BUSY | SKIP_MONITOR;
 const OPERATOR: Flags = REPLICATED | ADMIN | NOSCRIPT | STALE | NO_MULTI;
 

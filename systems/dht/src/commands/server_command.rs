@@ -81,7 +81,7 @@ pub enum ClusterChange {
     /// Makes this member the leader, or by default the voter with the longest log.
     Transfer(Option<u16>),
     Remove(u16),
-    /// Makes this node a cluster by itself after the majority was lost.
+    /// Starts a new cluster with this node as its only member, after the old cluster has lost its majority.
     Recover,
 }
 

@@ -1,5 +1,5 @@
-//! Parses the replication commands. Redis cannot follow this server, so SYNC serves only clients that want an RDB file, such as
-//! `redis-cli --rdb`.
+//! Parses the replication commands. A Redis server cannot be a replica of this server, so SYNC serves only clients that want an RDB file,
+//! such as `redis-cli --rdb`.
 
 use crate::commands::args::Args;
 use crate::commands::server_command::{Acknowledgements, ServerCommand, SyncOptions};

@@ -21,8 +21,8 @@ pub struct Replication {
     pub host: Option<Box<str>>,
     /// The link addresses of nodes whose cluster this node joins. If the list is empty, a node without a cluster creates one.
     pub join: Vec<Address>,
-    /// A follower starts an election after one to two of these timeouts without a message from the leader. All nodes must use the same
-    /// value. The default is 250 ms.
+    /// A follower starts an election when it has received nothing from the leader for between one and two times this duration. All nodes
+    /// must use the same value. The default is 250 ms.
     pub election_timeout: Duration,
     /// The bytes of recent log entries that stay in memory. A node that has missed more than this gets a snapshot. The default is 64 MiB.
     pub tail_bytes: usize,

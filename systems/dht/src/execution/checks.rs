@@ -17,7 +17,7 @@ use core::time::Duration;
 use machine::{Parcel, Ticket, WallTime, Work};
 use twox_hash::XxHash3_64;
 
-/// The pause between steps, at which a core checks some 100,000 keys per second.
+/// The pause between steps. With this pause, a core checks about 100,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The ticket of the work that hashes large values.

@@ -48,8 +48,8 @@ impl HeldReplies {
 }
 
 impl Engine {
-    /// Ends the execution of a command or a transaction, and returns whether its reply must wait.
-    /// While a node without a cluster refuses writes, its reads never wait.
+    /// Ends the execution of a command or a transaction, and returns whether its reply must wait. On a node that is not replicated, reads
+    /// never wait while writes are being refused.
     #[inline]
     pub(super) fn end_execution(&mut self) -> bool {
         self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;

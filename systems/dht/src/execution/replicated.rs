@@ -18,8 +18,9 @@ use core::time::Duration;
 use machine::Instant;
 use std::collections::VecDeque;
 
-/// The clock of commands follows that of earlier leaders, so that it never goes back. It is not moved further ahead of this machine's clock
-/// than this, because one leader with a wrong date would otherwise stop expiry in the whole cluster until that date.
+/// The clock that commands use is advanced to the times in the leaders' entries, so that it never goes back after a failover. This constant
+/// limits how far it may get ahead of this machine's clock. Without the limit, one leader with a date in the future would stop expiry in
+/// the whole cluster until that date.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 
 /// The state of one core of a replicated node.
@@ -28,11 +29,11 @@ pub(crate) struct Replicated {
     pub(crate) view: View,
     role: Role,
     lease: Lease,
-    /// The state that the replica has reported. It applies only while this core leads.
+    /// The state of the log, as the replica has reported it. It applies only while this core leads.
     log_state: LogState,
     /// The directives that wait until no transaction uses this core's store.
     directives: VecDeque<Directive>,
-    /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise hold those back
+    /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise delay the directives
     /// forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     deferred: Vec<Box<Transaction>>,
@@ -155,7 +156,8 @@ impl Engine {
         is_deposed
     }
 
-    /// On a replicated node, a write that waits for the log gets no error when the disk is full, because it may still be committed.
+    /// Records a new state of the log on a replicated node. A write that is already waiting for the log gets no error when the disk is
+    /// full, because the write may still be committed.
     pub(super) fn on_replicated_log_state(&mut self, log_state: LogState) {
         self.replicated.iter_mut().for_each(|state| state.log_state = log_state);
         self.apply_role();
@@ -226,7 +228,7 @@ impl Engine {
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
         while let (Some(state), Some(store)) = (&mut self.replicated, &mut self.store)
             && let Some(directive) = state.directives.pop_front_if(|directive| {
-                // A leader's transactions never let the store rest, but its directives do not use the store.
+                // A busy leader's store may never be idle. `Lead` and `Pause` do not use the store, so they need not wait for it.
                 matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || self.locks.is_idle()
             })
         {

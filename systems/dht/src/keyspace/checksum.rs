@@ -21,7 +21,7 @@ pub(crate) struct Checksum {
     pub(crate) sum: u64,
     /// The values that are too large to be hashed on the core, each with its seed.
     large: Vec<(u64, SharedValue)>,
-    /// The bytes of the values that were hashed, which limit the length of a step.
+    /// The total size of the values that have been hashed. It is used to limit the work in one step.
     bytes: usize,
 }
 

@@ -19,7 +19,8 @@ impl Keyspace<'_> {
     /// Keeps the changes since [`begin_undo`](Self::begin_undo), if it was called.
     pub(crate) fn commit(&mut self) {
         // The copies need not be freed in steps. A copy shares its unchanged chunks with the original, which is either still in use or
-        // already waits to be freed. It alone owns only the chunks that the commands have changed, or would have freed themselves.
+        // already waits to be freed. Dropping a copy therefore frees only the chunks that the commands have changed, or would have freed
+        // themselves.
         self.journal.undo = None;
     }
 

@@ -85,8 +85,8 @@ impl Recovery {
         }
     }
 
-    /// If the node already has a group, the operator has replaced it after a lost majority. The new cluster keeps every entry of the old
-    /// one.
+    /// Reads a membership record. If the node already has a group, the record means that the operator has replaced the cluster after it
+    /// lost its majority. The new cluster keeps every entry of the old one.
     fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
         self.apply_all_entries(store);
         let membership = archive::decode::<Membership>(bytes);

@@ -1,8 +1,8 @@
 //! The log of a replicated node.
 //!
-//! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group is the time of the leader in eight bytes,
-//! followed by a [record](super::record) of effects, a new member list, or the mark of a checksum. A snapshot has a membership record and
-//! the state of the group, in addition to the data.
+//! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group begins with the leader's wall-clock time
+//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, or the mark of a checksum. A snapshot
+//! has a membership record and the state of the group, in addition to the data.
 
 use crate::log::record::{CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, Record, RecordReader};
 use crate::membership::member_list::{FOUNDER, MemberList};
@@ -83,7 +83,8 @@ pub(crate) struct EntryReader {
 }
 
 impl EntryReader {
-    /// `records` has read the snapshot from which `membership` comes, if there is one.
+    /// Creates a reader that continues from `membership`. If `membership` comes from a snapshot, `records` must be the reader that has read
+    /// that snapshot, because it may hold the pieces of an incomplete record.
     pub(crate) fn new(membership: Membership, records: RecordReader) -> Self {
         let pieces = membership.checkpoint.incomplete_in.map(|_| records).unwrap_or_default();
         Self { membership, pieces }

@@ -251,7 +251,8 @@ impl Snapshots {
         self.report_start(cx);
         let Some(current) = self.current.take() else { return };
         if let Some(error) = error {
-            // Before the point, the runtime's snapshot may be one that this node is receiving from its leader.
+            // Until this snapshot's point is fixed, the runtime may be writing another snapshot, which this node is receiving from its
+            // leader. That snapshot must not be aborted.
             if current.point.is_some() {
                 cx.abort_snapshot();
             }
@@ -298,13 +299,14 @@ impl Snapshots {
         }
     }
 
-    /// Sets whether a majority of the cluster has all writes that the snapshot in progress includes. It is not committed before that.
+    /// Sets whether a majority of the cluster has all writes that the snapshot in progress includes. The snapshot is not committed until a
+    /// majority has them.
     pub(crate) fn set_confirmed(&mut self, is_confirmed: bool, cx: &mut impl DhtContext) {
         self.current.iter_mut().for_each(|current| current.is_point_unconfirmed = !is_confirmed);
         self.commit_if_ready(cx);
     }
 
-    /// Stops or resumes the credit for the cores.
+    /// Stops or resumes granting the cores credit to send more chunks.
     pub(crate) fn set_throttled(&mut self, is_throttled: bool, cx: &mut impl DhtContext) {
         if self
             .current
@@ -320,7 +322,7 @@ impl Snapshots {
         (self.log_bytes, self.bytes) = (0, bytes);
     }
 
-    /// Returns the number for a snapshot from the leader.
+    /// Allocates a local number for a snapshot that is received from the leader.
     pub(crate) fn take_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number

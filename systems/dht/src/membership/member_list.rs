@@ -26,8 +26,8 @@ impl Endpoint {
         self.address(self.port)
     }
 
-    /// Returns the host for a client that has connected to `listener`. Only a node's own host can be unknown, and the client has reached
-    /// it.
+    /// Returns the host to report to a client that has connected to `listener`. If the host is unknown, the IP address of `listener` is
+    /// used. That is correct because only this node's own host can be unknown.
     pub(crate) fn host_for(&self, listener: Option<SocketAddr>) -> String {
         listener
             .filter(|_| self.host.is_empty())

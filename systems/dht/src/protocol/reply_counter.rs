@@ -10,7 +10,7 @@ const HEADER_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Farewell {
-    /// The leader has executed none of the requests that it has not answered, and never will.
+    /// The leader has not executed any of the unanswered requests, and never will.
     Retry = 0xff,
     /// The client's connection must be closed too, for example after CLIENT KILL.
     Close = 0xfe,
@@ -42,7 +42,7 @@ pub(crate) struct ReplyCounter {
 enum Position {
     #[default]
     BeforeValue,
-    /// Within a value that ends with its line.
+    /// Inside a value that ends at the next line break.
     InLine,
     /// This many bytes before the end of a value.
     InBytes(usize),

@@ -1,9 +1,9 @@
-//! The point of a snapshot on a replicated node. Besides the data, the snapshot stores the node's membership and the state of the Raft
-//! group.
+//! Fixes the point of a snapshot on a replicated node, which is the moment whose data the snapshot contains. Besides the data, the snapshot
+//! stores the node's membership and the state of the Raft group.
 //!
 //! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in
-//! the sequence of directives. The same holds for a new leader that has not committed an entry yet. It may be unable to commit one until a
-//! follower has received its snapshot.
+//! the sequence of directives. The same holds for a new leader that has not committed an entry yet. Such a leader may be unable to commit
+//! an entry until a follower has received its snapshot.
 
 use super::{PIECE_MAX, Replica};
 use crate::log::record;
@@ -14,12 +14,12 @@ use crate::replication::directive::Directive;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SnapshotPoint {
     None,
-    /// A follower waits for the end of a record, so that it need not copy the pieces.
+    /// A follower waits until it has read the last piece of the current record, so that the snapshot need not include a partial record.
     Wanted {
         number: u64,
         is_urgent: bool,
     },
-    /// The leader waits for the transaction, which it has begun in this term.
+    /// The leader waits for the transaction that fixes the point. It began that transaction in `term`.
     Travelling {
         term: u64,
     },

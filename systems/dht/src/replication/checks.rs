@@ -19,9 +19,9 @@ const DURATION_MAX: Duration = Duration::from_secs(30 * 60);
 pub(super) struct Checks {
     /// The time of the last check, or of this node's start.
     last_at: Option<Instant>,
-    /// The check whose sums are arriving, their total, and the number of cores that have reported.
+    /// The cutoff of the check in progress, the total of the sums that the cores have reported, and the number of those cores.
     partial: (u64, u64, u16),
-    /// The last complete check, and this node's checksum in it.
+    /// The cutoff that identifies the last complete check, and this node's checksum in that check.
     pub(super) result: Option<(u64, u64)>,
     /// The members whose checksum differed from this node's in the last check that both have completed.
     pub(super) different: BTreeSet<u16>,

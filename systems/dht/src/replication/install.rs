@@ -13,7 +13,8 @@ use consensus::SnapshotPosition;
 use core::time::Duration;
 use machine::{ConnId, LogPosition, NodeId, StorageEvent};
 
-/// The time that a read which began under a lease may still need. The data are not removed before it has passed.
+/// The time allowed for reads to finish after the last lease has ended. Until then, the node declines snapshots, because receiving one
+/// clears the data.
 const READ_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]

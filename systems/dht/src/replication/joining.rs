@@ -15,7 +15,8 @@ use crate::replication::protocol::{Control, Status};
 use machine::{Address, ConnId};
 use std::collections::BTreeSet;
 
-/// The ticks after start-up for which the only member of a cluster does not serve. Other nodes redial a refused address sooner than that.
+/// The only member of a cluster waits for this many ticks after start-up before it serves, in case another cluster expects a member at its
+/// address. The nodes of such a cluster redial a refused address within this time.
 const CLAIM_TICKS: u64 = 7;
 /// The ticks that a node waits before it creates a cluster. This also covers a dial that had no answer while the node's machine was down.
 const FOUNDING_TICKS: u64 = peers::REDIAL_TICKS + 2;
@@ -146,8 +147,8 @@ impl Replica {
         if is_newer { seen } else { self.member_list() }
     }
 
-    /// Returns the link addresses of the members. This node's own recorded address is included if it has changed, in order to find out
-    /// whether the data directory is a copy of one that is still in use there.
+    /// Returns the link addresses of the members. If this node's address has changed, its old address is included. Dialling the old address
+    /// shows whether this data directory is a copy of one that is still in use there.
     fn member_addresses(&self) -> impl Iterator<Item = Address> {
         let endpoints = self.newest_member_list().members.iter().map(|member| &member.endpoint);
         endpoints
@@ -319,7 +320,8 @@ impl Replica {
         self.fail(&format!("this node has been removed from its cluster; {TO_JOIN_AGAIN}"), cx);
     }
 
-    /// Handles a node of another cluster. This node stops if it is the one that is out of place, and otherwise only warns.
+    /// Handles a node of another cluster. This node stops if its own data directory belongs to the wrong cluster, and otherwise only logs a
+    /// warning.
     fn on_foreign_status(&mut self, status: &Status, is_seed: bool, cx: &mut impl DhtContext) {
         let (ours, at) = (self.member_list(), &status.endpoint);
         if status.member_list.predecessor == Some(ours.cluster) {

@@ -36,7 +36,7 @@ pub(super) struct Leadership {
     /// The index of the last member list that was proposed.
     pub(super) member_list_index: u64,
     pub(super) handover: Option<Handover>,
-    /// The commit index at the last step of reconfiguration. A learner must have reached it before it may vote.
+    /// The commit index at the last step of reconfiguration. A learner must reach this index before it becomes a voter.
     pub(super) earlier_commit: u64,
 }
 
@@ -56,7 +56,7 @@ impl Leadership {
         self.bytes + self.record.len()
     }
 
-    /// Whether too much is uncommitted to be proposed, or copied into a snapshot, in one step.
+    /// Whether the uncommitted effects are too large to propose, or to copy into a snapshot, in one step.
     pub(super) fn is_behind(&self) -> bool {
         self.uncommitted_bytes() > STEP_BYTES_MAX
     }
@@ -156,8 +156,8 @@ impl Replica {
         }
     }
 
-    /// Proposes the effects that have arrived. With `is_urgent`, none are left for a later entry or turn. Returns whether the next turn
-    /// must continue.
+    /// Proposes the effects that have arrived. With `is_urgent`, none are left for a later entry or turn. Returns whether entries remain
+    /// that the next turn must propose.
     pub(super) fn propose_records(&mut self, is_urgent: bool, cx: &mut impl DhtContext) -> bool {
         let Some(leadership) = &mut self.leadership else { return false };
         let waiting = leadership.record.len();

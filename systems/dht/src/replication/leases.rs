@@ -1,7 +1,8 @@
 //! Leases, which let the cores answer reads without a message to another node.
 //!
-//! Both kinds come from a read index that is requested when a core needs it. On the leader, the lease is the time in which no other leader
-//! can be elected. On a follower, a read index shows that the data include every write that was acknowledged before the request.
+//! Leaders and followers both get a lease from a Raft read index, which is requested when a core needs a lease. On the leader, the lease is
+//! the time in which no other leader can be elected. On a follower, a read index shows that the data include every write that was
+//! acknowledged before the request.
 
 use super::Replica;
 use crate::message::{DhtContext, FromSequencer, Message};

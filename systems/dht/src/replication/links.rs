@@ -29,7 +29,8 @@ pub(super) struct Link {
     pub(super) is_preferred: bool,
 }
 
-/// Returns a number that identifies this run of the process. It is public, so it is a hash and not a part of the secret.
+/// Returns a number that identifies this run of the process. The number is sent to other nodes, so it is a hash of the secret and not a
+/// part of it.
 pub(super) fn process_id(config: &Replication) -> u64 {
     twox_hash::XxHash3_64::oneshot(&config.secret)
 }

@@ -43,7 +43,8 @@ impl Replica {
         }
     }
 
-    /// Returns the length of the leader's lease. A follower with a shorter election timeout withholds its vote for a shorter time.
+    /// Returns the length of the leader's lease. A follower with a shorter election timeout withholds its vote for a shorter time, so the
+    /// lease is scaled to the shortest timeout of any reachable member.
     pub(super) fn lease_length(&self) -> Duration {
         let ours = self.config.election_timeout;
         let members =

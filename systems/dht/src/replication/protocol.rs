@@ -81,6 +81,6 @@ pub(super) struct Status {
     pub(super) applied: u64,
     /// The term and the index of the last entry in the sender's log.
     pub(super) log_end: (u64, u64),
-    /// The sender's last complete check, and its checksum in that check.
+    /// The cutoff that identifies the sender's last complete check, and the sender's checksum in that check.
     pub(super) checksum: Option<(u64, u64)>,
 }

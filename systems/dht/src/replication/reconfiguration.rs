@@ -101,8 +101,8 @@ impl Replica {
         member_list
     }
 
-    /// Returns the next change that makes the group match the member list. The number of voters is kept odd, because one more voter would
-    /// add a node that can fail without allowing one more failure.
+    /// Returns the next change that makes the group match the member list. The number of voters is kept odd, because an even number of
+    /// voters tolerates no more failures than the odd number below it.
     fn next_change(&mut self, group: &Members) -> Option<Change> {
         let me = NodeId(self.me());
         let (leaving, staying): (Vec<&Member>, Vec<&Member>) =

@@ -47,7 +47,7 @@ enum Stage {
     Copying,
     /// The leader's snapshot is complete, and the rest of it is in the queue.
     Copied,
-    /// Nothing more is sent. The transfer only prevents another one until its deadline.
+    /// Nothing more is sent. The transfer is kept until its deadline only so that the follower is not offered another snapshot too soon.
     Ended,
 }
 

@@ -16,13 +16,13 @@ use std::collections::BTreeSet;
 
 /// Requests wait for this many election timeouts before they are refused, which is enough for two elections.
 const PATIENCE_TIMEOUTS: u32 = 6;
-/// Until this long after its start, a node that has known no leader refuses no request, because it may still be creating or joining a
-/// cluster.
+/// For this long after start-up, a node that has not yet seen a leader lets requests wait instead of refusing them, because it may still be
+/// creating or joining a cluster.
 const START_UP_PATIENCE: Duration = Duration::from_secs(4);
-/// The corresponding time on the leader, which gets no lease while core 0 runs a long command. A leader without a majority steps down
-/// sooner.
+/// On the leader, requests wait this long before they are refused, because no lease is granted while core 0 runs a long command. A leader
+/// without a majority steps down sooner.
 const LEADER_PATIENCE: Duration = Duration::from_secs(30);
-/// The interval between attempts is a quarter of the time since the wait or the view began, within these bounds.
+/// The interval between attempts is a quarter of the time since the wait began or the leader last changed, within these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 const RETRY_MAX: Duration = Duration::from_millis(100);
 /// The pipes to a former leader may deliver their last replies for this many tenths of an election timeout after its successor is known.
@@ -127,8 +127,8 @@ impl Dht {
         }
     }
 
-    /// A follower that is cut off closes its clients, but cannot close its pipes. Their blocked commands would take elements that nobody
-    /// receives.
+    /// Ends the pipes from followers that have become unreachable. Such a follower disconnects its clients, but cannot notify the leader.
+    /// Blocked commands on its pipes would otherwise pop elements that no client receives.
     fn dismiss_lost_followers(&mut self, new: &View, cx: &mut impl DhtContext) {
         let is_reachable = |view: &View, node| view.member(node).is_some_and(|member| member.is_reachable);
         let Some(state) = &self.engine.replicated else { return };

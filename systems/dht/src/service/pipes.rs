@@ -68,7 +68,7 @@ impl Dht {
         }
     }
 
-    /// Asks the leader to end an opaque pipe, because nothing else shows when all its replies have arrived.
+    /// Asks the leader to end an opaque pipe. The replies on such a pipe cannot be counted, so only its end shows that all have arrived.
     pub(super) fn request_end(&self, pipe: &mut Pipe, cx: &mut impl DhtContext) {
         let is_current = self.is_current(pipe);
         if let Some(link) = pipe.link.as_mut().filter(|link| is_current && link.phase == Phase::Open) {
@@ -161,7 +161,8 @@ impl Dht {
         }
     }
 
-    /// Looks for a leader that takes the requests that the previous one has not executed. The client is closed if none is found in time.
+    /// Dials the current leader in order to resend the requests that the previous leader did not execute. The client is disconnected if no
+    /// leader accepts the pipe in time.
     pub(super) fn repeat_requests(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let Some(pipe) = &session.pipe else { return };
         if cx.now().since(pipe.unlinked_at) >= self.patience() || (session.is_read_closed && pipe.may_block())

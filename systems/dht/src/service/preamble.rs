@@ -1,4 +1,5 @@
-//! The hidden command with which a follower makes a connection to the leader's client port act for one of its clients.
+//! The hidden command `DHT.PIPE`. A follower sends it to the leader's client port, so that the leader treats the connection as that of one
+//! of the follower's clients.
 //!
 //! `DHT.PIPE token member address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
 //! repeats it when the client has changed a setting, and then gets no reply. The first request has as many words as a connection may send
@@ -30,7 +31,7 @@ impl Token {
         let mut challenge = [0; CHALLENGE];
         challenge[..8].copy_from_slice(&view.cluster.to_le_bytes());
         challenge[8..16].copy_from_slice(&view.term.to_le_bytes());
-        // No link has this system name, so the handshake of a link never reveals a token.
+        // Links between nodes never use the system name `dht-pipe`, so their handshakes never reveal a token.
         let hello = Hello { system: "dht-pipe", version: 1, node: 0, core: 0, challenge: Some(challenge) };
         Self(key.proof(End::Dialler, &hello, &hello))
     }

@@ -117,7 +117,7 @@ impl Dht {
             return Route::Refuse(self.obstacle(need));
         }
         if !is_leader && need != Need::RecentData {
-            // This node's events could interrupt a reply of the leader.
+            // A Sentinel event from this node could be written into the middle of a reply that is being relayed from the leader.
             if session.is_subscribed() {
                 return Route::Refuse(LISTENS_TO_EVENTS);
             }
@@ -193,7 +193,7 @@ impl Dht {
                 session.accepts_stale_reads = command.name == "readonly";
                 self.clients.reply(session, |reply| reply.ok());
             }
-            // The client means the follower that it is connected to.
+            // The command has arrived through a pipe, but the client intends it for the follower that it is connected to.
             "shutdown" | "sync" | "replication|recover" if session.origin != Origin::Direct => {
                 self.refuse(session, WRONG_NODE)
             }

@@ -74,7 +74,8 @@ pub(crate) fn info_lines(view: Option<&View>) -> Vec<String> {
     lines.push(format!("connected_slaves:{}", followers.len()));
     for (number, MemberView { endpoint, index, snapshot_bytes, .. }) in followers.into_iter().enumerate() {
         let state = if snapshot_bytes.is_some() { "send_bulk" } else { "online" };
-        // In Redis, `lag` is the age of the replica's last message in seconds. A link that falls silent is closed here.
+        // In Redis, `lag` is the age of the replica's last message in seconds. This server closes links that fall silent, so it always
+        // reports 0.
         lines.push(format!(
             "slave{number}:ip={},port={},state={state},offset={index},lag=0",
             endpoint.host, endpoint.port

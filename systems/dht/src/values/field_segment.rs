@@ -29,8 +29,8 @@ const INLINE_MAX: usize = u8::MAX as usize;
 /// The number of slots is a multiple of this.
 const GROUP: usize = 8;
 const CACHE_LINE: usize = 64;
-/// The shared head of a segment whose records have their own heads. A record with this head may have an empty body, which would look like
-/// a long record, so this head is never shared.
+/// The value of `shared_head` when each record stores its own head. A real head of 0 is never shared, because such a record may have an
+/// empty body, and a stored length of 0 marks a long record.
 const MIXED: u8 = 0;
 
 #[derive(Clone, Debug, Default)]

@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 256;
 /// The approximate cost of a conversion, in Lua instructions. It is charged once for each table and once for each entry.
 const ENTRY_INSTRUCTIONS: usize = 8;
 
-/// A field that makes a table something other than an array. If a table has several, the first variant applies.
+/// A field that makes a table something other than an array. If a table has several such fields, the one listed first here applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tag {
     Error,
@@ -69,7 +69,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Visits the entries of a table, and accounts for that work. Returns their number.
+    /// Visits the entries of a table, and accounts for that work. Returns the number of entries.
     fn scan(
         &self,
         table: TableItem<'_>,
@@ -80,7 +80,7 @@ impl Encoder<'_> {
         Ok(count)
     }
 
-    /// Scans a table for its tag, because a look-up by name would have to create a Lua string.
+    /// Finds a table's tag and array length. It scans all keys, because looking up a tag by name would have to create a Lua string.
     #[inline(never)] // Keeps the frames of the recursion small.
     fn inspect(&self, table: TableItem<'_>) -> Result<Shape> {
         let mut tag = None;

@@ -10,7 +10,8 @@ use wire::resp::{Version, Writer};
 /// Commands with at most this many words need no list on the heap.
 const WORDS_INLINE: usize = 16;
 
-/// Calls `body` with the words for the arguments. Fails if there are no arguments, or if an argument is neither a string nor a number.
+/// Calls `body` with the native function's arguments, converted to the words of a command. Fails if there are no arguments, or if an
+/// argument is neither a string nor a number.
 #[inline]
 pub(crate) fn with_words<R>(stack: &Stack<'_>, body: impl FnOnce(&[&[u8]]) -> Result<R>) -> Result<R> {
     let mut digits = Vec::new();

@@ -32,7 +32,7 @@ pub(super) enum Mix {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Writer,
-    /// A client that never writes keeps being served by a leader that cannot commit.
+    /// This client never writes, so it keeps getting replies from a leader that can no longer commit.
     Reader,
     StaleReader,
     Popper,

@@ -35,7 +35,7 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    /// Asserts that each name is a count of the simulator, or a part of an event.
+    /// Asserts that each named situation has occurred. A name is either one of the simulator's counters or a substring of a logged event.
     #[track_caller]
     pub(super) fn assert_all(&self, names: &[&str]) {
         let is_unseen = |name: &&str| !self.events.iter().any(|event| event.contains(name));
@@ -63,7 +63,7 @@ pub(super) struct Host {
     pub(super) is_member: bool,
     /// The node is started with `--join`.
     pub(super) joins: bool,
-    /// A part of the message with which the node may stop.
+    /// If the node is allowed to fail, a substring of the expected error message.
     pub(super) expected_failure: Option<&'static str>,
     /// The sum of the jumps of the wall clock, and its highest value so far.
     wall_shift_us: i64,

@@ -92,7 +92,7 @@ fn place<'a>(
     Some(placed)
 }
 
-/// Repeatedly removes a transaction that no remaining one must precede.
+/// Checks that a serial order exists, by repeatedly removing a transaction that can come before all remaining transactions.
 fn check_order(mut remaining: Vec<Placed<'_>>, lists: usize) {
     let mut lengths = vec![0; lists];
     let mut readers = BTreeMap::<(usize, usize), usize>::new();

@@ -94,7 +94,7 @@ fn readonly_reads_on_several_cores_see_whole_transactions() {
     });
 }
 
-/// The receiver's disk is slow, so that the receipt, the wait for the log and the commit each take long enough to be hit.
+/// The receiver's disk is slow, so that a fault can hit each stage: receiving the snapshot, waiting for the log, and committing.
 #[test]
 fn a_snapshot_transfer_may_be_interrupted_at_any_stage() {
     let coverage = for_clusters(24, delays(), |cluster| {
@@ -165,7 +165,8 @@ fn a_record_in_pieces_is_applied_completely_or_not_at_all_after_a_change_of_the_
     coverage.assert_all(&["discarded pieces"]);
 }
 
-/// The new leader cannot commit an entry before the snapshot has arrived. For odd seeds, it has applied only a part of the last record.
+/// The new leader cannot commit an entry before the snapshot has arrived. For odd seeds, the new leader has applied only a part of the last
+/// record.
 #[test]
 fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
     for_clusters(8, Faults::none(), |cluster| {

@@ -46,7 +46,7 @@ impl<'a> Decoder<'a> {
         let mut open = SmallVec::<[Slot; USUAL_DEPTH]>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
-            // These values make the builder move all open tables on the stack.
+            // An unescaped string or an array metatable makes the builder move all open tables on the stack, which costs extra.
             let moves_tables = matches!(token, Token::Unescaped(_)) || self.array_metatable.is_some();
             charge_values(self.lua, 1 + if moves_tables { open.len() / 4 } else { 0 })?;
             if let Token::ArrayBegin | Token::ObjectBegin = token {
