@@ -25,7 +25,7 @@ from _server import unshared
 
 PORT = 6379
 SENTINEL_PORT = 26379
-# A round without a longer gap counts as this long.
+# Shorter gaps between writes are not reported. If a round has no reported gap, this value is used as its result.
 GAP_SECONDS_MIN = 0.003
 LOAD = f"--sentinel mymaster --rate 2k --timeout 100ms --outage {GAP_SECONDS_MIN * 1000:.0f}ms"
 # The fault lasts this much longer than the election, so that the clients find the new leader first.
@@ -140,7 +140,8 @@ def measure(servers: Cluster | Valkey, fault: Callable, rounds: int, loadgen: st
     with appending(loadgen, [f"{host(node)}:{port}" for node in FIRST_THREE], LOAD) as report:
         for _ in range(rounds):
             servers.settle()
-            # The random part keeps the fault from always having the same phase to the servers' timers.
+            # The delay is random, so that the fault does not always occur at the same point of the servers' timer
+            # cycles.
             time.sleep(random.uniform(0.2, 0.4))
             leader = servers.leader(FIRST_THREE)
             start = time.time()

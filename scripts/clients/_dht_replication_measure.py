@@ -119,7 +119,7 @@ def idle(dht: str) -> None:
         leader = cluster.leader()
         follower = next(node for node in cluster.members if node != leader)
         pids = [single, cluster.processes[leader].pid, cluster.processes[follower].pid]
-        time.sleep(1)  # The nodes finish the work of their start.
+        time.sleep(1)  # Let the nodes finish their start-up work.
         before = [cpu_seconds(pid) for pid in pids]
         time.sleep(IDLE_SECONDS)
         shares = [(cpu_seconds(pid) - start) / IDLE_SECONDS for pid, start in zip(pids, before, strict=True)]

@@ -23,7 +23,7 @@ def name(machine: int) -> str:
 
 
 def inside(machine: int) -> list[str]:
-    """Returns the prefix that runs a command on a machine. The command keeps the process ID."""
+    """Returns the prefix that runs a command on a machine. The prefix creates no extra process."""
     return ["ip", "netns", "exec", name(machine)]
 
 
@@ -55,6 +55,6 @@ def set_plugged(machine: int, is_plugged: bool) -> None:
 
 
 def drop_packets(machine: int, senders: Iterable[int]) -> None:
-    """Makes a machine silently drop the packets of these other machines, in place of those that it dropped before."""
+    """Makes a machine silently drop all packets from `senders`. This replaces the machine's earlier rules."""
     rules = "".join(f"-A INPUT -s {host(sender)} -j DROP\n" for sender in senders)
     subprocess.run([*inside(machine), "iptables-restore"], input=f"*filter\n{rules}COMMIT\n", text=True, check=True)

@@ -152,7 +152,7 @@ class Cluster(Processes):
             assert process.poll() is None, f"node {node} has exited with status {process.returncode}"
 
     def leader(self, among: Iterable[int] | None = None) -> int:
-        """Waits until one of the running nodes is the leader. Of several, it returns the one with the newest term."""
+        """Waits until one of the running nodes is the leader. If several claim to be, the newest term wins."""
 
         def find() -> int | None:
             self.check_running()

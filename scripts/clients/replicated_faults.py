@@ -34,8 +34,8 @@ DISK_SIZE = "256m"
 FILLER = b"x" * 300_000
 # The share of kills during which more than the backlog is written, so that the node needs a snapshot when it returns.
 SNAPSHOT_SHARE = 0.15
-# Each fault lasts for a random time up to one of these. They are below and above the election timeout, and above
-# the time after which a silent link is closed.
+# Each fault lasts for a random time up to one of these limits. Some faults are thus shorter than the election timeout
+# and some longer, and a few outlast the time after which a silent link is closed.
 HOLD_SECONDS_MAX = [0.3, 1, 1, 3]
 # The share of faults after which the next one begins before the cluster has recovered.
 OVERLAP_SHARE = 0.3

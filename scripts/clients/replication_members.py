@@ -1,4 +1,4 @@
-"""Membership of a replicated cluster, with real processes: each operator's mistake either does the right thing or is refused.
+"""Tests the membership of a replicated cluster: each mistake of an operator is either handled correctly or refused.
 
 replication_members.py DHT
 

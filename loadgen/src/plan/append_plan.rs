@@ -7,7 +7,7 @@ use crate::options::{AppendArgs, format_count};
 use reactor::ExitError;
 use std::net::SocketAddr;
 
-/// Each connection has its own thread.
+/// The number of connections is limited because each has its own thread.
 const CONNECTIONS_MAX: u64 = 1000;
 /// Together with [`COMMANDS_MAX`], this keeps the numbers of keys and of graph nodes within 32 bits.
 const TRANSACTIONS_MAX: u64 = 100_000_000;

@@ -9,7 +9,7 @@ use wire::resp::{Replies, Reply, ReplyLimits, write_request};
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// After any error, the connection must be dropped, because later replies could belong to earlier requests.
+/// A connection that waits for each reply. After any error, it must be dropped, because later replies could belong to earlier requests.
 #[derive(Debug)]
 pub(crate) struct BlockingConnection {
     stream: TcpStream,

@@ -504,7 +504,8 @@ impl Group {
         self.running_node().map_or(0, |node| node.raft.raft_log.last_index())
     }
 
-    /// Returns the term of the last entry in this node's log. Of two logs, the one with the greater term and index is the more recent.
+    /// Returns the term of the last entry in this node's log. Of two logs, the more recent one has the greater last term, or the greater
+    /// last index if the terms are equal.
     #[must_use]
     pub fn last_term(&self) -> u64 {
         self.running_node().map_or(0, |node| node.raft.raft_log.last_term())

@@ -47,7 +47,7 @@
 //! another cluster, and lets a node that has lost its disk rejoin.
 //!
 //! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
-//! (see [`SnapshotPosition`]). [`Group::enable_leases`] makes reads on the leader local.
+//! (see [`SnapshotPosition`]). [`Group::enable_leases`] lets the leader serve reads without contacting the other nodes.
 //!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
 

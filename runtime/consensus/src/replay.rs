@@ -39,8 +39,8 @@ impl Replay {
         self.store.hard.commit = self.store.last();
     }
 
-    /// Returns the index, the term and the bytes of the next proposal that is known to be committed. Applied entries are dropped until
-    /// those in memory use at most `tail_bytes` bytes.
+    /// Returns the index, the term and the bytes of the next proposal that is known to be committed. The oldest applied entries are dropped
+    /// until the remaining entries use at most `tail_bytes` bytes.
     pub fn next_committed(&mut self, tail_bytes: usize) -> Option<(u64, u64, Vec<u8>)> {
         let store = &mut self.store;
         while store.base.index < store.hard.commit {

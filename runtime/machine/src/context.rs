@@ -325,7 +325,7 @@ pub trait Context {
     /// Discards this node's memory and starts it again from its stored data, as after `kill -9` and a restart. `why` is
     /// logged as a warning. The process keeps its id, arguments and environment. If it is shutting down, it exits instead.
     ///
-    /// Connections are lost, and so may be unsent output and records that are not yet durable. The call returns, and the
+    /// All connections are lost. Unsent output and records that are not yet durable may be lost too. The call returns, and the
     /// cores may receive a few more events before the restart takes effect.
     fn restart(&mut self, why: &str) {
         self.fail(why);

@@ -22,7 +22,7 @@ use wire::cluster_auth::{End, Key};
 
 /// The interval at which the service must call [`Peers::tick`].
 pub const TICK: Duration = Duration::from_millis(100);
-/// The most ticks between two dials of an address that has no link.
+/// The maximum number of ticks between two dials of an address that has no link.
 pub const REDIAL_TICKS: u64 = DIAL_TIMEOUT_TICKS as u64 + REDIAL_TICKS_MAX as u64;
 /// The maximum length of a message in bytes. A longer message ends the link.
 pub const MESSAGE_MAX: usize = 8 << 20;
@@ -111,14 +111,14 @@ impl Peers {
     }
 
     /// Makes the other nodes receive `message` repeatedly while this core is stuck in a long event, so that they can distinguish a busy
-    /// node from a dead one. It travels on an extra link to each address, for which no [`Event::Up`] is reported. See
+    /// node from a dead one. The message travels on an extra link to each address, for which no [`Event::Up`] is reported. See
     /// `Context::send_when_stalled`.
     #[must_use]
     pub fn with_stall_message(self, message: &[u8]) -> Self {
         Self { stall_frame: Some([&(message.len() as u32).to_be_bytes(), message].concat().into()), ..self }
     }
 
-    /// Restarts the timeout of a link, because its node is known to be running.
+    /// Restarts the silence timeout of a link. Call it when the other node is known to be running.
     pub fn keep_alive(&mut self, link: ConnId) {
         self.links.get_mut(&link).into_iter().for_each(|link| link.silent_ticks = 0);
     }
@@ -239,7 +239,8 @@ impl Peers {
         let mut silent = Vec::new();
         for conn in self.links.keys().copied().collect::<Vec<_>>() {
             let link = self.links.get_mut(&conn).expect("the link was just listed");
-            // The dialler of a link for stalls sends no keep-alive messages. It still receives them, so it notices when the link fails.
+            // On a link for stall messages, the dialler sends no keep-alive messages. It still receives those of the acceptor, so it
+            // notices when the link fails.
             let is_for_stalls = link.purpose == Purpose::Stalls;
             link.silent_ticks += u32::from(!(is_for_stalls && link.end == End::Acceptor));
             link.idle_ticks += u32::from(!(is_for_stalls && link.end == End::Dialler));

@@ -6,8 +6,8 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use wire::resp::Reply;
 
-/// Connections stay open for as long as they work. A client retries hundreds of times per second during an outage, and
-/// would run out of local ports if it reconnected each time.
+/// The idle connections, by address. They stay open for as long as they work. A client retries hundreds of times per second during an
+/// outage, and would run out of local ports if it reconnected each time.
 type Pool = BTreeMap<SocketAddr, BlockingConnection>;
 
 pub(super) struct Failover<'a> {

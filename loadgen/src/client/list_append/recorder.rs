@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The pause after a failed attempt. It bounds the load on servers that are electing a leader, and can lengthen a
-/// measured outage by as much for each address.
+/// The pause after a failed attempt. It bounds the load on servers that are electing a leader, but can lengthen a measured outage by one
+/// pause for each address.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// How long the first connection is retried before the target counts as unreachable.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ struct Client<'a> {
 }
 
 /// Sends transactions until the plan's limits are reached or a shutdown is requested, and then reads every key.
-/// `on_start` is called once a server has accepted a connection. It is an error if none does.
+/// `on_start` is called once a server has accepted a connection. Returns an error if no server accepts one.
 pub(crate) fn record_transactions(
     plan: &AppendPlan,
     on_start: impl FnOnce(),
@@ -57,7 +57,8 @@ pub(crate) fn record_transactions(
     let run = Run { plan, start: Instant::now(), schedule };
     let mut clients: Vec<_> = (0..args.connections as u32).map(|number| Client::new(number, &run)).collect();
 
-    // The load ends when the first client stops. The others may still wait for a timeout, which is not an outage.
+    // The load ends when the first client stops. The other clients may still be waiting for a timeout, and that time must not count as an
+    // outage.
     let duration = in_parallel(&mut clients, Client::send_load).into_iter().min().unwrap_or_default();
     let key_count = run.schedule().generator.key_count();
     let next_key = AtomicU32::new(0);

@@ -44,7 +44,7 @@ struct Read<'a> {
     values: &'a [u32],
 }
 
-/// All appends to one key, sorted by value, and its acknowledged reads.
+/// All appends to one key, sorted by value, and the acknowledged reads of that key.
 #[derive(Default)]
 struct KeyHistory<'a> {
     key: u32,
@@ -58,7 +58,7 @@ impl KeyHistory<'_> {
     }
 }
 
-/// The appends whose position in a list is known, by the length of the list after the append.
+/// The appends whose position in a list is known. The map's key is the length of the list after the append.
 type Order = BTreeMap<u32, Append>;
 
 struct Checker<'a> {
@@ -215,8 +215,8 @@ impl<'a> Checker<'a> {
         for &append @ Append { writer, value, length, .. } in &of_key.appends {
             let position = positions.get(&value).copied();
             if *self.outcome(writer) != Outcome::Ok {
-                // If this transaction took effect at all, it did so after the reference. If it did not, no edge
-                // leaves it, so this edge cannot close a cycle.
+                // If the reference lacks the value, the writer took effect after the reference or not at all. In the second case no edge
+                // leaves the writer, so the new edge cannot close a cycle.
                 if let (None, Some(reader)) = (position, reader) {
                     self.depend(reader, writer, Dependency::ReadWrite(key));
                 }

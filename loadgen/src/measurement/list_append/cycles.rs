@@ -15,7 +15,7 @@ pub(super) fn report_cycles(graph: &Graph, history: &[Transaction], anomalies: &
 }
 
 /// Returns the shortest cycle through the dependency that points furthest back in time, which is the most likely to be
-/// the fault. Each path through return times is merged into one edge, so all edges connect transactions.
+/// the fault. Each path through the nodes for return times is merged into one edge, so all returned edges connect transactions.
 fn short_cycle(graph: &Graph, history: &[Transaction], component: &[u32]) -> Vec<Edge> {
     let inner_edges =
         |node| graph.edges_from(node).iter().filter(|edge| component.binary_search(&edge.to).is_ok());

@@ -1,12 +1,12 @@
-//! The graph of the order that transactions must have, and its strongly connected components.
+//! The graph of ordering constraints between transactions, and its strongly connected components.
 //!
 //! An edge from every transaction to all transactions that began after it returned would need quadratic space. Instead,
-//! each return time is an extra node, and these nodes form a chain. A transaction points to its return time, and the last
-//! return time before its call points to the transaction.
+//! each return time is an extra node, and these nodes form a chain. Each acknowledged transaction has an edge to its own return time. Each
+//! transaction also has an edge from the last return time before its call.
 
 use super::transaction::Transaction;
 
-/// The reason why one node must come before another. The number is a key.
+/// The reason why one node must come before another. The number identifies the key that causes the dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dependency {
     /// The second transaction appended after the first.
@@ -71,7 +71,7 @@ impl Graph {
     pub(super) fn cyclic_components(&self) -> Vec<Vec<u32>> {
         const UNVISITED: u32 = 0;
         const FINISHED: u32 = u32::MAX;
-        // For a node in `open`, this is the lowest position in `open`, counted from 1, that it is known to reach.
+        // For each node in `open`, `lowest` holds the lowest position in `open` that the node is known to reach. Positions start at 1.
         let mut lowest = vec![UNVISITED; self.starts.len() - 1];
         let (mut open, mut path, mut components) = (Vec::new(), Vec::new(), Vec::new());
         for root in 0..lowest.len() as u32 {

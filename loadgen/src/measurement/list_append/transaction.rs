@@ -12,7 +12,7 @@ const VALUES_SHOWN_MAX: usize = 8;
 pub(crate) enum Outcome {
     /// The server acknowledged the transaction, and its steps have results.
     Ok,
-    /// The transaction is an acknowledged read of one key, sent after all other transactions but final reads had ended.
+    /// The transaction is an acknowledged read of one key, sent after the load had ended. Only other final reads can be concurrent with it.
     FinalRead,
     /// The server replied that it had not executed the transaction.
     Failed,

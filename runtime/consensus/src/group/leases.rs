@@ -12,8 +12,8 @@ use core::time::Duration;
 impl Group {
     /// Enables leases. All nodes of a group must do so right after they have started, and must use the same election timeout.
     ///
-    /// The group is also tuned for a high rate of proposals: followers learn of a commit from the next append or heartbeat, and not from a
-    /// message of its own.
+    /// The group is also tuned for a high rate of proposals: followers learn of a commit from the next append or heartbeat, instead of from
+    /// a separate message.
     pub fn enable_leases(&mut self) {
         self.votes_withheld_until = Some(self.time.now);
         self.withhold_votes();
@@ -26,13 +26,14 @@ impl Group {
     /// node becomes the leader within this time after the call. The clocks of the nodes may differ in speed by up to a quarter.
     ///
     /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step down](Self::step_down) if
-    /// the transfer fails, because its request may still be on the way.
+    /// the transfer fails, because the message that tells the successor to start an election may still be in flight.
     #[must_use]
     pub fn lease(&self) -> Duration {
         self.withholding_time() * 3 / 4
     }
 
-    /// This is shorter than the election timeout, so the node's own election never starts within it.
+    /// Returns how long a node withholds its vote. This is shorter than the election timeout, so the node never starts an election itself
+    /// during that time.
     fn withholding_time(&self) -> Duration {
         self.config.election * 4 / 5
     }
@@ -61,7 +62,7 @@ impl Group {
         true
     }
 
-    /// Returns how many of the `due` ticks are run. If the node has missed its timer by more than a heartbeat, it was paused, and the
+    /// Returns how many of the `due` ticks to run. If the node has missed its timer by more than a heartbeat, it was paused, and the
     /// messages that would prevent an election may be waiting in its sockets. A group with leases then skips the ticks of the pause.
     pub(crate) fn ticks_to_run(&self, due: u64) -> u64 {
         let heartbeat = u64::from(TICKS_PER_HEARTBEAT);

@@ -57,8 +57,8 @@ impl Group {
     /// Returns the record that replaces all of this node's records when it restores a snapshot. Returns `None` if the node must not restore
     /// the snapshot, because it already has the entries or the position is invalid.
     ///
-    /// From the time when the record is stored until [`restore_streamed`](Self::restore_streamed), pass no message and no timer to the
-    /// group.
+    /// After storing the record, pass no messages or timer events to the group until you have called
+    /// [`restore_streamed`](Self::restore_streamed).
     #[must_use]
     pub fn restoration(&self, SnapshotPosition(meta): &SnapshotPosition) -> Option<Vec<u8>> {
         let node = self.running_node()?;

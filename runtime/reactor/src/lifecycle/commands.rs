@@ -67,7 +67,7 @@ pub(crate) enum CoreReport {
     /// The core's state for the new process of a hot upgrade.
     ExportedState(CoreId, Vec<u8>),
     ReloadRequested,
-    /// The service requested a restart for this reason, and its core has stopped running turns.
+    /// The service requested a restart for the given reason, and its core has stopped running turns.
     RestartRequested(String),
     Failed(ExitError),
     Ended,

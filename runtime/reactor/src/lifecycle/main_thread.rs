@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 /// still running halfway between their deadline and the end of the timeout are stopped, so that the process exits in
 /// time.
 const GRACE: Duration = Duration::from_millis(200);
-/// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that they
-/// cannot overwrite those of the new program. A core that takes longer is treated as by `kill -9`.
+/// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
+/// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.
 const ABANDON_MAX: Duration = Duration::from_secs(5);
 
 /// Why the cores have exited.

@@ -14,7 +14,7 @@ static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
 /// The signal thread. It exits if it receives [`WAKE_UP`] after its handle has been taken.
 static THREAD: Mutex<Option<JoinHandle<()>>> = Mutex::new(None);
-/// A signal that processes ignore by default, so that using it changes nothing for other senders.
+/// The signal that wakes the signal thread. It is ignored by default, so it still has no effect if another process sends it.
 const WAKE_UP: i32 = libc::SIGURG;
 
 /// Whether SIGTERM or SIGINT has arrived since this process first called [`run`](crate::run()). A program that calls

@@ -14,7 +14,8 @@ use machine::blob::BLOB_MIN;
 /// The memory overhead of a blob: one allocation for its reference count and vector, and one for the [`Blob`] itself.
 const BLOB_OVERHEAD: usize = 48 + size_class_bytes(size_of::<Blob>());
 
-/// The first byte of [`Large::Bytes`] if the key has this many bytes or more. The length follows as a `u32`.
+/// Marks a key of 255 bytes or more. The first byte of [`Large::Bytes`] is normally the key's length. If it is this marker, the length
+/// follows as a `u32`.
 const LONG_KEY: u8 = u8::MAX;
 
 /// The large entries of one segment.
@@ -44,7 +45,8 @@ pub(super) struct Indirect {
 
 #[derive(Debug)]
 enum IndirectValue {
-    /// A value that is shared instead of copied. The box keeps objects small, and its cost is negligible next to the blob.
+    /// A value that is shared instead of copied. The box keeps this enum small for entries that hold an object, and its cost is negligible
+    /// compared with the blob.
     Blob(Box<Blob>),
     Object(Box<dyn Object>),
 }

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a change may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A leader abandons a transfer well within this time.
+/// How long to wait for a transfer of the leadership. A leader abandons a failing transfer much sooner.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a recovery may take. The node loads all its data again.

@@ -165,8 +165,8 @@ pub(super) fn link_port_of(port: u16) -> Option<u16> {
     port.checked_add(LINK_OFFSET)
 }
 
-/// Moves a default port by as much as `resp` differs from the default RESP port. Returns 0, for a free port, if `resp` is 0 or the result
-/// is out of range.
+/// Shifts a default port by the difference between `resp` and the default RESP port. Returns 0, which requests a free port, if `resp` is 0
+/// or the result is out of range.
 fn shifted(default: u16, resp: u16) -> u16 {
     let port = u16::try_from(i32::from(default) + i32::from(resp) - i32::from(PORT));
     port.ok().filter(|port| resp != 0 && *port >= UNPRIVILEGED_MIN).unwrap_or(0)

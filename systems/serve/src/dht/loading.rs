@@ -31,7 +31,7 @@ const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"
 pub(super) struct Loading {
     users: Users,
     databases: i64,
-    /// A replicated node is never the leader while it loads its data.
+    /// Whether the node reports itself as a replica. A replicated node does, because it is never the leader while it loads its data.
     is_replica: bool,
     loaded_bytes: u64,
     /// When the next progress message is due, measured from the start of loading.

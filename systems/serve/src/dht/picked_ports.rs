@@ -15,7 +15,7 @@ pub(super) struct PickedPorts {
 }
 
 impl PickedPorts {
-    /// A missing or damaged file only means that new ports are picked.
+    /// Reads the file in the data directory. If the file is missing or damaged, the node picks new ports.
     pub(super) fn read(data: &Path) -> Self {
         let file = data.join("ports");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
@@ -32,7 +32,7 @@ impl PickedPorts {
         self.has_changed |= self.ports.insert(name.to_owned(), port) != Some(port);
     }
 
-    /// Must only be called once this process has locked the data directory.
+    /// Writes the file if a port has changed. Call it only after this process has locked the data directory.
     pub(super) fn save(&self) {
         let text: String = self.ports.iter().map(|(name, port)| format!("{name} {port}\n")).collect();
         if self.has_changed

@@ -83,8 +83,8 @@ impl ReplicationOptions {
         key_file::read(path).map(Some)
     }
 
-    /// Creates a missing key file, unless the node joins another machine, which cannot have the new key. Nodes on one machine share the
-    /// file, and may start in any order.
+    /// Creates the key file if it is missing. This is an error if the node joins a node on another machine, because that node could not
+    /// have the new key. Nodes on one machine share the file, and may start in any order.
     fn provide_key_file(&self, path: &Path) -> Result<(), String> {
         if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
             return Err("the file does not exist: copy it from the node that --join names".to_owned());

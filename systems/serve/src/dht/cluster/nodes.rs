@@ -23,7 +23,7 @@ impl<'a> Nodes<'a> {
         Self { addresses: addresses.to_vec(), auth_file, current: String::new() }
     }
 
-    /// Returns the leader's status. If no leader answers, it returns the status of the first node that does.
+    /// Returns the leader's status. If no leader answers, it returns the status of the first node that answers.
     pub(super) fn status(&mut self) -> Result<Status, ExitError> {
         let (address, first) = self.first_answer()?;
         self.current = address;
@@ -45,7 +45,8 @@ impl<'a> Nodes<'a> {
         Ok(first)
     }
 
-    /// Makes all members known, because the node that the operator has named stops if it is removed.
+    /// Adds the addresses of all members to those that are tried. The node that the operator has named may be the one that is being
+    /// removed, and it then stops answering.
     pub(super) fn add_members(&mut self, status: &Status) {
         for member in &status.members {
             if !self.addresses.contains(&member.address) {
