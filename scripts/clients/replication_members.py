@@ -215,7 +215,19 @@ def different_options_are_reported(machine: Machine) -> None:
     assert "has other options than this node" in (machine.folder / "a.log").read_text()
 
 
+def a_first_node_without_its_key_creates_no_second_cluster(machine: Machine) -> None:
+    machine.start_three()
+    port = machine.addresses["a"].rsplit(":", 1)[1]
+    machine.kill("a")
+    shutil.rmtree(machine.folder / "a")
+    machine.start("a", f"--key-file new-key --port {port} --frame-port 0 --metrics-port 0")
+    # This waits for longer than the creation of a cluster would take.
+    machine.cluster("a", "status", status=1)
+    assert "creates no cluster while a node with a different cluster key" in (machine.folder / "a.log").read_text()
+
+
 TESTS = [
+    a_first_node_without_its_key_creates_no_second_cluster,
     different_options_are_reported,
     a_wiped_node_becomes_a_new_member,
     a_member_keeps_its_number_at_a_new_address,

@@ -39,6 +39,11 @@ impl Handshake {
         Self { end, ours, theirs: None }
     }
 
+    /// Whether this is the accepting end, and it has sent its proof.
+    pub(crate) fn awaits_proof_of_dialler(&self) -> bool {
+        self.end == End::Acceptor && self.theirs.is_some()
+    }
+
     /// Returns the purpose that the dialler has announced.
     pub(crate) fn purpose(&self) -> Purpose {
         let dialler = if self.end == End::Dialler { Some(self.ours) } else { self.theirs };

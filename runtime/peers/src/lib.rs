@@ -158,6 +158,15 @@ impl Peers {
         self.links.get(&link).map(|link| (&link.address, link.end == End::Dialler))
     }
 
+    /// Returns whether an accepted link is waiting for the dialler's proof. A dialler that has another key closes the link at this point.
+    #[must_use]
+    pub fn awaits_proof(&self, link: ConnId) -> bool {
+        self.links
+            .get(&link)
+            .and_then(|link| link.handshake.as_ref())
+            .is_some_and(|handshake| handshake.awaits_proof_of_dialler())
+    }
+
     /// Returns the next event in a link's input. Call it until it returns `None`.
     pub fn read<'a>(
         &mut self,

@@ -50,6 +50,7 @@ use links::Links;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
 use protocol::Control;
 use std::collections::BTreeMap;
+use std::collections::BTreeMap;
 use transfer::Transfer;
 
 /// The maximum size of a log entry, and of a part of a snapshot, in bytes. Larger records are split into pieces, so that heartbeats never
@@ -62,6 +63,8 @@ pub(crate) struct Replica {
     config: Replication,
     /// The names and values of the options that other nodes should share.
     options: Vec<(String, String)>,
+    /// The last known election timeout of each member. It outlives the link, because the member may just have confirmed a lease.
+    election_timeouts: BTreeMap<u16, Duration>,
     cores: u16,
     warn: Option<fn(&str)>,
     /// Until the node has a cluster, this is a group without members, which does nothing.
@@ -114,6 +117,7 @@ impl Replica {
         }
         let mut replica = Self {
             options: Vec::new(),
+            election_timeouts: BTreeMap::new(),
             cores: cx.shard().cores,
             warn: config.warn,
             group: start_group(entries.membership.node, group, &replication, cx),
@@ -217,6 +221,9 @@ impl Replica {
     /// Closes a link, or handles its end.
     pub(crate) fn close_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         self.has_work = true;
+        if self.links.peers.awaits_proof(conn) {
+            self.on_dial_with_other_key();
+        }
         if let Some(node) = self.links.close(conn, cx).filter(|_| !self.is_suspended()) {
             self.group.on_unreachable(cx.now(), NodeId(node));
         }

@@ -33,7 +33,7 @@ pub(crate) fn create_if_missing(path: &Path) -> io::Result<bool> {
     writeln!(file, "{}", data_encoding::HEXLOWER.encode(&options::random::<32>()?))?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(path) {
-        Ok(_) => Ok(true),
+        Ok(_) => std::fs::File::open(Path::new(".").join(directory))?.sync_all().map(|()| true),
         Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(refused) => Err(refused.error),
     }

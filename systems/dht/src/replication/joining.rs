@@ -40,6 +40,8 @@ pub(super) struct Joining {
     /// Whether the node has data from before it was replicated.
     has_data: bool,
     ticks: u64,
+    /// The tick at which a node without a cluster, and without `--join`, creates one.
+    founds_at: u64,
     /// The warnings that were logged recently.
     warnings: BTreeSet<String>,
 }
@@ -51,6 +53,7 @@ impl Joining {
             seen: MemberList::default(),
             has_data,
             ticks: 0,
+            founds_at: FOUNDING_TICKS,
             warnings: BTreeSet::new(),
         }
     }
@@ -91,7 +94,7 @@ impl Replica {
                 "no leader has admitted it".to_owned()
             };
             self.warn_once(format!("this node is still waiting to join, because {why}"));
-        } else if self.member_list().is_empty() && !self.is_joining() && ticks >= FOUNDING_TICKS {
+        } else if self.member_list().is_empty() && !self.is_joining() && ticks >= self.joining.founds_at {
             let membership = self.new_cluster(None, cx);
             self.enter(membership, cx);
             self.inform("created a cluster with this node as its only member");
@@ -255,7 +258,7 @@ impl Replica {
         } else if self.member_list().is_empty() {
             self.on_status_without_cluster(status, is_seed, cx);
         } else if status.member_list.cluster == self.member_list().cluster {
-            self.warn_of_different_options(&status);
+            self.compare_options(&status);
             self.on_member_status(status, cx);
         } else {
             self.on_foreign_status(&status, is_seed, cx);
@@ -344,6 +347,17 @@ impl Replica {
             self.fail(&format!("the data directory belongs to another cluster than that of the node at {at}; {TO_JOIN_AGAIN}"), cx);
         } else {
             self.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));
+        }
+    }
+
+    /// A node that has lost its key together with its disk must not create a second cluster at the address of its old one.
+    pub(super) fn on_dial_with_other_key(&mut self) {
+        if self.member_list().is_empty() && !self.is_joining() {
+            self.joining.founds_at = self.joining.ticks + FOUNDING_TICKS;
+            let advice = "if this node was a member of that cluster, copy the key file from another member";
+            self.warn_once(format!(
+                "this node creates no cluster while a node with a different cluster key dials it; {advice}"
+            ));
         }
     }
 

@@ -32,7 +32,11 @@ impl Replica {
         self.options.iter().filter_map(describe).collect()
     }
 
-    pub(super) fn warn_of_different_options(&mut self, status: &Status) {
+    /// Records the election timeout of a node of this cluster, and warns if its options differ.
+    pub(super) fn compare_options(&mut self, status: &Status) {
+        if let Some(member) = status.member_list.member_with_disk(status.disk) {
+            self.election_timeouts.insert(member.node, Duration::from_micros(status.election_timeout_us));
+        }
         let differences = self.different_options(status);
         if !differences.is_empty() {
             self.warn_once(format!(
@@ -44,13 +48,12 @@ impl Replica {
     }
 
     /// Returns the length of the leader's lease. A follower with a shorter election timeout withholds its vote for a shorter time, so the
-    /// lease is scaled to the shortest timeout of any reachable member.
+    /// lease is scaled to the shortest timeout of any member.
     pub(super) fn lease_length(&self) -> Duration {
         let ours = self.config.election_timeout;
-        let members =
-            self.member_list().members.iter().filter_map(|member| self.links.status_of(member.node));
-        let shortest =
-            members.map(|status| Duration::from_micros(status.election_timeout_us)).fold(ours, Duration::min);
+        let timeouts =
+            self.member_list().members.iter().filter_map(|member| self.election_timeouts.get(&member.node));
+        let shortest = timeouts.copied().fold(ours, Duration::min);
         self.group.lease().mul_f64(shortest.div_duration_f64(ours))
     }
 }

@@ -9,12 +9,13 @@ use machine::Address;
 use reactor::ExitError;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use wire::cluster_auth::Key;
 
 /// The accepted values of `--election-timeout`. With a shorter timeout, ordinary scheduling delays would cause elections.
-const ELECTION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(60);
+const ELECTION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 
 /// The smallest value of `--replication-backlog`. The backlog must hold several log entries of the largest size.
 const BACKLOG_MIN: usize = 1 << 20;
@@ -23,7 +24,7 @@ const BACKLOG_MIN: usize = 1 << 20;
 pub(super) struct ReplicationOptions {
     /// Replicate the data among the nodes that have this secret key. The first node creates the file if it is missing.
     /// Requires --data, and implies --durability sync and --cluster-enabled no
-    #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
+    #[arg(long, env = "RINGWISE_DHT_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Join the cluster of the node with this address. PORT is its --port; add @LINKPORT if it has a --link-port. Without
     /// this option, a new node creates a cluster. Repeatable
@@ -80,7 +81,21 @@ impl ReplicationOptions {
         };
         self.provide_key_file(path)
             .map_err(|why| ExitError::misuse(format!("--key-file {}: {why}", path.display())))?;
-        key_file::read(path).map(Some)
+        let key = key_file::read(path)?;
+        let name = path.display();
+        match path.metadata() {
+            Ok(file) if !file.is_file() => {
+                return Err(ExitError::misuse(format!(
+                    "--key-file {name}: it must be a regular file, because the node reads it again when it restarts"
+                )));
+            }
+            Ok(file) if file.mode() & 0o004 != 0 => logs::say(
+                Level::Warn,
+                &format!("every user can read {name}, and so can join the cluster: run chmod 600 on it"),
+            ),
+            Ok(_) | Err(_) => {}
+        }
+        Ok(Some(key))
     }
 
     /// Creates the key file if it is missing. This is an error if the node joins a node on another machine, because that node could not
@@ -165,7 +180,7 @@ fn election_timeout(text: &str) -> Result<Duration, String> {
     ELECTION_TIMEOUTS
         .contains(&timeout)
         .then_some(timeout)
-        .ok_or_else(|| "it must be between 50ms and 60s".to_owned())
+        .ok_or_else(|| "it must be between 100ms and 60s".to_owned())
 }
 
 fn backlog(text: &str) -> Result<usize, String> {
