@@ -50,7 +50,6 @@ use links::Links;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
 use protocol::Control;
 use std::collections::BTreeMap;
-use std::collections::BTreeMap;
 use transfer::Transfer;
 
 /// The maximum size of a log entry, and of a part of a snapshot, in bytes. Larger records are split into pieces, so that heartbeats never
