@@ -49,6 +49,10 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
                 assert client.recv(64) == b"$-1\r\n"
         groups = calls_by_request(log.read_text().splitlines())
     assert len(groups) == REQUESTS - 1, len(groups)
+    # The stall detector reads the kernel's scheduling statistics every 100 ms and after a slow event. On a busy machine,
+    # that affects many requests, but it must not be a cost of every request.
+    assert sum("pread64" not in calls for calls in groups) >= len(groups) / 4, groups
+    groups = [[call for call in calls if call != "pread64"] for calls in groups]
     # A core wakes another by writing an eventfd.
     alone = [len(calls) for calls in groups if "write" not in calls]
     crossing = [calls for calls in groups if "write" in calls]

@@ -1,7 +1,8 @@
 //! Replication of a node's log with Raft. All of it runs on core 0, in place of the [sequencer](crate::log::sequencer).
 //!
 //! The leader executes commands first, and then proposes their effects. Its cores hold back the replies until a majority has the effects on
-//! disk. A follower passes committed effects to its cores, which apply them. The replica controls the cores with [`Directive`]s.
+//! disk. A follower passes committed effects to its cores, which apply them. The replica controls the cores with
+//! [directives](directive).
 //!
 //! A node's memory can get ahead of its log: a deposed leader has executed writes that may never be committed, and an aborted snapshot
 //! transfer leaves partial data. Effects cannot be undone, so such a node restarts and recovers from its disk.
