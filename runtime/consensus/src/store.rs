@@ -6,7 +6,7 @@ use crate::identity::Identity;
 use crate::members::MemberId;
 use crate::message::{Entry, Meta};
 use crate::record::{Hard, Record, Unreadable};
-use core::cell::Cell;
+use core::sync::atomic::{AtomicBool, Ordering};
 use raft::eraftpb;
 use raft::util::limit_size;
 use raft::{GetEntriesContext, RaftState, StorageError};
@@ -28,8 +28,8 @@ pub(crate) struct Store {
     bytes: usize,
     /// The snapshot for lagging followers, while it is being sent.
     pub(crate) offer: Option<Offer>,
-    /// Whether the library has requested a snapshot that is not available.
-    pub(crate) wants_offer: Cell<bool>,
+    /// Whether the library has requested a snapshot that is not available. It is atomic only so that a group stays `Sync`.
+    pub(crate) wants_offer: AtomicBool,
     /// The pieces of an incomplete snapshot during replay.
     pieces: Vec<u8>,
     /// A complete snapshot that was replayed, which the service must restore.
@@ -233,7 +233,7 @@ impl raft::Storage for Store {
                 Ok(snapshot)
             }
             _ => {
-                self.wants_offer.set(true);
+                self.wants_offer.store(true, Ordering::Relaxed);
                 Err(StorageError::SnapshotTemporarilyUnavailable.into())
             }
         }

@@ -113,7 +113,7 @@ impl Group {
             self.effects.push_back(Effect::ReadReady { id });
         }
         self.report_role();
-        if self.raft().store().wants_offer.take() {
+        if core::mem::take(self.raft().mut_store().wants_offer.get_mut()) {
             self.effects.push_back(Effect::SnapshotWanted);
         }
     }
