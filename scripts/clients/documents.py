@@ -40,6 +40,8 @@ LATE_SECONDS_MAX = 10
 # A command within a sentence.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
 DONE = re.compile(r"(.*)<done (\d+)>$")
+# Python's HTTP server writes this text and its line ending separately, so a command's output can come between them.
+REPLICA_BANNER = re.compile(r"^Serving HTTP on \S+ port \d+ \(\S+\) \.\.\.")
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # The addresses of the machines in multi-machine examples.
 NETWORK = "ip link set lo up; for n in 1 2 3 4; do ip address add 10.0.0.$n/24 dev lo; done"
@@ -99,7 +101,7 @@ class Shell:
                 line, status = done[1], int(done[2])
                 deadline = deadline if background else time.monotonic() + LATE_SECONDS_MAX
             printed.append(line)
-            if missing and _document.matches(missing[0], line):
+            if missing and _document.matches(missing[0], REPLICA_BANNER.sub("", line) or line):
                 missing.pop(0)
         if status is None:
             why = f"did not end within {SECONDS_MAX} s, or ended the shell; it printed:"
