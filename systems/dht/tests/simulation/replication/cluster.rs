@@ -131,6 +131,8 @@ impl<'a> Cluster<'a> {
     /// Starts a host with an empty disk.
     pub(super) fn add(&mut self, host: NodeId, joins: bool) {
         self.sim.kill(host);
+        // The host's previous node may have failed since the last tick, as it was expected to.
+        self.check_failures();
         self.sim.wipe_disk(host);
         let state = self.host(host);
         (state.is_member, state.joins, state.expected_failure) = (true, joins, None);
@@ -205,10 +207,7 @@ impl<'a> Cluster<'a> {
         state.wall_shift_max_us = state.wall_shift_max_us.max(state.wall_shift_us);
     }
 
-    /// Advances the time by one tick, and checks that no node has failed unexpectedly.
-    pub(super) fn tick(&mut self) {
-        self.sim.run_for(TICK);
-        LOGGED.take().into_iter().for_each(|sentence| self.note(sentence));
+    fn check_failures(&mut self) {
         while let Some((host, why)) = self.sim.failures().get(self.checked_failures).cloned() {
             self.checked_failures += 1;
             self.note(format!("host {} fails: {why}", host.0));
@@ -217,6 +216,13 @@ impl<'a> Cluster<'a> {
                 "{host:?}: {why}"
             );
         }
+    }
+
+    /// Advances the time by one tick, and checks that no node has failed unexpectedly.
+    pub(super) fn tick(&mut self) {
+        self.sim.run_for(TICK);
+        LOGGED.take().into_iter().for_each(|sentence| self.note(sentence));
+        self.check_failures();
         for host in HOSTS {
             if self.host(host).exits_by.is_some_and(|by| by <= self.sim.now() || self.sim.drained(host)) {
                 self.host(host).exits_by = None;
