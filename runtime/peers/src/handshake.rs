@@ -7,7 +7,7 @@ use wire::Outcome;
 use wire::cluster_auth::{Challenge, End, Key, PROOF};
 use wire::link::{self, Hello, Refusal};
 
-/// What a link is used for. The dialler announces it in the `core` field of its hello.
+/// The purpose of a link. The dialler announces it in the `core` field of its hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     Messages = 0,

@@ -10,7 +10,7 @@ pub(crate) const PIPE_COMMAND: &[u8] = b"DHT.PIPE";
 const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot new-epoch try-failover elected-leader failover-end \
     failover-end-for-timeout promoted-slave selected-slave convert-to-slave slave-reconf-done replica-reconf-done reset-master tilt";
 
-/// What a node must have in order to answer a request.
+/// The role or the data that a node needs in order to answer a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// The request concerns the node that the client is connected to.

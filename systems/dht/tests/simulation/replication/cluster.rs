@@ -27,7 +27,7 @@ fn log<const HOST: u16>(sentence: &str) {
     LOGGED.with_borrow_mut(|logged| logged.push(format!("host {HOST}: {sentence}")));
 }
 
-/// What has happened in all seeds of a test.
+/// The events and fault counts of all seeds of a test.
 #[derive(Default)]
 pub(super) struct Coverage {
     counts: Counts,
