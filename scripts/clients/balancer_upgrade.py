@@ -5,6 +5,7 @@ RECONFIGURATIONS and UPGRADES in the environment say how many; a tenth of the fu
 """
 
 import asyncio
+import concurrent.futures
 import os
 import pathlib
 import random
@@ -133,18 +134,22 @@ def test_the_control_interface_answers_through_an_upgrade():
                 told.append(balancer.json("POST", "/add", {"n": 1, "hostnames": [f"A{number}"]}))
                 told.append(balancer.json("DELETE", "/rm", {"n": 1, "hostnames": [f"A{number}"]}))
 
-        asking = threading.Thread(target=ask)
-        asking.start()
-        time.sleep(0.2)
-        replicas = sorted(balancer.child_pids().values())
-        last = upgrade(balancer, lines, first)
-        stop.set()
-        asking.join()
-        wrong = [each for each in told if each[0] != 200]
-        assert not wrong and len(told) >= 2, wrong[:3]
-        assert balancer.names() == ["Server-1", "Server-2"]
-        owners = keepers_below(replicas)
-        os.kill(last, signal.SIGTERM)
+        owners = keepers_below(balancer.child_pids().values())
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            asking = pool.submit(ask)
+            try:
+                until(lambda: told or asking.done(), "the first response")
+                last = upgrade(balancer, lines, first)
+            finally:
+                stop.set()
+        try:
+            asking.result()
+            wrong = [each for each in told if each[0] != 200]
+            assert not wrong and len(told) >= 2, wrong[:3]
+            names = balancer.names()
+            assert names == ["Server-1", "Server-2"], (names, told[-4:])
+        finally:
+            os.kill(last, signal.SIGTERM)
         until(lambda: not alive([last, *owners]), "all end")
 
 

@@ -9,6 +9,7 @@ mod unix_socket;
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;
 use machine::ListenerId;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ pub(crate) struct Listeners {
     all: Vec<Listener>,
     /// Listeners that stopped accepting because descriptors or memory ran out.
     stalled: Vec<u32>,
+    /// The sockets of listeners whose accept request is being cancelled.
+    closing: BTreeMap<u32, OwnedFd>,
     /// The number of accept requests in flight.
     pub(crate) accepting: usize,
 }
@@ -33,6 +36,6 @@ struct Listener {
 
 impl Listeners {
     pub(crate) fn new(addresses: ListenAddresses) -> Self {
-        Self { addresses, all: Vec::new(), stalled: Vec::new(), accepting: 0 }
+        Self { addresses, all: Vec::new(), stalled: Vec::new(), closing: BTreeMap::new(), accepting: 0 }
     }
 }

@@ -9,7 +9,7 @@ use ringwise::RuntimeConfig;
 use ringwise::prelude::*;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The timeout of every wait in these tests.
@@ -29,7 +29,7 @@ impl Service for WhoAmI {
 
     fn start(listen: &SocketAddr, cx: &mut impl Context<Message = ()>) -> Self {
         cx.listen(*listen);
-        if std::env::args().nth(1).is_some_and(|mode| mode == "early") && cx.shard().core == CoreId(0) {
+        if is_mode("early") && cx.shard().core == CoreId(0) {
             signal_first_process();
         }
         Self { predecessor: 0, is_shutting_down: false }
@@ -55,11 +55,23 @@ impl Service for WhoAmI {
 
     fn on_upgrade(&mut self, cx: &mut impl Context<Message = ()>) {
         cx.export_state(&std::process::id().to_le_bytes());
+        if is_mode("stall") {
+            cx.set_timer(TimerId(0), Duration::from_millis(1));
+        }
+    }
+
+    /// Stalls this core until the test closes the standard input.
+    fn on_timer(&mut self, _: TimerId, _: &mut impl Context<Message = ()>) {
+        std::io::read_to_string(std::io::stdin()).expect("the standard input is readable");
     }
 
     fn on_import_state(&mut self, _: CoreId, state: &[u8]) {
         self.predecessor = u32::from_le_bytes(state.try_into().expect("a process id"));
     }
+}
+
+fn is_mode(mode: &str) -> bool {
+    std::env::args().nth(1).is_some_and(|given| given == mode)
 }
 
 /// Requests an upgrade of this process while it is still starting, unless it is itself the result of an upgrade.
@@ -100,7 +112,7 @@ fn main() {
         let runtime = Runtime::new(at).hot_upgrade();
         let ended = match &mode[..] {
             "serve" => runtime.metrics(metrics_address(at)).run::<WhoAmI>(),
-            "early" => runtime.run::<WhoAmI>(),
+            "early" | "stall" => runtime.run::<WhoAmI>(),
             _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<NeverExits>(),
         };
         return ended.unwrap_or_else(|error| panic!("{error:?}"));
@@ -115,6 +127,7 @@ fn main() {
         trial("a_new_process_takes_over_listeners_and_state", takes_over),
         trial("an_upgrade_requested_during_startup_begins_afterwards", upgrades_after_startup),
         trial("clients_of_the_old_process_may_stay_longer_than_in_a_shutdown", may_stay_longer),
+        trial("a_client_that_connects_just_before_the_old_process_stops_accepting_is_served", serves_last),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
@@ -146,7 +159,7 @@ fn start(mode: &str) -> (Server, SocketAddr) {
         let at = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
         let mut command = Command::new(&program);
         command.args([mode, &at.to_string()]).env("TEST_PROCESS", std::process::id().to_string());
-        let mut server = Server(command.spawn().expect("the server starts"));
+        let mut server = Server(command.stdin(Stdio::piped()).spawn().expect("the server starts"));
         let has_failed = |server: &mut Server| {
             server.0.try_wait().expect("the child's status").is_some_and(|status| !status.success())
         };
@@ -227,4 +240,19 @@ fn may_stay_longer() {
     assert_eq!(query_on(&client), Some((first_id, 0)), "the old process should outlive the new one");
     signal("-TERM", first_id);
     assert!(first.0.wait().expect("the old process exits").success());
+}
+
+/// The client's connection wakes only the old process, whose cores cancel their accept requests before they notice it.
+fn serves_last() {
+    let (mut first, at) = start("stall");
+    signal("-USR2", first.0.id());
+    // This gives the new process time to take over. If it takes longer, the test passes without reaching the race.
+    std::thread::sleep(Duration::from_millis(500));
+    let client = TcpStream::connect(at).expect("the server is listening");
+    drop(first.0.stdin.take());
+    let reply = query_on(&client);
+    drop(client);
+    assert!(first.0.wait().expect("the old process exits").success());
+    signal("-TERM", query(at).expect("the new process responds").0);
+    assert!(reply.is_some(), "neither process has accepted the connection");
 }

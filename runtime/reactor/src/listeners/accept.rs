@@ -1,6 +1,7 @@
 //! Listening and accepting on one core, and balancing accepted connections between cores.
 
 use super::addresses::Joined;
+use super::socket::BACKLOG;
 use super::unix_socket::listen_unix;
 use super::{Listener, Listeners};
 use crate::connections::{Kind, disconnect_reason};
@@ -91,6 +92,9 @@ impl<M> CoreContext<M> {
             }
         }
         self.listeners.accepting -= usize::from(!more);
+        if !more && let Some(fd) = self.listeners.closing.remove(&index) {
+            self.accept_queued(id, &fd.into());
+        }
         let Some(listening) = listening else { return };
         if !more {
             let is_out_of_resources =
@@ -104,6 +108,20 @@ impl<M> CoreContext<M> {
         }
     }
 
+    /// Accepts the connections that are queued when an accept request has been cancelled.
+    ///
+    /// In a hot upgrade, both processes wait on the same socket, and the kernel wakes only one request for a new connection. If that
+    /// request is cancelled before it runs, the new process does not notice the connection until another client connects.
+    fn accept_queued(&mut self, id: ListenerId, socket: &Socket) {
+        // The flag is shared with the new process, but it has no effect on the accept requests of io_uring.
+        if self.lifecycle.is_finished() || socket.set_nonblocking(true).is_err() {
+            return;
+        }
+        for (connection, _) in (0..BACKLOG).map_while(|_| socket.accept().ok()) {
+            self.add_accepted(id, connection.into());
+        }
+    }
+
     pub(crate) fn accept_again(&mut self) {
         for index in std::mem::take(&mut self.listeners.stalled) {
             if let Some(fd) = self.listeners.all[index as usize].fd.as_ref().map(AsRawFd::as_raw_fd) {
@@ -114,10 +132,12 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn stop_listening(&mut self) {
         self.listeners.addresses.close_duplicates();
-        for (index, listener) in self.listeners.all.iter_mut().enumerate() {
-            if listener.fd.take().is_some() {
-                listener.shared_by.set(self.shard.core.index(), false);
-                self.ring.cancel(Tag::new(Op::Accept, index as u32, 0));
+        for (index, listener) in (0..).zip(&mut self.listeners.all) {
+            let Some(fd) = listener.fd.take() else { continue };
+            listener.shared_by.set(self.shard.core.index(), false);
+            if !self.listeners.stalled.contains(&index) {
+                self.ring.cancel(Tag::new(Op::Accept, index, 0));
+                self.listeners.closing.insert(index, fd);
             }
         }
         self.runtime_timers.set(RuntimeTimer::Accept, None);
