@@ -15,6 +15,8 @@ pub mod dht;
 pub mod doctor;
 #[cfg(feature = "faas")]
 pub mod faas;
+#[cfg(any(feature = "dht", feature = "scheduler"))]
+mod free_ports;
 pub mod http;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
 mod key_file;

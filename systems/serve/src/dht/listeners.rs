@@ -3,11 +3,12 @@
 use super::picked_ports::PickedPorts;
 use super::redis_options::RedisOptions;
 use super::static_nodes::This;
+use crate::free_ports::LASTING;
 use crate::ports::{self, Guard, Ports};
 use clap::Args;
 use reactor::{ExitError, ListenAddresses};
 use std::fmt;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 
 /// The default port for RESP.
 const PORT: u16 = 6379;
@@ -21,8 +22,6 @@ const METRICS_PORT: u16 = 9121;
 const LINK_OFFSET: u16 = 10_000;
 /// The lowest port that needs no privileges.
 const UNPRIVILEGED_MIN: u16 = 1024;
-/// The number of attempts to find a free port whose default link port is free too.
-const PICK_ATTEMPTS: usize = 100;
 
 /// The value of `--port`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,28 +118,32 @@ impl PortOptions {
         picked: &mut PickedPorts,
     ) -> Result<Listeners, ExitError> {
         let given = if let Some(RespPort::Number(port)) = self.port { port } else { PORT };
-        // If `port` is 0, this tries the port of the previous run, and then the result of `pick`.
-        let mut bind = |name, port: u16, guard, pick: &dyn Fn() -> u16| {
-            let bind = |port| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
-            if port != 0 {
-                return bind(port);
+        ports.check("--listen", listen, guard)?;
+        let bind_at = |name, port, guard| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
+        // `--join` assumes the default link port, so a picked RESP port is usable only if that port is free too.
+        let with_link_port = |port| {
+            if let (None, Some(link_port)) = (link_port, link_port_of(port)) {
+                bind_at("link", link_port, Guard::Key(true))?;
             }
-            let at =
-                picked.get(name).and_then(|previous| bind(previous).ok()).map_or_else(|| bind(pick()), Ok)?;
-            picked.set(name, at.port());
-            Ok(at)
+            bind_at("resp", port, guard)
         };
-        let resp = bind("resp", given, guard, &|| free_port_with_link_port(listen).unwrap_or(0))?;
+        let resp = match given {
+            0 => picked.bind("resp", listen, LASTING.start..LASTING.end - LINK_OFFSET, with_link_port)?,
+            port => bind_at("resp", port, guard)?,
+        };
+        let mut bind = |name, port, guard| match port {
+            0 => picked.bind(name, listen, LASTING, |port| bind_at(name, port, guard)),
+            port => bind_at(name, port, guard),
+        };
         let link_port = link_port.or(link_port_of(resp.port())).ok_or_else(|| {
             ExitError::misuse(format!(
                 "--port {} plus 10000 exceeds 65535: choose a lower port, or set --link-port",
                 resp.port()
             ))
         })?;
-        let links = bind("link", link_port, Guard::Key(true), &|| 0)?;
-        let frame = bind("frame", self.frame_port.unwrap_or(shifted(FRAME_PORT, given)), guard, &|| 0)?;
-        let metrics =
-            bind("metrics", self.metrics_port.unwrap_or(shifted(METRICS_PORT, given)), guard, &|| 0)?;
+        let links = bind("link", link_port, Guard::Key(true))?;
+        let frame = bind("frame", self.frame_port.unwrap_or(shifted(FRAME_PORT, given)), guard)?;
+        let metrics = bind("metrics", self.metrics_port.unwrap_or(shifted(METRICS_PORT, given)), guard)?;
         let all = [resp, links, frame, metrics];
         if let Some(at) = all.iter().find(|at| all.iter().filter(|other| other == at).count() > 1) {
             let sentence = format!(
@@ -170,12 +173,6 @@ pub(super) fn link_port_of(port: u16) -> Option<u16> {
 fn shifted(default: u16, resp: u16) -> u16 {
     let port = u16::try_from(i32::from(default) + i32::from(resp) - i32::from(PORT));
     port.ok().filter(|port| resp != 0 && *port >= UNPRIVILEGED_MIN).unwrap_or(0)
-}
-
-/// Finds a free port whose default link port is free too, so that `--join` needs no link port for this node.
-fn free_port_with_link_port(listen: IpAddr) -> Option<u16> {
-    let probe = |port| Some(TcpListener::bind((listen, port)).ok()?.local_addr().ok()?.port());
-    (0..PICK_ATTEMPTS).filter_map(|_| probe(0)).find(|port| link_port_of(*port).and_then(probe).is_some())
 }
 
 impl Listeners {

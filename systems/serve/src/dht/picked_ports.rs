@@ -3,9 +3,16 @@
 //! Other nodes and clients know a node by its address, and a node sometimes restarts by itself. With `--port 0`, it therefore uses the same
 //! ports again if they are still free.
 
+use crate::free_ports;
 use crate::logs::{self, Level};
+use reactor::ExitError;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+/// The number of free ports to try. An attempt fails if another program takes the port first, or has its link port.
+const ATTEMPTS_MAX: usize = 10;
 
 /// The file has one line of `NAME PORT` for each port.
 pub(super) struct PickedPorts {
@@ -24,12 +31,21 @@ impl PickedPorts {
         Self { file, ports, has_changed: false }
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<u16> {
-        self.ports.get(name).copied()
-    }
-
-    pub(super) fn set(&mut self, name: &str, port: u16) {
-        self.has_changed |= self.ports.insert(name.to_owned(), port) != Some(port);
+    /// Calls `bind` with the port of the previous run, and then with free ports of `range`, until it succeeds.
+    pub(super) fn bind(
+        &mut self,
+        name: &str,
+        listen: IpAddr,
+        range: Range<u16>,
+        bind: impl Fn(u16) -> Result<SocketAddr, ExitError>,
+    ) -> Result<SocketAddr, ExitError> {
+        let previous = self.ports.get(name).copied();
+        let mut candidates =
+            previous.into_iter().chain(free_ports::find(listen, range.clone()).take(ATTEMPTS_MAX));
+        // If no candidate works, the last attempt provides the error.
+        let at = candidates.find_map(|port| bind(port).ok()).map_or_else(|| bind(range.start), Ok)?;
+        self.has_changed |= self.ports.insert(name.to_owned(), at.port()) != Some(at.port());
+        Ok(at)
     }
 
     /// Writes the file if a port has changed. Call it only after this process has locked the data directory.

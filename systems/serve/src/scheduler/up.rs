@@ -6,6 +6,7 @@
 
 use super::cluster::ClusterNode;
 use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
+use crate::free_ports::{self, LASTING};
 use crate::options::{self, Common};
 use crate::ports::{self, Guard, Ports as Bound};
 use crate::temporary::TemporaryFolder;
@@ -14,14 +15,10 @@ use clap::Args;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
 use scheduler::{ClientPage, ClientPageConfig, NodeKind};
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
-
-/// The start of the range in which free ports are chosen. The range lies below the ephemeral ports.
-const FREE_FIRST: u16 = 10_240;
-const FREE_COUNT: u16 = 20_000;
 
 /// The time that is added to the shutdown timeout of `up`, because the nodes that it started must exit first.
 const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
@@ -90,24 +87,20 @@ fn ready() {
 /// Finds unused ports for the cluster.
 struct Ports {
     listen: IpAddr,
-    next: u16,
+    free: Box<dyn Iterator<Item = u16>>,
 }
 
 impl Ports {
     fn new(listen: IpAddr) -> Self {
-        let seed = options::random().map_or(std::process::id() as u16, u16::from_ne_bytes);
-        Self { listen, next: seed % FREE_COUNT }
+        Self { listen, free: Box::new(free_ports::find(listen, LASTING)) }
     }
 
     fn free(&mut self) -> Result<SocketAddr, ExitError> {
-        for _ in 0..FREE_COUNT {
-            let at = SocketAddr::new(self.listen, FREE_FIRST + self.next);
-            self.next = (self.next + 1) % FREE_COUNT;
-            if TcpListener::bind(at).is_ok() {
-                return Ok(at);
-            }
-        }
-        Err(ExitError::taken(format!("no free port at or above {FREE_FIRST}")))
+        let port = self
+            .free
+            .next()
+            .ok_or_else(|| ExitError::taken(format!("no free port at or above {}", LASTING.start)))?;
+        Ok(SocketAddr::new(self.listen, port))
     }
 
     /// Checks that `port` is unused, or picks a free port for `None`.
