@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 import redis
-from _replicas import Cluster, until
+from _replicas import WAIT_SECONDS_MAX, Cluster, until
 
 VALUE = b"a value that occurs nowhere else"
 CHUNK_BYTES = 1 << 24
@@ -18,7 +18,7 @@ STALL_SECONDS = 1
 
 
 def client(cluster, node):
-    return redis.Redis(*cluster.addresses[node])
+    return redis.Redis(*cluster.addresses[node], socket_timeout=WAIT_SECONDS_MAX)
 
 
 def corrupt_memory(pid, old, new):

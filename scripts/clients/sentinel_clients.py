@@ -27,10 +27,14 @@ class Node:
     def __init__(self, directory, name, *options):
         files = ["--data", directory / name, "--key-file", directory / "key", "--auth-file", directory / "users"]
         command = [sys.argv[1], "serve", "--port", "0", "--log-level", "error", *files, *options]
+        # The checks assume that the leader changes only when the test causes it, even if the machine is overloaded.
+        command += ["--election-timeout", "1s"]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.keys = ready(self.process, "dht")
         self.address = address(self.keys["resp"])
-        self.client = redis.Redis(*self.address, password=PASSWORD, decode_responses=True, protocol=2)
+        self.client = redis.Redis(
+            *self.address, password=PASSWORD, decode_responses=True, protocol=2, socket_timeout=30
+        )
 
     def get(self, path):
         try:
@@ -44,10 +48,15 @@ class Node:
         self.process.wait()
 
 
-def is_settled(node):
-    cluster = json.loads(node.get("/replication")[1])
-    roles = sorted(member["role"] for member in cluster["members"] if member["reachable"])
-    return roles == ["follower", "follower", "leader"]
+def are_settled(nodes):
+    """Returns whether all nodes see three voters and agree on a leader that accepts requests."""
+    views = [json.loads(node.get("/replication")[1]) for node in nodes]
+    roles = [sorted(member["role"] for member in view["members"] if member["reachable"]) for view in views]
+    return (
+        roles == [["follower", "follower", "leader"]] * len(nodes)
+        and len({view["leader"] for view in views}) == 1
+        and sorted(node.get("/healthz/leader")[0] for node in nodes) == [200, 503, 503]
+    )
 
 
 @contextlib.contextmanager
@@ -62,7 +71,7 @@ def cluster():
         for number in range(3):
             nodes.append(Node(directory, f"d{number}", *(["--join", nodes[0].keys["resp"]] if nodes else [])))
             stack.callback(nodes[-1].kill)
-        until(lambda: all(map(is_settled, nodes)), "all nodes are voters")
+        until(lambda: are_settled(nodes), "all nodes are voters")
         yield sorted(nodes, key=lambda node: node.get("/healthz/leader")[0])
 
 
@@ -117,7 +126,7 @@ def test_sentinel_clients_follow_the_leader():
         if (NODE_MODULES / "ioredis").exists():
             script = [HERE / "_sentinel_clients.js", PASSWORD, *(str(port) for _, port in addresses)]
             subprocess.run(["node", *script], env={**os.environ, "NODE_PATH": NODE_MODULES}, check=True, timeout=60)
-            until(lambda: all(map(is_settled, nodes)), "the transfer is complete")
+            until(lambda: are_settled(nodes), "the transfer is complete")
             leader, *followers = sorted(nodes, key=lambda node: node.get("/healthz/leader")[0])
 
         master = sentinels[0].master_for("mymaster")
@@ -130,7 +139,7 @@ def test_sentinel_clients_follow_the_leader():
         assert (name, int(old_port)) == ("mymaster", leader.address[1])
         successor, last = sorted(followers, key=lambda node: node.address != (host, int(port)))
         until(lambda: all(node.get("/healthz")[0] == 200 for node in followers), "both nodes know the leader")
-        assert successor.get("/healthz/leader") == (200, "ok\n")
+        until(lambda: successor.get("/healthz/leader") == (200, "ok\n"), "the successor accepts requests")
         master.connection_pool.disconnect()
         assert master.incr("counter") == 2 and master.wait(1, 0) == 1 and master.wait(2, 100) < 2
         assert sentinels[1].discover_slaves("mymaster") == [last.address]

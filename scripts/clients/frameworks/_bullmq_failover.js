@@ -12,9 +12,16 @@ const connection = { sentinels, name: "mymaster" };
 // By default, a job that was handed out just before a failover is recovered after 30 to 60 seconds, and only once.
 const QUICK_RECOVERY = { lockDuration: 2000, stalledInterval: 1000, maxStalledCount: 100 };
 
+// ioredis repeats a command whose connection fails, but not one that a node without a leader refuses.
+const submit = (queue, number) =>
+  queue.add("record", { number }).catch((error) => {
+    if (!error.message.includes("CLUSTERDOWN")) throw error;
+    return submit(queue, number);
+  });
+
 async function produce() {
   const queue = new Queue("failover", { connection }).on("error", console.error);
-  for await (const line of createInterface({ input: process.stdin })) await queue.add("record", { number: line });
+  for await (const line of createInterface({ input: process.stdin })) await submit(queue, line);
   await queue.close();
 }
 

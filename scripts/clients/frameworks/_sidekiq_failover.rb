@@ -32,10 +32,11 @@ end
 
 Sidekiq.options[:fetch] = ReliableFetch.new if ENV["RELIABLE_FETCH"]
 
-# Sidekiq does not repeat a submission whose connection fails.
+# Sidekiq does not repeat a submission that fails. A node without a leader replies with an error.
 def submit(number)
   Record.perform_async(number)
-rescue Redis::BaseConnectionError
+rescue Redis::BaseConnectionError, Redis::CommandError => error
+  raise if error.is_a?(Redis::CommandError) && !error.message.include?("CLUSTERDOWN")
   sleep 0.05
   retry
 end
