@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 
+from _ports import RANGE_LENGTH, RANGE_STARTS, claim, release
 from _server import address, ready, stop
 
 PATIENCE_SECONDS = 30
@@ -26,7 +27,10 @@ class Balancer:
     def __enter__(self):
         command = [*self.under, os.path.abspath(sys.argv[1]), "serve", "--port", "0", "--admin-port", "0"]
         command += ["--log-level", "error", *self.options]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.folder)
+        # A replica binds its port some time after the balancer has checked it, so no other test may use these ports.
+        self.first_port = claim(RANGE_STARTS)
+        env = {**os.environ, "RINGWISE_REPLICA_PORTS": f"{self.first_port}-{self.first_port + RANGE_LENGTH - 1}"}
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.folder, env=env)
         keys = ready(self.process, "balancer")
         self.site = "http://" + keys["http"]
         self.http = address(keys["http"])
@@ -38,6 +42,7 @@ class Balancer:
         if self.process.poll() is None:
             stop(self.process)
         until(lambda: not alive(children), f"processes are left: {alive(children)}")
+        release(self.first_port)
 
     def ask(self, method, path, body=None, headers=None, port=None):
         """One request on a connection of its own: status, body."""

@@ -1,14 +1,13 @@
 """Runs a private redis-server, as the reference for dht's replies and as a source of data to import."""
 
-import contextlib
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 
+from _ports import claim, release
 from _resp import Closed, Wire
 
 START_SECONDS_MAX = 20
@@ -28,8 +27,7 @@ class Redis:
 
     def __enter__(self):
         self.folder = tempfile.TemporaryDirectory(prefix="redis-server-")
-        with contextlib.closing(socket.create_server(("127.0.0.1", 0))) as free:
-            self.resp = free.getsockname()
+        self.resp = ("127.0.0.1", claim())
         options = {
             "port": self.resp[1],
             "bind": "127.0.0.1",
@@ -56,3 +54,4 @@ class Redis:
         self.process.terminate()
         self.process.wait()
         self.folder.cleanup()
+        release(self.resp[1])

@@ -1,13 +1,12 @@
 """Runs the nodes of a replicated dht as real processes, and `loadgen append` against them.
 
-The nodes listen on the loopback address, or each on its own machine of _namespaces.py. They are identified by the
+Each node listens on its own loopback address, or on its own machine of _namespaces.py. Nodes are identified by the
 number of their machine, which is not the member number that the cluster assigns.
 """
 
 import contextlib
 import json
 import os
-import random
 import shutil
 import signal
 import subprocess
@@ -17,14 +16,15 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from _namespaces import host, inside
+from _ports import own_host
 from _resp import Closed, Wire, decoded
-from _server import free_ports
 
 # The deadline for any single outcome. Only a failing test waits this long.
 WAIT_SECONDS_MAX = 60
 POLL_SECONDS = 0.02
 LOG_LINES_MAX = 25
-LINK_OFFSET = 10_000
+# Each node has its own address, so all can use the same port.
+PORT = 4379
 FIRST_THREE = (1, 2, 3)
 
 
@@ -42,12 +42,6 @@ def until(condition: Callable, what: str, seconds_max: float = WAIT_SECONDS_MAX)
 def ask(address: tuple[str, int], *words: object):
     with Wire(address) as wire:
         return decoded(wire.ask(*words))
-
-
-def free_node_port() -> int:
-    """Returns a free port whose link port is free too. No outgoing connection can take either while the node is down."""
-    ports = set(free_ports(2000))
-    return random.choice([port for port in ports if port + LINK_OFFSET in ports])
 
 
 class Processes:
@@ -122,8 +116,8 @@ class Cluster(Processes):
             self.addresses[node] = (host(node), 6379)
             command = [*inside(node), self.program, "serve", "--listen", host(node), "--insecure-open"]
         else:
-            self.addresses[node] = ("127.0.0.1", free_node_port())
-            command = [self.program, "serve", "--port", self.addresses[node][1], "--frame-port", 0, "--metrics-port", 0]
+            self.addresses[node] = (own_host(), PORT)
+            command = [self.program, "serve", "--listen", self.addresses[node][0], "--port", PORT]
         command += ["--data", self.data(node), "--key-file", self.key, *self.options]
         self.commands[node] = command + (["--join", self.endpoint(through)] if through else [])
         self.start(node)

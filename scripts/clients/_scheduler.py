@@ -17,6 +17,7 @@ import threading
 import time
 
 from _balancer import alive, descendants, until
+from _ports import own_host
 from _server import address, ready, stop
 
 PATIENCE_SECONDS = 60
@@ -64,6 +65,8 @@ class Scheduler:
         self.workers = workers
         self.data = data
         self.own = None
+        # On its own address, no other test takes the ports of a node that is down.
+        self.listen = [] if "--listen" in options else ["--listen", own_host()]
 
     def __enter__(self):
         if self.data is None:
@@ -73,6 +76,7 @@ class Scheduler:
 
     def start(self):
         command = [sys.argv[1], "up", "--workers", str(self.workers), "--port", "0", "--data", self.data, *self.options]
+        command += self.listen
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         self.lines = []
         self.reader = threading.Thread(target=self.read_lines, args=(self.process.stderr,), daemon=True)

@@ -4,17 +4,16 @@ A script says `with Server() as server:` and talks to `server.resp` or `server.f
 is stopped by SIGTERM at the end, and must then exit with status 0: a server that cannot stop fails its script.
 """
 
-import contextlib
 import inspect
 import os
 import pathlib
-import random
 import shutil
-import socket
 import subprocess
 import sys
 import threading
 import traceback
+
+from _ports import claim
 
 STOP_SECONDS_MAX = 20
 READY_SECONDS_MAX = 60
@@ -42,17 +41,8 @@ class Server:
 
 
 def free_ports(count):
-    """Ports nobody listens at, under those that the kernel gives out: nothing started on port 0 takes one of them."""
-    with open("/proc/sys/net/ipv4/ip_local_port_range") as file:
-        first_given_out = int(file.read().split()[0])
-    found = []
-    for port in random.sample(range(20_000, first_given_out), first_given_out - 20_000):
-        with contextlib.suppress(OSError):
-            socket.create_server(("127.0.0.1", port)).close()
-            found.append(port)
-        if len(found) == count:
-            return found
-    raise AssertionError("no free ports")
+    """Returns ports that no other test takes while this process runs."""
+    return [claim() for _ in range(count)]
 
 
 def first_line(process):

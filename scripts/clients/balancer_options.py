@@ -81,21 +81,21 @@ def is_rolled_out(balancer):
 
 
 def test_a_new_command_is_held_back_until_every_replica_runs_it():
-    # gunicorn takes a while to bind its port, and another test could take the port meanwhile. This test therefore has a
-    # port range of its own. The long health timeout keeps checks from failing on a busy machine.
+    # The long health timeout keeps checks from failing on a busy machine.
     common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"', 'health-timeout = "30s"']
-    common += ['replica-ports = "19000-19999"']
     with configured(gunicorn(1), *common) as balancer:
         balancer.settled(2)
         held = reload(balancer, gunicorn(2), 'tcp-keepalive = "7s"', 'stop-timeout = "6s"', *common)
         assert [each.split()[0] for each in held] == ["tcp-keepalive", "replica-command", "drain-timeout"], held
         pid = upgrade(balancer, Lines(balancer.process.stdout), balancer.process.pid)
         try:
-            until(lambda: is_rolled_out(balancer), "the rollout ends")
-            assert {balancer.ask("GET", "/")[1][0] for _ in range(20)} == {"2"}
-            assert report(balancer)["failed"] == 0
+            until(lambda: is_rolled_out(balancer), lambda: f"the rollout ends: {report(balancer)}")
+            responses = {balancer.ask("GET", "/") for _ in range(20)}
+            assert {body[0] for _, body in responses} == {"2"}, responses
+            assert report(balancer)["failed"] == 0, report(balancer)
             balancer.settled(2)
-            assert (balancer.folder / "log").read_text().count("hello on standard output") == 4
+            log = (balancer.folder / "log").read_text()
+            assert log.count("hello on standard output") == 4, (log, report(balancer))
         finally:
             os.kill(pid, signal.SIGTERM)
             until(lambda: not alive([pid]), "the new process exits")

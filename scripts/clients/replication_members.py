@@ -7,11 +7,13 @@ The tests run concurrently, because they spend most of their time waiting for el
 
 from __future__ import annotations
 
+import collections
 import concurrent.futures
 import contextlib
 import json
 import pathlib
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -20,6 +22,7 @@ import traceback
 from typing import TYPE_CHECKING
 
 import redis
+from _ports import EPHEMERAL_FIRST, own_host
 from _server import address, ready, stop
 
 if TYPE_CHECKING:
@@ -36,9 +39,11 @@ class Machine:
         self.folder = pathlib.Path(folder)
         self.processes: dict[str, subprocess.Popen[str]] = {}
         self.addresses: dict[str, str] = {}
+        # Each node has its own address, so that nothing takes its ports while it is down.
+        self.hosts: dict[str, str] = collections.defaultdict(own_host)
 
     def launch(self, name: str, options: str) -> subprocess.Popen[str]:
-        words = [DHT, "serve", "--data", name, "--log-segment", "1mb", *options.split()]
+        words = [DHT, "serve", "--data", name, "--listen", self.hosts[name], "--log-segment", "1mb", *options.split()]
         if "--port" not in words:
             words += ["--port", "0"]
         with (self.folder / f"{name}.log").open("w") as log:
@@ -123,12 +128,23 @@ def a_member_keeps_its_number_at_a_new_address(machine: Machine) -> None:
     shutil.copytree(machine.folder / "b", machine.folder / "copy")
     machine.start("b", machine.joining("a"))
     assert machine.addresses["b"] == old, "with --port 0, a node keeps its ports"
+    machine.hosts["copy"] = machine.hosts["b"]
     machine.expect_refusal("copy", machine.joining("a"), "is a copy of that of the node at")
     stop(machine.processes["b"])
     (machine.folder / "b/ports").unlink()
     machine.start("b", machine.joining("a"))
     assert machine.expect_members("a", "b", "c") == numbers
     machine.expect_data("b")
+
+
+def a_node_picks_new_ports_if_its_link_port_is_taken(machine: Machine) -> None:
+    old = ready(machine.launch("a", "--key-file key"), "dht")
+    assert all(address(old[name])[1] < EPHEMERAL_FIRST for name in ("resp", "links", "frame", "metrics")), old
+    stop(machine.processes["a"])
+    with socket.create_server(address(old["links"])):
+        new = ready(machine.launch("a", "--key-file key"), "dht")
+    assert address(new["links"])[1] == address(new["resp"])[1] + 10_000, new
+    assert new["resp"] != old["resp"] and new["frame"] == old["frame"], (old, new)
 
 
 def foreign_nodes_are_refused_and_keep_their_data(machine: Machine) -> None:
@@ -231,6 +247,7 @@ TESTS = [
     different_options_are_reported,
     a_wiped_node_becomes_a_new_member,
     a_member_keeps_its_number_at_a_new_address,
+    a_node_picks_new_ports_if_its_link_port_is_taken,
     foreign_nodes_are_refused_and_keep_their_data,
     the_leader_can_be_removed,
     a_survivor_recovers_only_on_request,

@@ -4,11 +4,13 @@
 #[path = "../examples/key_value.rs"]
 mod key_value;
 
+mod address;
+
 use libtest_mimic::{Arguments, Trial};
 use ringwise::prelude::*;
 use ringwise::{LogPosition, NodeId, StorageEvent, sim};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
@@ -63,23 +65,19 @@ fn on_small_disk() {
 struct Server(Child, SocketAddr);
 
 impl Server {
-    /// Starts a service on a free port. Retries with a new port if another program takes the port first.
+    /// Starts a service and waits until it listens.
     fn start(service: &str, data: &Path) -> Self {
-        for _ in 0..5 {
-            let at = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-            let mut command = Command::new(std::env::current_exe().unwrap());
-            let mut server =
-                Self(command.arg(data).arg(at.to_string()).env(AS_SERVER, service).spawn().unwrap(), at);
-            let deadline = std::time::Instant::now() + TIMEOUT;
-            while server.0.try_wait().unwrap().is_none() {
-                if TcpStream::connect(at).is_ok() {
-                    return server;
-                }
-                assert!(std::time::Instant::now() < deadline, "the server did not start listening in time");
-                std::thread::sleep(Duration::from_millis(20));
-            }
+        let at = address::own_address();
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        let mut server =
+            Self(command.arg(data).arg(at.to_string()).env(AS_SERVER, service).spawn().unwrap(), at);
+        let deadline = std::time::Instant::now() + TIMEOUT;
+        while TcpStream::connect(at).is_err() {
+            assert!(server.0.try_wait().unwrap().is_none(), "the server does not start");
+            assert!(std::time::Instant::now() < deadline, "the server did not start listening in time");
+            std::thread::sleep(Duration::from_millis(20));
         }
-        panic!("the server does not start");
+        server
     }
 
     fn send(&self, lines: &str) -> BufReader<TcpStream> {

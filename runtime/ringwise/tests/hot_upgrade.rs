@@ -4,6 +4,9 @@
     reason = "the test starts processes and waits in real time; the service does not"
 )]
 
+mod address;
+
+use address::own_address;
 use libtest_mimic::{Arguments, Trial};
 use ringwise::RuntimeConfig;
 use ringwise::prelude::*;
@@ -132,9 +135,8 @@ fn main() {
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
 
-/// The same port at another loopback address.
 fn metrics_address(at: SocketAddr) -> SocketAddr {
-    SocketAddr::new([127, 0, 0, 2].into(), at.port())
+    SocketAddr::new(at.ip(), at.port() + 1000)
 }
 
 fn may_stay(settings: &mut RuntimeConfig<SocketAddr>) {
@@ -151,21 +153,14 @@ impl Drop for Server {
     }
 }
 
-/// Starts this binary as a server on a free port and waits until it responds. Retries with another port if a different
-/// program takes the port first.
+/// Starts this binary as a server and waits until it responds.
 fn start(mode: &str) -> (Server, SocketAddr) {
-    let program = std::env::current_exe().expect("the path of the test binary");
-    wait_for(|| {
-        let at = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
-        let mut command = Command::new(&program);
-        command.args([mode, &at.to_string()]).env("TEST_PROCESS", std::process::id().to_string());
-        let mut server = Server(command.stdin(Stdio::piped()).spawn().expect("the server starts"));
-        let has_failed = |server: &mut Server| {
-            server.0.try_wait().expect("the child's status").is_some_and(|status| !status.success())
-        };
-        wait_for(|| (has_failed(&mut server) || query(at).is_some()).then_some(()));
-        (!has_failed(&mut server)).then_some((server, at))
-    })
+    let at = own_address();
+    let mut command = Command::new(std::env::current_exe().expect("the path of the test binary"));
+    command.args([mode, &at.to_string()]).env("TEST_PROCESS", std::process::id().to_string());
+    let server = Server(command.stdin(Stdio::piped()).spawn().expect("the server starts"));
+    wait_for(|| query(at));
+    (server, at)
 }
 
 /// Returns the ids of the serving process and its predecessor, or `None` if no server responds.

@@ -13,10 +13,10 @@
 
 mod program;
 
-use program::{Program, TIMEOUT, run};
+use program::{Program, TIMEOUT, free_port, run};
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
@@ -88,11 +88,10 @@ impl Fixture {
     }
 
     fn words(&self, text: &str) -> Vec<String> {
-        let held = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-        let [p, q] =
-            held.map(|port| port.local_addr().expect("the socket has an address").port().to_string());
-        let text =
-            text.replace(":P/Q", &format!(":{p}/{q}")).replace("{}", &self.0.path().display().to_string());
+        let mut text = text.replace("{}", &self.0.path().display().to_string());
+        if text.contains(":P/Q") {
+            text = text.replace(":P/Q", &format!(":{}/{}", free_port(), free_port()));
+        }
         text.split_whitespace().map(str::to_owned).collect()
     }
 }
@@ -228,8 +227,7 @@ fn an_empty_auth_file_and_tokens_without_a_cluster_key_are_refused() {
 #[test]
 fn static_nodes_forward_requests_only_for_authenticated_clients() {
     let fixture = Fixture::new();
-    let held = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    let ports = held.map(|port| port.local_addr().expect("the socket has an address").port());
+    let ports = [free_port(), free_port()];
     let nodes = ports.map(|port| format!("{{\"ip\":\"127.0.0.1\",\"port\":{port}}}"));
     fs::write(fixture.0.path().join("nodes"), format!("{{\"0\":{},\"1\":{}}}", nodes[0], nodes[1]))
         .expect("a file");

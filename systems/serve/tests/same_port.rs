@@ -4,9 +4,8 @@
 
 mod program;
 
-use program::Program;
+use program::{Program, free_port};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
 /// A program and its arguments, ending with the option for the contested port. The arguments make the program choose free ports
@@ -18,10 +17,6 @@ const BALANCER: Server = (env!("CARGO_BIN_EXE_balancer"), "serve --replicas 0 --
 const FAAS: Server =
     (env!("CARGO_BIN_EXE_faas"), "serve --mode pull --store memory --dispatch-port 0 --port");
 const WAVES: Server = (env!("CARGO_BIN_EXE_waves"), "up --page-port 0 --unit-ports 0 --port");
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|held| held.local_addr()).expect("a free port").port()
-}
 
 fn spawn((program, words): Server, port: u16) -> Child {
     let mut command = Command::new(program);

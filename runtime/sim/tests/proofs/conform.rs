@@ -85,10 +85,9 @@ fn real(name: &str) {
 }
 
 pub(crate) fn serve(data: Option<PathBuf>) -> ! {
-    let nobody = {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind failed");
-        listener.local_addr().expect("local_addr failed")
-    };
+    // While this listener is open, no other test can listen on its port at the wildcard address.
+    let held = std::net::TcpListener::bind("127.0.0.1:0").expect("bind failed");
+    let nobody = ([127, 0, 0, 9], held.local_addr().expect("local_addr failed").port()).into();
     let config = |at: &[_]| Addresses { control: at[0], data: at[1], nobody };
     crate::real::serve::<Probe>("probe", CORES, 2, data, config)
 }

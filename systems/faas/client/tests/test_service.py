@@ -1,5 +1,6 @@
 """The client's behaviour when the service is down, rejects requests or loses tasks."""
 
+import os
 import socket
 import time
 
@@ -40,6 +41,8 @@ def test_a_missing_or_wrong_token_raises_token_error(start, tmp_path, monkeypatc
 @pytest.mark.parametrize("store", ["log", "memory"])
 def test_calls_survive_a_restart_of_the_service(start, tmp_path, store):
     options = ["--store", f"log:{tmp_path}/data" if store == "log" else "memory"]
+    # No other test uses this address, so the port stays free while the service is down.
+    options += ["--listen", "127.79.{}.{}".format(*divmod(os.getpid() % 65536, 256))]
     service = start(*options)
     client = ringwise.Client(service.url)
     assert client.submit(abs, -1).result(30) == 1

@@ -4,7 +4,9 @@
 use sim::transcript::{Transcript, run_real};
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{self, UnixListener};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
@@ -83,6 +85,19 @@ impl Drop for Program {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Returns a port that no other test takes while this process runs. The range and the claim are those of `scripts/clients/_ports.py`.
+pub(crate) fn free_port() -> u16 {
+    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").expect("this is Linux");
+    let ephemeral: u16 =
+        range.split_whitespace().next().and_then(|first| first.parse().ok()).expect("a port");
+    let claim = |port: u16| {
+        let name = net::SocketAddr::from_abstract_name(format!("ringwise-test-port-{port}"))?;
+        let lock = UnixListener::bind_addr(&name)?;
+        TcpListener::bind(("127.0.0.1", port)).map(|_| std::mem::forget(lock))
+    };
+    (ephemeral - 2500..ephemeral).find(|port| claim(*port).is_ok()).expect("a free port")
 }
 
 pub(crate) fn run(program: &str, arguments: &[impl AsRef<OsStr>]) -> Output {

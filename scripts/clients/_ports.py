@@ -1,0 +1,39 @@
+"""Ports and addresses that stay free for one test, even while its server is down.
+
+The kernel gives ephemeral ports to any process, and our programs pick random ports below 30,240. The ports here lie
+outside both ranges. Concurrent tests claim them with abstract Unix sockets, which the kernel closes when a test exits.
+`free_port` in systems/serve/tests/program/mod.rs makes the same claims.
+"""
+
+import contextlib
+import pathlib
+import random
+import socket
+
+EPHEMERAL_FIRST, EPHEMERAL_LAST = map(int, pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
+SINGLE_PORTS = range(EPHEMERAL_FIRST - 2500, EPHEMERAL_FIRST)
+RANGE_LENGTH = 150
+RANGE_STARTS = range(EPHEMERAL_LAST + 1, 65_536 - RANGE_LENGTH, RANGE_LENGTH)
+
+claims: dict[int, socket.socket] = {}
+
+
+def claim(candidates: range = SINGLE_PORTS) -> int:
+    """Returns a free port, which no other test gets until `release` is called or this process exits."""
+    for port in random.SystemRandom().sample(candidates, len(candidates)):
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as lock:
+            lock.bind(f"\0ringwise-test-port-{port}")
+            socket.create_server(("127.0.0.1", port)).close()
+            claims[port] = lock.dup()
+            return port
+    raise AssertionError(f"no port in {candidates} is free")
+
+
+def release(port: int) -> None:
+    claims.pop(port).close()
+
+
+def own_host() -> str:
+    """Returns a loopback address that no other test uses. Connections to it come from 127.0.0.1, so they do not occupy
+    its ports either."""
+    return "127.76.{}.{}".format(*divmod(claim(), 256))
