@@ -37,8 +37,15 @@ if "RELIABLE_FETCH" in os.environ:
     redis.SentinelTransport.Channel = ReliableChannel
 
 app = Celery("_celery_failover", broker=[f"sentinel://{each}" for each in os.environ["SENTINELS"].split(",")])
-# By default, a job that a worker had fetched before a failover may be delivered again only after an hour.
-app.conf.broker_transport_options = {"master_name": "mymaster", "visibility_timeout": 3, "unacked_mutex_expire": 1}
+# By default, a job that a worker had fetched before a failover may be delivered again only after an hour,
+# and the worker looks for such jobs only every 100 seconds.
+app.conf.broker_transport_options = {
+    "master_name": "mymaster",
+    "visibility_timeout": 3,
+    "unacked_mutex_expire": 1,
+    "unacked_restore_interval": 1,
+    "unacked_restore_throttle": 1,
+}
 # By default, a submission fails after three retries within about half a second.
 app.conf.task_publish_retry_policy = {"max_retries": None, "interval_start": 0.1, "interval_max": 0.2}
 
