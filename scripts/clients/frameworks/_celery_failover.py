@@ -36,6 +36,10 @@ class ReliableChannel(redis.SentinelChannel):
 if "RELIABLE_FETCH" in os.environ:
     redis.SentinelTransport.Channel = ReliableChannel
 
+# If the server dies during an acknowledgement, kombu 5.7.0 can crash the worker while it returns jobs through the
+# closed connection. Without that step, the jobs return after the visibility timeout.
+redis.QoS.restore_at_shutdown = False
+
 app = Celery("_celery_failover", broker=[f"sentinel://{each}" for each in os.environ["SENTINELS"].split(",")])
 # By default, a job that a worker had fetched before a failover may be delivered again only after an hour,
 # and the worker looks for such jobs only every 100 seconds.
