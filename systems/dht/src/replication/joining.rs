@@ -196,6 +196,11 @@ impl Replica {
         self.links.peers.address(conn).and_then(|(address, is_dialled)| is_dialled.then_some(address))
     }
 
+    fn last_node_seen(&self, conn: ConnId) -> u16 {
+        let status = self.links.up.get(&conn).and_then(|link| link.status.as_ref());
+        status.map_or(0, |status| status.member_list.last_node)
+    }
+
     fn send_status(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         let dialled = self.dialled_address(conn);
         let seen_from = match self.links.peers.address(conn) {
@@ -213,6 +218,7 @@ impl Replica {
             endpoint: self.links.endpoint.clone(),
             member_list: self.member_list().clone(),
             is_joining: self.is_joining() && !self.joining.has_data,
+            last_node_seen: self.last_node_seen(conn),
             expects_member: dialled.is_some_and(is_other_member),
             seen_from,
             is_disk_full: self.is_disk_full,
@@ -253,6 +259,7 @@ impl Replica {
             self.links.up.iter().filter(|(_, link)| is_outdated(link)).map(|(conn, _)| *conn).collect();
         outdated.into_iter().for_each(|conn| self.close_link(conn, cx));
         let is_seed = dialled.is_some_and(|address| self.joining.seeds.contains(&address));
+        let has_new_member = status.member_list.last_node > self.last_node_seen(conn);
         self.links.up.get_mut(&conn).into_iter().for_each(|link| link.status = Some(status.clone()));
         if status.member_list.is_empty() {
         } else if self.member_list().is_empty() {
@@ -262,6 +269,9 @@ impl Replica {
             self.on_member_status(status, cx);
         } else {
             self.on_foreign_status(&status, is_seed, cx);
+        }
+        if has_new_member && self.is_joining() {
+            self.send_status(conn, cx);
         }
         self.identify_links();
         self.reconfigure(cx);

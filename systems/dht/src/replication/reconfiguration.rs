@@ -65,8 +65,9 @@ impl Replica {
         }
         let newcomers =
             self.links.statuses().filter(|status| status.is_joining && !status.endpoint.host.is_empty());
-        let newcomers: Vec<_> = newcomers.map(|status| (status.disk, status.endpoint.clone())).collect();
-        for (disk, endpoint) in newcomers {
+        let newcomers: Vec<_> =
+            newcomers.map(|status| (status.disk, status.endpoint.clone(), status.last_node_seen)).collect();
+        for (disk, endpoint, last_node_seen) in newcomers {
             if member_list.member_with_disk(disk).is_some() {
                 continue;
             }
@@ -78,6 +79,9 @@ impl Replica {
                 .iter_mut()
                 .find(|member| member.endpoint == endpoint && !member.is_leaving)
             {
+                // The request may come from a process that ran at this address before the member did, and whose link has not timed out
+                // yet. A running process repeats its request as soon as it learns of the member.
+                Some(old) if old.node > last_node_seen => continue,
                 Some(old) if old.node == self.me() || self.links.to(old.node).is_some() => {
                     let why = format!("node {} is still reachable there", old.node);
                     self.warn_once(format!(

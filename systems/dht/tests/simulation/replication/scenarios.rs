@@ -283,6 +283,27 @@ fn a_wiped_founder_becomes_a_new_member_without_join() {
     });
 }
 
+/// A node that has not been admitted has a new disk ID after each start. After a power cut, the links of its previous process still look
+/// alive, so the next leader sees several requests to join with the same address.
+#[test]
+fn a_request_to_join_from_a_dead_process_does_not_replace_its_successor() {
+    with_nodes(3, 8, |cluster| {
+        let (leader, followers) = cluster.roles();
+        followers.iter().for_each(|host| cluster.sim.kill(*host));
+        cluster.run_until("the leader has stepped down", |cluster| cluster.leader().is_none());
+        // The second process gets the connection numbers of these clients, so the leader looks at its request first.
+        let clients = [(); 12].map(|()| cluster.sim.connect(leader, 0));
+        cluster.tick();
+        cluster.add(followers[0], true);
+        cluster.run_for(20 * MS);
+        cluster.sim.power_cut(followers[0]);
+        clients.into_iter().for_each(|client| cluster.sim.finish(client));
+        cluster.tick();
+        followers.iter().for_each(|host| cluster.start(*host));
+        cluster.common_data();
+    });
+}
+
 #[test]
 fn a_survivor_recovers_from_a_lost_majority_and_old_members_must_join_again() {
     with_nodes(3, 4, |cluster| {
