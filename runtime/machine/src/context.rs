@@ -6,10 +6,12 @@ use crate::closing::Progress;
 use crate::event::{Address, Command, Dial, Signal, User};
 use crate::forward::ForwardedCall;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
+use crate::input::Input;
 use crate::parcel::Parcel;
 use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
 use crate::time::{Instant, Now, WallTime};
+use crate::tls::{TlsRole, TlsSession};
 use crate::work::Work;
 use core::borrow::Borrow;
 use core::time::Duration;
@@ -105,6 +107,27 @@ pub trait Context {
         None
     }
 
+    /// Returns whether the connection uses TLS.
+    fn is_tls(&self, conn: ConnId) -> bool {
+        self.tls_session(conn).is_some()
+    }
+
+    /// Returns the result of the connection's TLS handshake, or `None` for a plain connection. It copies the peer's
+    /// certificate, so do not call it for every request.
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
+        let _ = conn;
+        None
+    }
+
+    /// Switches a plain connection between two nodes to the mutual TLS of their cluster. Both ends must call this from
+    /// `on_bytes`, right after they have consumed the last plain byte. The rest of `input` belongs to TLS, and later
+    /// writes are encrypted. `on_close` reports a failed handshake.
+    #[doc(hidden)]
+    fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
+        let _ = (conn, role, input);
+        self.fail("this context does not support TLS");
+    }
+
     /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count
     /// them.
     fn sent_bytes(&self) -> u64 {
@@ -155,6 +178,15 @@ pub trait Context {
     /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same
     /// address. Each new connection then goes to the core with the fewest connections.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
+
+    /// Like [`listen`](Self::listen), but clients must use TLS. `on_open` is called when a client's handshake is
+    /// complete, and the service never sees a client whose handshake fails. The runtime must have a certificate.
+    ///
+    /// # Panics
+    /// Panics if the context does not implement this method. The reactor and the simulator implement it.
+    fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
+        panic!("this context cannot accept TLS connections at {}", at.into());
+    }
 
     /// Sends a message to a core of this node or of another node.
     ///

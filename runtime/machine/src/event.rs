@@ -52,7 +52,7 @@ pub enum Opened {
         listener: ListenerId,
         /// The client's address.
         from: Address,
-        /// The client's identity, if a client certificate was requested.
+        /// The client's identity, if it presented a TLS certificate.
         identity: Option<Identity>,
     },
     /// A [`Dial`] succeeded.
@@ -98,7 +98,7 @@ pub enum DisconnectReason {
     TimedOut,
     /// The buffered output exceeded `output_max`, because the peer reads too slowly.
     BufferLimit,
-    /// A TLS certificate was rejected by either side, or this build does not support TLS.
+    /// TLS has failed, usually because one side rejected a certificate, or TLS is not configured.
     Untrusted,
     /// This machine has run out of file descriptors, ports or memory.
     Exhausted,

@@ -37,6 +37,7 @@ pub mod slab;
 pub mod time;
 pub mod timers;
 pub mod timing;
+pub mod tls;
 pub mod work;
 
 pub use blob::Blob;
@@ -63,6 +64,7 @@ pub use slab::Slab;
 pub use time::{Instant, Now, WallTime};
 pub use timers::Timers;
 pub use timing::{Event, EventTiming};
+pub use tls::{TlsRole, TlsSession};
 pub use work::{WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
 
 /// The maximum number of bytes that a service can still receive on a connection after [`Context::pause`].

@@ -28,7 +28,7 @@ pub struct RuntimeConfig<C> {
     pub pinned: bool,
     /// The seed of all random numbers. By default it comes from the operating system.
     pub seed: u64,
-    /// The listen addresses that were reserved before startup.
+    /// The listen addresses that were reserved before startup, and the TLS settings.
     pub listen: ListenAddresses,
     /// The data directory. If it is `None`, a service that appends a record gets `DiskFailed`.
     pub data: Option<PathBuf>,
@@ -45,7 +45,8 @@ pub struct RuntimeConfig<C> {
     /// Whether SIGUSR2 starts a new process of this program that takes over. State that the service does not export is
     /// lost, so enable this only for services that implement `on_upgrade`.
     pub hot_upgrade: bool,
-    /// Reloads the configuration on SIGHUP or at a service's request. If `None`, SIGHUP terminates the program.
+    /// Reloads the configuration on SIGHUP or at a service's request. If this is `None` and the program has no
+    /// TLS certificates to reload, SIGHUP terminates it.
     pub reload: Option<ReloadFn<C>>,
     /// The other nodes, for a system that runs on several.
     pub cluster: Option<ClusterConfig>,

@@ -15,8 +15,11 @@ mod receive;
 mod rx_timestamps;
 mod send;
 mod socket;
+mod tls_handshakes;
+mod tls_layer;
 
 use crate::io_uring::{Op, Tag};
+use crate::tls::Stream;
 use connection::{Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use input_buffer::InputBuffer;
@@ -25,6 +28,7 @@ use machine::{ConnId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
 use std::os::fd::{AsFd as _, BorrowedFd};
+pub(crate) use tls_handshakes::Handshakes;
 
 /// The maximum number and size of empty output buffers that are kept for reuse.
 const SPARE_BUFFERS_MAX: usize = 256;
@@ -95,20 +99,27 @@ impl Connections {
         Some(self.table.get(id.0)?.fd.as_ref()?.as_fd())
     }
 
-    /// Returns the socket of a connection that is established and has no unsent output.
+    /// Returns the TLS stream of a connection whose handshake is complete.
+    pub(crate) fn tls_stream(&self, id: ConnId) -> Option<&dyn Stream> {
+        let tls = self.table.get(id.0)?.tls.as_ref()?;
+        tls.handshake.is_none().then_some(&*tls.stream)
+    }
+
+    /// Returns the socket of a plain connection that is established and has no unsent output.
     pub(crate) fn flushed_socket(&self, id: ConnId) -> Option<BorrowedFd<'_>> {
         let conn = self.table.get(id.0)?;
-        self.socket(id).filter(|_| matches!(conn.state, State::Open) && conn.output.waiting() == 0)
+        self.socket(id)
+            .filter(|_| matches!(conn.state, State::Open) && conn.tls.is_none() && conn.unsent_bytes() == 0)
     }
 
     pub(crate) fn unsent_bytes(&self, id: ConnId) -> usize {
-        self.table.get(id.0).map_or(0, |conn| conn.output.waiting())
+        self.table.get(id.0).map_or(0, Connection::unsent_bytes)
     }
 
     /// Returns how many more bytes can be queued before the unsent output reaches `most` bytes, or 0 if the connection has ended.
     pub(crate) fn writable_bytes(&self, id: ConnId, most: usize) -> usize {
         let conn = self.table.get(id.0).filter(|conn| conn.is_usable());
-        conn.map_or(0, |conn| most.saturating_sub(conn.output.waiting()))
+        conn.map_or(0, |conn| most.saturating_sub(conn.unsent_bytes()))
     }
 
     pub(crate) fn progress(&self, id: ConnId) -> Progress {
@@ -128,7 +139,7 @@ impl Connections {
 
     /// Whether any connection that can still send has unsent output.
     pub(crate) fn has_unsent(&self) -> bool {
-        self.table.iter().any(|(_, conn)| conn.can_send() && conn.output.waiting() > 0)
+        self.table.iter().any(|(_, conn)| conn.can_send() && conn.has_sendable_output())
     }
 
     /// Whether any connection that the service has closed has output that its peer has not acknowledged.

@@ -4,7 +4,7 @@
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
 use crate::config::Limits;
-use crate::connections::Connections;
+use crate::connections::{Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
 use crate::io_uring::Ring;
 use crate::lifecycle::CoreLifecycle;
@@ -18,9 +18,9 @@ use crate::wal::storage::Storage;
 use machine::forward::ForwardedCall;
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
-    DisconnectReason, Event, EventTiming, Instant, LinkEvent, ListenerId, Listening, LogPosition, Message,
-    Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, Seed, Service, ShardInfo, Signal, StorageEvent,
-    Ticket, TimerId, Timers, User, Work,
+    DisconnectReason, Event, EventTiming, Input, Instant, LinkEvent, ListenerId, Listening, LogPosition,
+    Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, Seed, Service, ShardInfo, Signal,
+    StorageEvent, Ticket, TimerId, Timers, TlsRole, TlsSession, User, Work,
 };
 use socket2::SockRef;
 use std::collections::VecDeque;
@@ -42,6 +42,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) service_timers: Timers,
     pub(crate) runtime_timers: RuntimeTimers,
     pub(crate) connections: Connections,
+    pub(crate) handshakes: Handshakes,
     pub(crate) channels: CoreChannels,
     pub(crate) listeners: Listeners,
     pub(crate) children: Children,
@@ -63,6 +64,8 @@ pub(crate) struct CoreContext<M> {
 #[derive(Debug)]
 pub(crate) enum PendingEvent {
     Opened(ConnId, Opened),
+    /// A TLS handshake is complete. It has no `Opened` if the owner was already using the connection without TLS.
+    HandshakeDone(ConnId, Option<Opened>),
     /// The service resumed a connection, so its buffered input must be delivered.
     Resumed(ConnId),
     Writable(ConnId),
@@ -81,7 +84,7 @@ impl PendingEvent {
     /// The event kind under which handling time is recorded, or `None` if it is recorded elsewhere.
     pub(crate) const fn event(&self) -> Option<Event> {
         match self {
-            Self::Opened(..) => Some(Event::Open),
+            Self::Opened(..) | Self::HandshakeDone(..) => Some(Event::Open),
             Self::Resumed(_) => None,
             Self::Writable(_) => Some(Event::Room),
             Self::Closed(..) => Some(Event::End),
@@ -162,6 +165,19 @@ impl<M: Message> Context for CoreContext<M> {
         SockRef::from(&self.connections.socket(conn)?).local_addr().ok()?.as_socket()
     }
 
+    fn is_tls(&self, conn: ConnId) -> bool {
+        self.connections.tls_stream(conn).is_some()
+    }
+
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
+        Some(self.connections.tls_stream(conn)?.session())
+    }
+
+    fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
+        self.upgrade_link(conn, role, input.bytes());
+        input.consume(input.bytes().len());
+    }
+
     fn sent_bytes(&self) -> u64 {
         self.counters.bytes_out
     }
@@ -200,6 +216,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
         self.start_listening(at.into())
+    }
+
+    fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.start_listening_with_tls(at.into())
     }
 
     #[inline]

@@ -29,6 +29,8 @@ pub mod supervisor;
 mod syscall;
 mod thread_pool;
 mod timers;
+#[doc(hidden)]
+pub mod tls;
 mod turn;
 mod unpin;
 pub mod wal;
@@ -42,7 +44,7 @@ pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};
 pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
-pub use listeners::ListenAddresses;
+pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]
 pub use released::*;

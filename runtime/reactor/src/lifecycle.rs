@@ -69,6 +69,10 @@ impl CoreLifecycle {
         }
     }
 
+    pub(crate) fn is_accepting(&self) -> bool {
+        matches!(self.phase, Phase::Running)
+    }
+
     pub(crate) fn is_shutting_down(&self) -> bool {
         matches!(self.phase, Phase::ShuttingDown(_))
     }

@@ -3,12 +3,14 @@
 
 mod accept;
 pub(crate) mod addresses;
+pub(crate) mod policy;
 mod socket;
 mod unix_socket;
 
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;
 use machine::ListenerId;
+pub use policy::{AddressLimit, PortPolicy, TlsMode};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -32,6 +34,14 @@ struct Listener {
     fd: Option<OwnedFd>,
     at: Option<SocketAddr>,
     shared_by: Arc<SharedBy>,
+    policy: PortPolicy,
+}
+
+impl Listener {
+    /// Creates a listener that belongs to this core alone.
+    fn unshared(id: ListenerId, fd: Option<OwnedFd>) -> Self {
+        Self { id, fd, at: None, shared_by: Arc::default(), policy: PortPolicy::default() }
+    }
 }
 
 impl Listeners {

@@ -17,6 +17,7 @@ pub(crate) struct Counters {
     pub(crate) idle_nanos: u64,
     pub(crate) sends: u64,
     pub(crate) accepted: u64,
+    pub(crate) refused_by_address: u64,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     pub(crate) no_buffers: u64,

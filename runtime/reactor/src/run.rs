@@ -4,7 +4,7 @@
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
 use crate::config::{Limits, RuntimeConfig};
-use crate::connections::{Connections, descriptor_table};
+use crate::connections::{Connections, Handshakes, descriptor_table};
 use crate::context::CoreContext;
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
 use crate::cores::executor::{CoreThreads, Executor};
@@ -83,7 +83,8 @@ where
 
 /// Like [`run()`], but `stand_in` answers the clients that connect to `addresses` while the cores recover their data.
 /// The stand-in is not used if recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the
-/// service must be listening on them by the time `on_ready` is called.
+/// service must be listening on them by the time `on_ready` is called. Clients of a port that accepts TLS wait until the
+/// recovery is over.
 ///
 /// # Errors
 /// The errors of [`run()`].
@@ -116,7 +117,8 @@ where
     S::Config: Clone + Send,
 {
     let (cpus, is_pinned) = config.chosen_cores()?;
-    let signals = signals::block(config.reload.is_some(), config.hot_upgrade)?;
+    let can_reload = config.reload.is_some() || config.listen.has_certificate_files();
+    let signals = signals::block(can_reload, config.hot_upgrade)?;
     let restarter = Restarter::new();
     descriptor_table::reserve();
     // Set up the cores before doing anything that is visible outside this process.
@@ -246,6 +248,7 @@ async fn serve<S: Service>(
         service_timers: Timers::new(),
         runtime_timers: RuntimeTimers::default(),
         connections: Connections::new(shard, start.rx_timestamps),
+        handshakes: Handshakes::new(start.listen.tls(), start.warn),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
         listeners: Listeners::new(start.listen),
         children: Children::new(start.supervisor),

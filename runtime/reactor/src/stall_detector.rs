@@ -32,6 +32,7 @@ pub(crate) enum Step {
     Commands,
     Messages,
     Completions,
+    TlsHandshakes,
     PendingEvents,
     /// Flushing messages, log records and output.
     Flush,
@@ -46,6 +47,7 @@ impl Step {
             Self::Commands => "commands",
             Self::Messages => "messages",
             Self::Completions => "completions",
+            Self::TlsHandshakes => "tls_handshakes",
             Self::PendingEvents => "pending_events",
             Self::Flush => "flush",
             Self::Enter => "io_uring_enter",

@@ -21,7 +21,7 @@ pub(crate) enum RuntimeTimer {
     Delivery,
     /// Retry starting threads for blocking work.
     WorkThreads,
-    /// A connection's dial timeout, link handshake timeout, or progress check during a close.
+    /// A connection's dial timeout, handshake timeout, or progress check during a close.
     Connection(ConnId),
 }
 

@@ -34,6 +34,8 @@ pub(crate) struct Core<S: Service> {
     pub(crate) cx: CoreContext<S::Message>,
     pub(crate) buffers: ReceiveBuffers,
     pub(crate) pipe_buffer: Vec<u8>,
+    /// The plaintext of the TLS records that are being delivered.
+    pub(crate) decrypted: Vec<u8>,
     completions: Vec<Completion>,
     /// Input completions that are held back until the queues to other cores, the disk and the thread pool have drained.
     pub(crate) held: VecDeque<Completion>,
@@ -59,6 +61,7 @@ impl<S: Service> Core<S> {
             cx,
             buffers,
             pipe_buffer: vec![0; PIPE_READ],
+            decrypted: Vec::new(),
             completions: Vec::with_capacity(COMPLETIONS_MAX),
             held: VecDeque::new(),
             commands,
@@ -103,6 +106,7 @@ impl<S: Service> Core<S> {
         busy |= self.step(Step::Commands, Self::handle_commands);
         busy |= self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);
+        busy |= self.step(Step::TlsHandshakes, Self::advance_handshakes);
         self.deliver_pending();
         self.flush();
         if busy {
@@ -322,6 +326,7 @@ impl<S: Service> Core<S> {
             && self.commands.is_empty()
             && self.cx.pending.is_empty()
             && self.cx.connections.dirty.is_empty()
+            && !self.cx.handshakes.has_work()
             && self.cx.ring.is_quiet()
     }
 

@@ -371,6 +371,9 @@ impl<M: Message> Context for SimContext<M> {
         self.conns.keys().into_iter().map(ConnId).collect()
     }
 
+    /// The simulator does not encrypt, so the rest of the input stays readable.
+    fn start_link_tls(&mut self, _: ConnId, _: machine::TlsRole, _: &mut machine::Input<'_>) {}
+
     fn dial(&mut self, dial: Dial) -> ConnId {
         let conn = ConnId(self.conns.insert(Conn::default()));
         self.requests.push(Request::Dial(conn, dial));

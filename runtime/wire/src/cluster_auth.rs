@@ -49,10 +49,19 @@ impl Key {
         }];
         link::write_hello(&mut transcript, dialler);
         link::write_hello(&mut transcript, acceptor);
-        let mut mac =
-            <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC takes keys of every length");
-        mac.update(&transcript);
-        mac
+        self.hmac(&transcript)
+    }
+
+    fn hmac(&self, message: &[u8]) -> Hmac<Sha256> {
+        let mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC takes keys of every length");
+        mac.chain_update(message)
+    }
+
+    /// Derives the private key of the cluster's certificate authority. The label begins with a byte that no proof's
+    /// transcript begins with, so no handshake can reveal the result.
+    #[must_use]
+    pub fn authority_seed(&self) -> [u8; 32] {
+        self.hmac(b"ringwise certificate authority 1").finalize().into_bytes().into()
     }
 
     /// Computes the proof that `end` sends to show that it knows the key.

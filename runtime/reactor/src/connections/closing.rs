@@ -23,8 +23,8 @@ impl<M> CoreContext<M> {
     pub(crate) fn close_gracefully(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         match conn.state {
-            State::Open => {}
-            State::Connecting | State::Disconnected => return self.kill(id),
+            State::Open if !conn.is_handshaking() => {}
+            State::Open | State::Connecting | State::Disconnected => return self.kill(id),
             State::Flushing(_) | State::Lingering(_) | State::Dead => return,
         }
         let closing = Closing::new(self.now.at);
@@ -66,8 +66,11 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Handles a connection's timer: a dial timeout, a link's handshake timeout, or a progress check during a close.
+    /// Handles a connection's timer: a dial timeout, a handshake timeout, or a progress check during a close.
     pub(crate) fn connection_timer_due(&mut self, id: ConnId) {
+        if self.open_as_plain(id) {
+            return;
+        }
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let progress = conn.progress();
         match &mut conn.state {
@@ -98,6 +101,7 @@ impl<M> CoreContext<M> {
         match conn.state {
             State::Connecting | State::Open => {
                 conn.state = State::Disconnected;
+                self.handshakes.discard_tls(conn);
                 conn.output.clear();
                 self.pending.push_back(PendingEvent::Closed(id, reason));
                 self.update_receive(id);
@@ -142,6 +146,7 @@ impl<M> CoreContext<M> {
             let _ = socket2::SockRef::from(fd).set_linger(Some(Duration::ZERO));
         }
         conn.state = State::Dead;
+        self.handshakes.discard_tls(conn);
         conn.output.clear();
         conn.input = UnconsumedInput::default();
         let requests = [

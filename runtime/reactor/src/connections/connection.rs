@@ -3,6 +3,8 @@
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::socket::tcp_info;
+use super::tls_layer::{Handshake, TlsLayer};
+use crate::listeners::policy::AddressPermit;
 use machine::address_race::AddressRace;
 use machine::id::Key;
 use machine::{Closing, Instant, Progress};
@@ -13,6 +15,8 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 pub(crate) enum Owner {
     Service,
     Cluster,
+    /// The connection was accepted, but the service does not receive it before its TLS handshake is complete.
+    Listener,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +97,13 @@ pub(super) struct Connection {
     pub(super) write_half: WriteHalf,
     pub(super) send_room: SendRoom,
     pub(super) input: UnconsumedInput,
+    /// The bytes for the socket, which are encrypted if the connection uses TLS.
     pub(super) output: OutputBuffer,
+    pub(super) tls: Option<Box<TlsLayer>>,
+    /// Whether the event for the end of the handshake is queued. Input must not be delivered before that event.
+    pub(super) is_opening: bool,
+    /// Counts the connection towards the limit for its client's address.
+    pub(super) _permit: Option<Box<AddressPermit>>,
     /// Whether the connection is on the list of connections to flush.
     pub(super) is_dirty: bool,
     /// Whether the output has passed the high-water mark, so that the service must be notified when it drains.
@@ -123,6 +133,9 @@ impl Connection {
             send_room: SendRoom::Free,
             input: UnconsumedInput::default(),
             output: OutputBuffer::default(),
+            tls: None,
+            is_opening: false,
+            _permit: None,
             is_dirty: false,
             is_over_high: false,
             is_hangup_polled: false,
@@ -152,6 +165,48 @@ impl Connection {
         matches!(self.state, State::Dead)
     }
 
+    /// Returns the TLS handshake, if one is in progress.
+    pub(super) fn handshake(&mut self) -> Option<&mut Handshake> {
+        self.tls.as_mut()?.handshake.as_deref_mut()
+    }
+
+    pub(super) fn is_handshaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.handshake.is_some())
+    }
+
+    /// Whether input must be buffered instead of delivered.
+    pub(super) fn holds_input(&self) -> bool {
+        self.delivery == Delivery::Paused || self.is_opening
+    }
+
+    /// Returns the buffer that takes the owner's writes.
+    #[inline]
+    pub(super) fn write_buffer(&mut self) -> &mut OutputBuffer {
+        match &mut self.tls {
+            Some(tls) => &mut tls.plaintext,
+            None => &mut self.output,
+        }
+    }
+
+    #[inline]
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.output.waiting() + self.tls.as_ref().map_or(0, |tls| tls.plaintext.waiting())
+    }
+
+    /// Whether the owner has closed the connection or its write side.
+    pub(super) fn has_finished_writing(&self) -> bool {
+        self.write_half != WriteHalf::Open || matches!(self.state, State::Flushing(_))
+    }
+
+    #[inline]
+    pub(super) fn must_encrypt(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.has_output(self.has_finished_writing()))
+    }
+
+    pub(super) fn has_sendable_output(&self) -> bool {
+        self.output.waiting() > 0 || self.must_encrypt()
+    }
+
     pub(super) fn has_requests(&self) -> bool {
         !matches!(self.receive, Receive::Nothing)
             || self.send_room != SendRoom::Free
@@ -161,7 +216,10 @@ impl Connection {
 
     pub(super) fn wants_input(&self) -> bool {
         match self.state {
-            State::Open => self.delivery != Delivery::Paused && self.read_half == ReadHalf::Open,
+            State::Open => {
+                (self.delivery != Delivery::Paused || self.is_handshaking())
+                    && self.read_half == ReadHalf::Open
+            }
             // Keep reading and discard the input. Otherwise a client that sends its whole request before it reads would
             // block and never read our output.
             State::Flushing(_) | State::Lingering(_) => {
@@ -175,15 +233,23 @@ impl Connection {
         matches!(self.state, State::Open | State::Flushing(_))
     }
 
+    pub(super) fn can_send_now(&self) -> bool {
+        self.can_send() && self.send_room != SendRoom::Full
+    }
+
     /// Returns false if an action is due once the output has been sent, such as sending a FIN or calling `on_writable`.
     pub(super) fn needs_nothing_after_flush(&self) -> bool {
-        matches!(self.state, State::Open) && self.write_half == WriteHalf::Open && !self.is_over_high
+        matches!(self.state, State::Open)
+            && self.write_half == WriteHalf::Open
+            && !self.is_over_high
+            && !self.must_encrypt()
     }
 
     pub(super) fn progress(&self) -> Progress {
         let receiving = if let Receive::Large(bytes) = &self.receive { bytes.len() } else { 0 };
-        let unread = self.input.len() + receiving;
-        let is_sent = self.output.waiting() == 0;
+        let encrypted = self.tls.as_ref().map_or(0, |tls| tls.stream.buffered_bytes());
+        let unread = self.input.len() + receiving + encrypted;
+        let is_sent = self.unsent_bytes() == 0 && !self.must_encrypt();
         match (self.kind, tcp_info(self.raw())) {
             (Kind::Socket, Some(info)) if info.tcpi_state == TCP_CLOSE => {
                 Progress { unread, ..Progress::NONE }

@@ -5,11 +5,14 @@
 
 use super::connection::{Connection, Delivery, Kind, Owner, State};
 use super::socket::{disconnect_reason, new_client_socket};
+use super::tls_layer::Handshake;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use crate::lifecycle::commands::{CoreCommand, Requester};
+use crate::listeners::policy::{AddressPermit, TlsMode};
 use crate::thread_pool::SYSTEM_CALLS;
 use crate::timers::{RuntimeTimer, clock};
+use crate::tls::Purpose;
 use machine::address_race::AddressRace;
 use machine::id::Key;
 use machine::{Address, ConnId, Dial, DisconnectReason, Opened, Ticket, distinct_addresses};
@@ -38,6 +41,23 @@ impl<M> CoreContext<M> {
         id
     }
 
+    /// Registers an accepted connection.
+    pub(crate) fn add_client(
+        &mut self,
+        fd: OwnedFd,
+        opened: Opened,
+        tls: TlsMode,
+        permit: Option<AddressPermit>,
+    ) {
+        let owner = if tls == TlsMode::Off { Owner::Service } else { Owner::Listener };
+        let conn = Connection::new(Some(fd), Kind::Socket, owner, State::Open);
+        let id = self.insert(Connection { _permit: permit.map(Box::new), ..conn });
+        match tls {
+            TlsMode::Off => self.pending.push_back(PendingEvent::Opened(id, opened)),
+            TlsMode::Optional | TlsMode::Required => self.accept_tls(id, opened, tls == TlsMode::Optional),
+        }
+    }
+
     /// Registers the write-only pipe to a child's standard input.
     pub(crate) fn add_input_pipe(&mut self, fd: OwnedFd, opened: Opened) {
         let id = self.add_connection(fd, Kind::Pipe, opened);
@@ -55,9 +75,15 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn dial_for_service(&mut self, dial: Dial) -> ConnId {
         let id = self.insert(Connection::new(None, Kind::Socket, Owner::Service, State::Connecting));
-        if dial.tls.is_some() {
-            self.disconnect(id, DisconnectReason::Untrusted);
-            return id;
+        if let Some(tls) = &dial.tls {
+            let handshake = Handshake {
+                opened: Some(Opened::Dialled),
+                dial_deadline: Some(dial.by),
+                ..Handshake::default()
+            };
+            if !self.begin_handshake(id, Purpose::Dial(&tls.server_name), handshake) {
+                return id;
+            }
         }
         self.runtime_timers.set(RuntimeTimer::Connection(id), dial.by);
         match dial.to {
@@ -183,11 +209,15 @@ impl<M> CoreContext<M> {
         conn.fd = Some(winner.socket);
         conn.has_rx_timestamps = winner.has_rx_timestamps;
         conn.race = None;
+        let deadline = conn.handshake().and_then(|handshake| handshake.dial_deadline);
         if conn.delivery == Delivery::Paused {
             self.poll_hangup(id);
         }
         self.cancel_attempts(id);
-        self.runtime_timers.set(RuntimeTimer::Connection(id), None);
+        self.runtime_timers.set(RuntimeTimer::Connection(id), deadline);
+        if self.queue_handshake(id) {
+            return self.update_receive(id);
+        }
         self.pending.push_back(PendingEvent::Opened(id, Opened::Dialled));
         self.mark_dirty(id);
     }

@@ -36,12 +36,18 @@ impl OutputBuffer {
         self.waiting
     }
 
-    pub(super) fn has_capacity(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.tail.capacity() > 0
     }
 
-    pub(super) fn reuse_buffer(&mut self, buffer: Vec<u8>) {
-        self.tail = buffer;
+    /// Takes one of the spare buffers, unless this buffer already has memory.
+    #[inline]
+    pub(super) fn reuse_buffer(&mut self, spare_buffers: &mut Vec<Vec<u8>>) {
+        if !self.has_capacity()
+            && let Some(buffer) = spare_buffers.pop()
+        {
+            self.tail = buffer;
+        }
     }
 
     /// Marks all output as sent and returns the emptied tail buffer for reuse.
@@ -58,6 +64,14 @@ impl OutputBuffer {
         self.waiting += bytes.len();
     }
 
+    /// Lets `write` append bytes directly to the buffer.
+    pub(super) fn append_with<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let before = self.tail.len();
+        let result = write(&mut self.tail);
+        self.waiting += self.tail.len() - before;
+        result
+    }
+
     pub(super) fn push_blob(&mut self, blob: Blob) {
         if blob.is_empty() {
             return;
@@ -72,6 +86,11 @@ impl OutputBuffer {
     /// Returns all unsent output if it is contiguous, which is the common case.
     pub(super) fn single(&self) -> Option<&[u8]> {
         self.chunks.is_empty().then(|| &self.tail[self.sent..])
+    }
+
+    /// Returns the first contiguous run of unsent output.
+    pub(super) fn first_slice(&self) -> &[u8] {
+        &self.chunks.front().map_or(&self.tail[..], Chunk::bytes)[self.sent..]
     }
 
     /// Fills `into` with the next unsent slices and returns their number.

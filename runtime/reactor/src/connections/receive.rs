@@ -7,6 +7,7 @@ use super::tag;
 use crate::context::{CoreContext, deliver};
 use crate::io_uring::{Completion, Op};
 use crate::timers::clock;
+use crate::tls::Status;
 use crate::turn::Core;
 use machine::{Blob, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
@@ -15,6 +16,7 @@ enum Arrived {
     /// A provided buffer's ID, and the offset and length of the data in it.
     InBuffer(u16, usize, usize),
     InPipeBuffer(usize),
+    Decrypted,
 }
 
 impl<M> CoreContext<M> {
@@ -28,7 +30,9 @@ impl<M> CoreContext<M> {
                 conn.receive = Receive::Anything;
                 if conn.kind == Kind::Pipe {
                     self.ring.poll_once(fd, libc::POLLIN, tag(op, id));
-                } else if let Some(mut large) = conn.input.take_incomplete() {
+                } else if conn.tls.is_none()
+                    && let Some(mut large) = conn.input.take_incomplete()
+                {
                     let missing = conn.input.required - large.len();
                     let into = large.spare_capacity_mut().as_mut_ptr().cast();
                     self.ring.receive_into(fd, into, missing, tag(Op::ReceiveLarge, id));
@@ -42,8 +46,9 @@ impl<M> CoreContext<M> {
                 }
             }
             // Keep the multishot receive, which uses small shared buffers. It must be cancelled only if a large value
-            // is to be received into its own buffer.
-            (Receive::Anything, true) if conn.input.large.is_none() || conn.kind == Kind::Pipe => {}
+            // is to be received into its own buffer, which is impossible for encrypted input.
+            (Receive::Anything, true)
+                if conn.input.large.is_none() || conn.kind == Kind::Pipe || conn.tls.is_some() => {}
             (Receive::Anything, _) => {
                 conn.receive = Receive::Cancelled;
                 self.ring.cancel(tag(op, id));
@@ -92,7 +97,11 @@ impl<S: Service> Core<S> {
                 (from, result, connections.received_at) = (begin, len as i32, at);
             }
             if result > 0 {
-                self.arrived(id, Arrived::InBuffer(buffer, from, result as usize));
+                self.cx.counters.bytes_in += result as u64;
+                match conn.tls {
+                    Some(_) => self.arrived_encrypted(id, buffer, from, result as usize),
+                    None => self.arrived(id, Arrived::InBuffer(buffer, from, result as usize)),
+                }
             }
             self.cx.connections.received_at = None;
             self.buffers.give_back(buffer);
@@ -145,6 +154,7 @@ impl<S: Service> Core<S> {
                 1.. => {
                     // These bytes may have arrived after the turn began.
                     self.cx.now = clock::now();
+                    self.cx.counters.bytes_in += count as u64;
                     self.arrived(id, Arrived::InPipeBuffer(count as usize));
                 }
                 _ => {
@@ -174,6 +184,7 @@ impl<S: Service> Core<S> {
         }
         match conn.state {
             State::Lingering(_) => self.cx.linger(id),
+            State::Open if conn.is_handshaking() => self.cx.queue_handshake_input(id, &[]),
             State::Open => self.report_read_closed(id),
             State::Connecting | State::Disconnected | State::Flushing(_) | State::Dead => {}
         }
@@ -187,8 +198,12 @@ impl<S: Service> Core<S> {
             Delivery::Paused => conn.input.has_undelivered_input,
             Delivery::Resuming => true,
         };
-        if conn.read_half != ReadHalf::Closed || has_undelivered {
+        if conn.read_half != ReadHalf::Closed || has_undelivered || conn.is_opening || conn.is_handshaking() {
             return;
+        }
+        // Many clients omit `close_notify`, so a FIN is an error only if it cuts a record short.
+        if conn.tls.as_ref().is_some_and(|tls| tls.stream.buffered_bytes() > 0) {
+            return self.cx.disconnect(id, DisconnectReason::Reset);
         }
         conn.read_half = ReadHalf::Reported;
         match conn.owner {
@@ -200,6 +215,30 @@ impl<S: Service> Core<S> {
                 self.cx.poll_hangup(id);
             }
             Owner::Cluster => self.cx.link_ended(id, DisconnectReason::Closed),
+            Owner::Listener => unreachable!("the service owns a connection whose handshake is complete"),
+        }
+    }
+
+    /// Handles new input on a TLS connection. The input is the `len` bytes at offset `from` of a provided buffer.
+    fn arrived_encrypted(&mut self, id: ConnId, buffer: u16, from: usize, len: usize) {
+        let bytes = &mut self.buffers.bytes_mut(buffer, from + len)[from..];
+        let Some(conn) = self.cx.connections.usable(id) else { return self.cx.drop_input(id, len) };
+        let Some(tls) = conn.tls.as_mut().filter(|tls| tls.handshake.is_none()) else {
+            return self.cx.queue_handshake_input(id, bytes);
+        };
+        self.decrypted.clear();
+        let status =
+            conn.output.append_with(|records| tls.stream.decrypt(bytes, &mut self.decrypted, records));
+        if conn.output.waiting() > 0 {
+            self.cx.mark_dirty(id);
+        }
+        if !self.decrypted.is_empty() {
+            self.arrived(id, Arrived::Decrypted);
+        }
+        match status {
+            Ok(Status::Open | Status::Handshaking) => {}
+            Ok(Status::PeerClosed) => self.read_closed(id),
+            Err(why) => self.cx.fail_tls(id, why),
         }
     }
 
@@ -208,11 +247,11 @@ impl<S: Service> Core<S> {
         let bytes = match arrived {
             Arrived::InBuffer(buffer, from, len) => &self.buffers.bytes(buffer, from + len)[from..],
             Arrived::InPipeBuffer(len) => &self.pipe_buffer[..len],
+            Arrived::Decrypted => &self.decrypted,
         };
-        self.cx.counters.bytes_in += bytes.len() as u64;
         let received_at = self.cx.received_at();
         let Some(conn) = self.cx.connections.usable(id) else { return self.cx.drop_input(id, bytes.len()) };
-        if conn.owner == Owner::Cluster || conn.delivery == Delivery::Paused || !conn.input.is_empty() {
+        if conn.owner == Owner::Cluster || conn.holds_input() || !conn.input.is_empty() {
             conn.input.keep(bytes);
             if conn.input.rest.len() > self.cx.limits.input_max {
                 return self.cx.disconnect(id, DisconnectReason::BufferLimit);
@@ -239,7 +278,7 @@ impl<S: Service> Core<S> {
     /// Delivers the buffered input if there is as much as the service requires.
     pub(super) fn deliver_buffered(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
-        if conn.delivery == Delivery::Paused || !conn.input.is_enough() {
+        if conn.holds_input() || !conn.input.is_enough() {
             return;
         }
         if conn.owner == Owner::Cluster {

@@ -1,6 +1,6 @@
 //! Sending. Writes are buffered per connection and flushed at the end of the turn.
 
-use super::connection::{Connection, Kind, Owner, SendRoom, State, WriteHalf};
+use super::connection::{Connection, Kind, Owner, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
 use super::socket::{disconnect_reason, shut_down_write};
 use super::tag;
@@ -16,15 +16,13 @@ use std::os::fd::RawFd;
 const SENDS_PER_CLOCK_READING: usize = 8;
 /// The number of sends in one batch when receive timestamps are disabled. One system call submits the whole batch.
 const SENDS_PER_CALL: usize = 1024;
+/// The maximum number of portions of one connection's output that a turn encrypts and sends, about 1.5 MB in total.
+const ENCRYPTED_SENDS_MAX: usize = 32;
 
 impl<M> CoreContext<M> {
     pub(crate) fn queue_bytes(&mut self, id: ConnId, bytes: &[u8]) {
         self.queue(id, |output, spare_buffers| {
-            if !output.has_capacity()
-                && let Some(buffer) = spare_buffers.pop()
-            {
-                output.reuse_buffer(buffer);
-            }
+            output.reuse_buffer(spare_buffers);
             output.push(bytes);
         });
     }
@@ -38,8 +36,8 @@ impl<M> CoreContext<M> {
     fn queue(&mut self, id: ConnId, push: impl FnOnce(&mut OutputBuffer, &mut Vec<Vec<u8>>)) {
         let connections = &mut self.connections;
         let Some(conn) = connections.table.get_mut(id.0).filter(|conn| conn.is_usable()) else { return };
-        push(&mut conn.output, &mut connections.spare_buffers);
-        let waiting = conn.output.waiting();
+        push(conn.write_buffer(), &mut connections.spare_buffers);
+        let waiting = conn.unsent_bytes();
         conn.is_over_high |= waiting >= self.limits.output_high;
         if waiting > self.limits.output_max && conn.owner == Owner::Service {
             self.disconnect(id, DisconnectReason::BufferLimit);
@@ -98,9 +96,18 @@ impl<M> CoreContext<M> {
     fn flush_one(&mut self, id: ConnId, with_others: bool) -> bool {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return false };
         conn.is_dirty = false;
-        if !conn.can_send() || conn.send_room == SendRoom::Full {
+        if !conn.can_send_now() {
             return false;
         }
+        let conn = if conn.must_encrypt() {
+            self.encrypt_output(id);
+            let Some(conn) = self.connections.table.get_mut(id.0).filter(|conn| conn.can_send_now()) else {
+                return false;
+            };
+            conn
+        } else {
+            conn
+        };
         if conn.output.waiting() == 0 {
             self.after_flush(id);
             return false;
@@ -116,6 +123,28 @@ impl<M> CoreContext<M> {
         let (offered, result) = send_now(conn);
         self.after_send(id, offered, result);
         false
+    }
+
+    /// Encrypts a connection's output in portions, and sends every portion except the last.
+    fn encrypt_output(&mut self, id: ConnId) {
+        for _ in 0..ENCRYPTED_SENDS_MAX {
+            let Some(conn) = self.connections.table.get_mut(id.0).filter(|conn| conn.can_send_now()) else {
+                return;
+            };
+            let is_closing = conn.has_finished_writing();
+            let Some(tls) = &mut conn.tls else { return };
+            conn.output.reuse_buffer(&mut self.connections.spare_buffers);
+            if let Err(why) = tls.encrypt_into(&mut conn.output, is_closing) {
+                return self.fail_tls(id, why);
+            }
+            if tls.plaintext.waiting() == 0 {
+                let buffer = tls.plaintext.complete();
+                return self.connections.keep_buffer(buffer);
+            }
+            self.counters.sends += 1;
+            let (offered, result) = send_now(conn);
+            self.after_send(id, offered, result);
+        }
     }
 
     #[inline]
@@ -147,7 +176,7 @@ impl<M> CoreContext<M> {
                 conn.sent_bytes += sent as u64;
                 if sent < offered {
                     self.wait_for_send_room(id);
-                } else if conn.output.waiting() > 0 {
+                } else if conn.has_sendable_output() {
                     self.mark_dirty(id);
                 }
             }
@@ -163,14 +192,14 @@ impl<M> CoreContext<M> {
     fn after_flush(&mut self, id: ConnId) {
         let low = self.limits.output_low;
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
-        let waiting = conn.output.waiting();
+        let waiting = conn.unsent_bytes();
         if conn.is_over_high && waiting < low {
             conn.is_over_high = false;
             if conn.is_usable() && conn.owner == Owner::Service {
                 self.pending.push_back(PendingEvent::Writable(id));
             }
         }
-        if waiting > 0 {
+        if waiting > 0 || conn.is_handshaking() {
             return;
         }
         let buffer = conn.output.complete();

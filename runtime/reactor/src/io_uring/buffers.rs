@@ -42,6 +42,13 @@ impl ReceiveBuffers {
         unsafe { std::slice::from_raw_parts(self.bytes.add(buffer as usize * self.size), len) }
     }
 
+    /// Like [`bytes`](Self::bytes), for decrypting in place.
+    pub(crate) fn bytes_mut(&mut self, buffer: u16, len: usize) -> &mut [u8] {
+        assert!(buffer < self.count && len <= self.size, "buffer ID or length out of range");
+        // SAFETY: as in `bytes`. No other slice exists, because it would borrow `self`.
+        unsafe { std::slice::from_raw_parts_mut(self.bytes.add(buffer as usize * self.size), len) }
+    }
+
     /// Returns a buffer to the pool. The kernel sees it after the next [`publish`](Self::publish).
     pub(crate) fn give_back(&mut self, buffer: u16) {
         assert!(buffer < self.count, "buffer ID out of range");

@@ -29,7 +29,10 @@ impl<S: Service> Core<S> {
             let sentence = "the process supervisor was killed, which also ended all child processes";
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(sentence)));
         }
-        if matches!(lifecycle.phase, Phase::StoppingAccept) && self.cx.listeners.accepting == 0 {
+        if matches!(lifecycle.phase, Phase::StoppingAccept)
+            && self.cx.listeners.accepting == 0
+            && !self.cx.handshakes.has_accepted()
+        {
             lifecycle.phase = Phase::NotAccepting;
             let _ = self.reports.send(CoreReport::NotAccepting);
         }
@@ -63,6 +66,7 @@ impl<S: Service> Core<S> {
             }
             CoreCommand::StopAccepting => {
                 cx.stop_listening();
+                cx.shorten_handshakes();
                 cx.lifecycle.phase = Phase::StoppingAccept;
             }
             CoreCommand::ShutDown(by) => {

@@ -13,6 +13,7 @@ use crate::hot_upgrade::child::{Progress, UpgradeChild};
 use crate::metrics::collector::collect;
 use crate::stand_in::EarlyConnection;
 use crate::timers::clock;
+use crate::tls::Provider;
 use crate::wal::generations::Generations;
 use flume::{Receiver, Sender};
 use machine::CoreId;
@@ -27,6 +28,8 @@ const GRACE: Duration = Duration::from_millis(200);
 /// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
 /// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.
 const ABANDON_MAX: Duration = Duration::from_secs(5);
+/// The interval at which certificate files are checked for changes.
+const CERTIFICATE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Why the cores have exited.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,8 +94,9 @@ impl<C: Clone> MainThread<'_, C> {
     pub(crate) fn run(mut self) -> Result<Outcome, ExitError> {
         let mut state = State::default();
         let mut hook_at = self.config.metrics_hook.as_ref().map(|(period, _)| Instant::now() + *period);
+        let mut check_at = self.config.listen.has_certificate_files().then(Instant::now);
         while state.complete < self.cores.len() {
-            let until = [hook_at, state.ends_at].into_iter().flatten().min();
+            let until = [hook_at, check_at, state.ends_at].into_iter().flatten().min();
             let event = self.next_event(&state.upgrade, until);
             if self.handle(event, &mut state).is_break() {
                 break;
@@ -100,6 +104,10 @@ impl<C: Clone> MainThread<'_, C> {
             let now = Instant::now();
             if state.ends_at.is_some_and(|at| at <= now) {
                 break;
+            }
+            if check_at.is_some_and(|at| at <= now) {
+                self.reload_certificates(|provider| provider.reload_if_changed());
+                check_at = Some(now + CERTIFICATE_CHECK_EVERY);
             }
             if let (Some(at), Some((period, show))) = (&mut hook_at, &mut self.config.metrics_hook)
                 && *at <= now
@@ -314,7 +322,16 @@ impl<C: Clone> MainThread<'_, C> {
         GRACE.min(self.config.shutdown_timeout / 4)
     }
 
+    fn reload_certificates(&self, reload: impl FnOnce(&dyn Provider) -> Result<(), String>) {
+        if let Some(provider) = self.config.listen.tls()
+            && let Err(why) = reload(&*provider)
+        {
+            (self.config.warn)(&format!("the previous certificates stay in use: {why}"));
+        }
+    }
+
     fn reload(&mut self) {
+        self.reload_certificates(|provider| provider.reload());
         let Some(reload) = &mut self.config.reload else { return };
         match reload() {
             Ok(config) => {

@@ -3,8 +3,8 @@
 use super::addresses::Joined;
 use super::socket::BACKLOG;
 use super::unix_socket::listen_unix;
-use super::{Listener, Listeners};
-use crate::connections::{Kind, disconnect_reason};
+use super::{Listener, Listeners, TlsMode};
+use crate::connections::disconnect_reason;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Ring, Tag};
 use crate::lifecycle::commands::CoreCommand;
@@ -13,7 +13,6 @@ use machine::{Address, CoreId, DisconnectReason, ListenerId, Listening, Opened};
 use socket2::{SockRef, Socket};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -32,13 +31,30 @@ impl Listeners {
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_listening(&mut self, at: Address) -> ListenerId {
-        let id = ListenerId(self.listeners.all.len() as u32);
-        let (opened, events) = match self.open_listeners(id, at) {
-            Ok((opened, bound)) => (opened, bound.into_iter().map(Listening::Bound).collect()),
-            Err(sentence) => {
-                let none = Listener { id, fd: None, at: None, shared_by: Arc::default() };
-                (vec![none], vec![Listening::Failed(sentence.into())])
+        self.add_listeners(|cx, id| cx.open_listeners(id, at))
+    }
+
+    pub(crate) fn start_listening_with_tls(&mut self, at: Address) -> ListenerId {
+        self.add_listeners(|cx, id| {
+            if !cx.handshakes.can_accept() {
+                return Err(format!(
+                    "cannot accept TLS on {at} without a certificate: pass one to `Runtime::tls`"
+                ));
             }
+            let (mut opened, bound) = cx.open_listeners(id, at)?;
+            opened.iter_mut().for_each(|listener| listener.policy.tls = TlsMode::Required);
+            Ok((opened, bound))
+        })
+    }
+
+    fn add_listeners(
+        &mut self,
+        open: impl FnOnce(&Self, ListenerId) -> Result<(Vec<Listener>, Vec<Address>), String>,
+    ) -> ListenerId {
+        let id = ListenerId(self.listeners.all.len() as u32);
+        let (opened, events) = match open(self, id) {
+            Ok((opened, bound)) => (opened, bound.into_iter().map(Listening::Bound).collect()),
+            Err(sentence) => (vec![Listener::unshared(id, None)], vec![Listening::Failed(sentence.into())]),
         };
         for listener in opened {
             if let Some(fd) = &listener.fd {
@@ -58,17 +74,21 @@ impl<M> CoreContext<M> {
                 let shard = (self.shard.core, usize::from(self.shard.cores));
                 let joined = self.listeners.addresses.join(at, shard, self.limits.keepalive);
                 let Joined { sockets, at, bound, shared_by } = joined.map_err(|error| error.sentence)?;
+                let policy = self.listeners.addresses.policy(at);
                 let listener = |socket: Socket| {
                     let (fd, shared_by) = (Some(socket.into()), shared_by.clone());
-                    Listener { id, fd, at: Some(at), shared_by }
+                    Listener { id, fd, at: Some(at), shared_by, policy: policy.clone() }
                 };
-                Ok((sockets.into_iter().map(listener).collect(), bound))
+                let mut opened: Vec<Listener> = sockets.into_iter().map(listener).collect();
+                if let Some(second) = policy.second_port {
+                    opened.extend(self.open_listeners(id, second.into())?.0);
+                }
+                Ok((opened, bound))
             }
             Address::Unix(ref path) => {
                 let socket =
                     listen_unix(path).map_err(|error| format!("cannot listen on {path}: {error}"))?;
-                let listener = Listener { id, fd: Some(socket.into()), at: None, shared_by: Arc::default() };
-                Ok((vec![listener], vec![at]))
+                Ok((vec![Listener::unshared(id, Some(socket.into()))], vec![at]))
             }
             Address::Name(host, port) => {
                 Err(format!("cannot listen on a host name ({host}:{port}): use an IP address"))
@@ -79,21 +99,21 @@ impl<M> CoreContext<M> {
     /// Handles a completion of a multishot accept. `more` is true if the request remains active.
     pub(crate) fn accepted(&mut self, index: u32, result: i32, more: bool) {
         let Some(listener) = self.listeners.all.get(index as usize) else { return };
-        let (id, at, listening) = (listener.id, listener.at, listener.fd.as_ref().map(AsRawFd::as_raw_fd));
+        let (at, listening) = (listener.at, listener.fd.as_ref().map(AsRawFd::as_raw_fd));
         if result >= 0 {
             // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
             match (at, self.less_busy_core(index)) {
-                _ if listening.is_none() => self.add_late(id, fd),
+                _ if listening.is_none() => self.add_late(index, fd),
                 (Some(at), Some(core)) => {
                     self.channels.handles().command(core, CoreCommand::Accepted(at, fd));
                 }
-                (_, _) => self.add_accepted(id, fd),
+                (_, _) => self.add_accepted(index, fd),
             }
         }
         self.listeners.accepting -= usize::from(!more);
         if !more && let Some(fd) = self.listeners.closing.remove(&index) {
-            self.accept_queued(id, &fd.into());
+            self.accept_queued(index, &fd.into());
         }
         let Some(listening) = listening else { return };
         if !more {
@@ -112,13 +132,13 @@ impl<M> CoreContext<M> {
     ///
     /// In a hot upgrade, both processes wait on the same socket, and the kernel wakes only one request for a new connection. If that
     /// request is cancelled before it runs, the new process does not notice the connection until another client connects.
-    fn accept_queued(&mut self, id: ListenerId, socket: &Socket) {
+    fn accept_queued(&mut self, index: u32, socket: &Socket) {
         // The flag is shared with the new process, but it has no effect on the accept requests of io_uring.
         if self.lifecycle.is_finished() || socket.set_nonblocking(true).is_err() {
             return;
         }
         for (connection, _) in (0..BACKLOG).map_while(|_| socket.accept().ok()) {
-            self.add_accepted(id, connection.into());
+            self.add_accepted(index, connection.into());
         }
     }
 
@@ -155,23 +175,22 @@ impl<M> CoreContext<M> {
 
     /// Registers a connection that another core accepted and passed to this one.
     pub(crate) fn accepted_elsewhere(&mut self, at: SocketAddr, fd: OwnedFd) {
-        let found = self.listeners.all.iter().find(|listener| listener.at == Some(at));
-        match found.map(|listener| (listener.id, listener.fd.is_some())) {
-            Some((id, true)) => self.add_accepted(id, fd),
-            Some((id, false)) => self.add_late(id, fd),
+        match (0..).zip(&self.listeners.all).find(|(_, listener)| listener.at == Some(at)) {
+            Some((index, Listener { fd: Some(_), .. })) => self.add_accepted(index, fd),
+            Some((index, Listener { fd: None, .. })) => self.add_late(index, fd),
             None => {}
         }
     }
 
     /// Registers a connection that was accepted just before listening stopped. It is dropped if the service has
     /// finished.
-    fn add_late(&mut self, id: ListenerId, fd: OwnedFd) {
+    fn add_late(&mut self, index: u32, fd: OwnedFd) {
         if !self.lifecycle.is_finished() {
-            self.add_accepted(id, fd);
+            self.add_accepted(index, fd);
         }
     }
 
-    fn add_accepted(&mut self, listener: ListenerId, fd: OwnedFd) {
+    fn add_accepted(&mut self, index: u32, fd: OwnedFd) {
         self.counters.accepted += 1;
         let peer = SockRef::from(&fd).peer_addr();
         // A client that has already disconnected has no address. Its disconnect is reported in the usual way.
@@ -181,6 +200,17 @@ impl<M> CoreContext<M> {
             Err(error) if disconnect_reason(error) == DisconnectReason::Exhausted => return,
             Err(_) => Address::Ip(SocketAddr::from(([0, 0, 0, 0], 0))),
         };
-        self.add_connection(fd, Kind::Socket, Opened::Accepted { listener, from, identity: None });
+        let Listener { id, at, policy, .. } = &self.listeners.all[index as usize];
+        let mut permit = None;
+        if let (Some(limit), Address::Ip(client)) = (&policy.address_limit, &from) {
+            permit = limit.admit(client.ip());
+            if permit.is_none() {
+                self.counters.refused_by_address += 1;
+                return;
+            }
+        }
+        // A Unix socket that shares its listener with a TCP port does not share that port's policy.
+        let tls = if at.is_some() && matches!(from, Address::Unix(_)) { TlsMode::Off } else { policy.tls };
+        self.add_client(fd, Opened::Accepted { listener: *id, from, identity: None }, tls, permit);
     }
 }

@@ -1,9 +1,11 @@
 //! The addresses on which a process listens. They are reserved before anything starts. A hot upgrade passes the same
 //! sockets to the new process, so connections that are queued in them are not lost.
 
+use super::policy::{PortPolicy, TlsMode};
 use super::socket::{bind_shared, claim, listen_shared, release_claim, set_keepalive};
 use super::unix_socket::UnixSocket;
 use crate::lifecycle::fatal::ExitError;
+use crate::tls::Provider;
 use machine::{Address, CoreId};
 use socket2::Socket;
 use std::collections::BTreeMap;
@@ -11,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How long to retry a port that is in use. Retrying helps in two cases. A killed process's io_uring keeps its
@@ -29,6 +31,8 @@ pub struct ListenAddresses {
     inherited: Arc<Mutex<Vec<Inherited>>>,
     /// The Unix sockets. Each key is the TCP address whose listener also receives the Unix socket's connections.
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
+    /// This field is not in `RuntimeConfig`, because released programs may list all the fields of that struct.
+    tls: Arc<OnceLock<Arc<dyn Provider>>>,
 }
 
 /// One core's sockets for an address that cores share.
@@ -59,6 +63,7 @@ struct Reserved {
     early: Option<Socket>,
     /// Duplicates of the cores' listening sockets, for a hot upgrade.
     listening: Vec<Socket>,
+    policy: PortPolicy,
 }
 
 /// An address and its sockets, as passed to the new process in a hot upgrade.
@@ -113,6 +118,32 @@ impl ListenAddresses {
         Ok(found)
     }
 
+    /// Sets the rules for the connections of an address. Call it before the cores start.
+    ///
+    /// # Panics
+    /// Panics if `at` is not an address that [`reserve`](Self::reserve) has returned.
+    pub fn set_policy(&self, at: SocketAddr, policy: PortPolicy) {
+        self.reserved().get_mut(&at).expect("only a reserved address has a policy").policy = policy;
+    }
+
+    pub(super) fn policy(&self, at: SocketAddr) -> PortPolicy {
+        self.reserved().get(&at).map(|address| address.policy.clone()).unwrap_or_default()
+    }
+
+    /// Sets the certificates for all TLS connections of the process. It must be called at most once.
+    #[doc(hidden)]
+    pub fn set_tls(&self, provider: Arc<dyn Provider>) {
+        assert!(self.tls.set(provider).is_ok(), "TLS is configured only once");
+    }
+
+    pub(crate) fn tls(&self) -> Option<Arc<dyn Provider>> {
+        self.tls.get().cloned()
+    }
+
+    pub(crate) fn has_certificate_files(&self) -> bool {
+        self.tls.get().is_some_and(|provider| provider.has_files())
+    }
+
     /// Creates a Unix socket at `path`. Every core that listens at the TCP address `at` also accepts connections from
     /// this socket, under the same listener id. The service receives a `Listening::Bound` with the path. If `at` has
     /// not been [reserved](Self::reserve), only the Unix socket is used, and no TCP port is opened.
@@ -130,18 +161,21 @@ impl ListenAddresses {
 
     /// Starts listening at reserved addresses before the cores do, and returns duplicates of the listening TCP and Unix
     /// sockets. The cores use the same sockets later. An address with inherited sockets is skipped, because the
-    /// previous process is still serving it.
+    /// previous process is still serving it. A socket that accepts TLS is not returned, so its clients wait in the backlog.
     pub(crate) fn listen_early(
         &self,
         addresses: &[SocketAddr],
         keepalive: Duration,
     ) -> Result<Vec<(SocketAddr, Socket)>, ExitError> {
         let mut sockets = Vec::new();
-        for &at in addresses {
+        let second_ports = addresses.iter().filter_map(|at| self.policy(*at).second_port);
+        for at in second_ports.chain(addresses.iter().copied()) {
             let refused = |error| refusal(at, &error);
             if let Some(address) = self.reserved().get_mut(&at).filter(|address| address.inherited == 0) {
                 let socket = address.early.insert(listen_shared(at, keepalive).map_err(refused)?);
-                sockets.push((at, socket.try_clone().map_err(refused)?));
+                if address.policy.tls == TlsMode::Off {
+                    sockets.push((at, socket.try_clone().map_err(refused)?));
+                }
             }
             if let Some((unix, _)) = self.unix().get(&at) {
                 sockets.push((at, unix.socket.try_clone().map_err(refused)?));
@@ -260,6 +294,7 @@ impl Reserved {
             untaken,
             early: None,
             listening: Vec::new(),
+            policy: PortPolicy::default(),
         }
     }
 

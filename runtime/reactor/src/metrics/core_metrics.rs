@@ -11,6 +11,7 @@ impl<M> CoreContext<M> {
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
         let idle = idle_nanos / 1000;
         self.stall_detector.write_metrics(into);
+        self.handshakes.write_metrics(self.shard.core.0 == 0, into);
         if self.shard.core.0 == 0 {
             write_memory(into);
             write_cpu_time(into);
@@ -24,6 +25,11 @@ impl<M> CoreContext<M> {
             ("reactor_idle_us_total", "idle time, spent sleeping or polling", idle),
             ("reactor_sends_total", "sends submitted to the kernel", sends),
             ("reactor_accepted_total", "connections accepted", accepted),
+            (
+                "reactor_address_limit_refused_total",
+                "connections closed because their address had too many",
+                self.counters.refused_by_address,
+            ),
             ("reactor_received_bytes_total", "bytes received", bytes_in),
             ("reactor_sent_bytes_total", "bytes sent", bytes_out),
             ("reactor_no_buffers_total", "receives that found no free buffer", no_buffers),

@@ -25,17 +25,22 @@ const TABLE: &[Row] = &[
     Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
     Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
     Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
+    Row { name: "tls", may: &["machine", "reactor"], in_tests: &[] },
     Row { name: "web", may: &["machine", "wire"], in_tests: &["sim", "reactor"] },
     Row { name: "ringwise-macros", may: &[], in_tests: &[] },
     Row { name: "manual", may: &[], in_tests: &[] },
-    Row { name: "ringwise", may: &["machine", "reactor", "ringwise-macros", "sim", "web"], in_tests: &[] },
+    Row {
+        name: "ringwise",
+        may: &["machine", "reactor", "ringwise-macros", "sim", "tls", "web"],
+        in_tests: &[],
+    },
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
     Row {
         name: "dht",
         may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting"],
         in_tests: &["sim"],
     },
-    Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] },
+    Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
     Row { name: "measure", may: &["xtask"], in_tests: &[] },
     Row {
@@ -68,7 +73,8 @@ const SYSTEM: Row = Row {
 /// The row for `serve`, the only crate that may depend on both the reactor and the systems. `serve` may depend on every
 /// system, although the row does not list them. The tests of `serve` use `sim` to replay transcripts against a real
 /// process.
-const SERVE: Row = Row { name: "serve", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] };
+const SERVE: Row =
+    Row { name: "serve", may: &["machine", "manual", "wire", "reactor", "tls"], in_tests: &["sim"] };
 
 /// Crates for sockets, rings and threads. Only the reactor may depend on them.
 const REACTOR_ONLY: &[&str] = &[

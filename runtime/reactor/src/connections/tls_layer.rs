@@ -1,0 +1,63 @@
+//! The TLS state of a connection.
+//!
+//! A connection's output buffer always holds the bytes for the socket. With TLS, the owner's writes wait in a second
+//! buffer, and are encrypted when the connection is flushed. The writes of a turn therefore share one record, and a large
+//! value is encrypted only as fast as the peer reads it.
+
+use super::output_buffer::OutputBuffer;
+use crate::tls::Stream;
+use machine::{Instant, Opened};
+
+/// Encryption pauses while this many encrypted bytes are unsent. This bounds the work for one connection in a turn.
+const ENCRYPTED_MAX: usize = 48 * 1024;
+
+pub(super) struct TlsLayer {
+    pub(super) stream: Box<dyn Stream>,
+    /// The output that has not been encrypted yet.
+    pub(super) plaintext: OutputBuffer,
+    /// `None` once the handshake is complete.
+    pub(super) handshake: Option<Box<Handshake>>,
+    has_sent_close: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Handshake {
+    /// The event for the owner when the handshake is complete. It is `None` for a connection that began without TLS.
+    pub(super) opened: Option<Opened>,
+    /// The deadline of a dial, which covers both connecting and the handshake.
+    pub(super) dial_deadline: Option<Instant>,
+    /// The position of an accepted connection in the order of arrival.
+    pub(super) number: Option<u64>,
+    /// Whether the client may still turn out to be a plain one, because TLS is optional and nothing has arrived.
+    pub(super) may_be_plain: bool,
+    /// The input that waits for the next step of the handshake.
+    pub(super) input: Vec<u8>,
+    pub(super) is_queued: bool,
+}
+
+impl TlsLayer {
+    pub(super) fn new(stream: Box<dyn Stream>, handshake: Handshake) -> Box<Self> {
+        let handshake = Some(Box::new(handshake));
+        Box::new(Self { stream, plaintext: OutputBuffer::default(), handshake, has_sent_close: false })
+    }
+
+    /// Whether [`encrypt_into`](Self::encrypt_into) has work to do. `is_closing` is true if the owner will write no more.
+    pub(super) fn has_output(&self, is_closing: bool) -> bool {
+        self.handshake.is_none() && !self.has_sent_close && (is_closing || self.plaintext.waiting() > 0)
+    }
+
+    /// Encrypts waiting output. If `is_closing` is true, the `close_notify` alert follows the last byte.
+    pub(super) fn encrypt_into(&mut self, output: &mut OutputBuffer, is_closing: bool) -> Result<(), String> {
+        while self.plaintext.waiting() > 0 && output.waiting() < ENCRYPTED_MAX {
+            let bytes = self.plaintext.first_slice();
+            let count = bytes.len().min(ENCRYPTED_MAX);
+            output.append_with(|records| self.stream.encrypt(&bytes[..count], records))?;
+            self.plaintext.consume(count);
+        }
+        if is_closing && self.plaintext.waiting() == 0 {
+            self.has_sent_close = true;
+            output.append_with(|records| self.stream.close(records))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! The interface between the reactor and a TLS implementation. The `tls` crate implements it with rustls, so a program
+//! that does not use TLS compiles no cryptography. Every error is a phrase for the operator.
+
+use machine::{Metrics, TlsRole, TlsSession};
+use std::fmt::Debug;
+
+/// The purpose of a TLS connection, which determines the certificates that it presents and trusts.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose<'a> {
+    /// A client has connected to a listener.
+    Accept,
+    /// The service connects to the server with this name.
+    Dial(&'a str),
+    /// The connection links two nodes of a cluster.
+    Link(TlsRole),
+}
+
+/// The certificates and TLS settings of a process. A core uses the provider only to begin a handshake.
+pub trait Provider: Debug + Send + Sync {
+    /// Creates the TLS state of a new connection.
+    fn begin(&self, purpose: Purpose<'_>) -> Result<Box<dyn Stream>, String>;
+
+    /// Returns whether there is a certificate for [`Purpose::Accept`].
+    fn can_accept(&self) -> bool;
+
+    /// Returns the maximum number of accepted connections, on all cores together, whose handshake is incomplete.
+    fn handshakes_max(&self) -> usize;
+
+    /// Returns whether any certificate comes from a file, and can therefore be reloaded.
+    fn has_files(&self) -> bool;
+
+    /// Reads the files again. After an error, the previous certificates stay in use.
+    fn reload(&self) -> Result<(), String>;
+
+    /// Reloads the files if they have changed. The main thread calls this periodically.
+    fn reload_if_changed(&self) -> Result<(), String>;
+
+    /// Adds the metrics of the certificates.
+    fn metrics(&self, into: &mut Metrics);
+}
+
+/// The TLS state of one connection. It performs no I/O: records for the peer are appended to `records`, even if the
+/// call fails, because the peer must then receive an alert. A stream must not be used after an error.
+pub trait Stream {
+    /// Processes bytes from the peer, and appends the application data to `plaintext`. The stream keeps an incomplete
+    /// record, and may overwrite `input`.
+    fn decrypt(
+        &mut self,
+        input: &mut [u8],
+        plaintext: &mut Vec<u8>,
+        records: &mut Vec<u8>,
+    ) -> Result<Status, String>;
+
+    /// Encrypts application data. The handshake must be complete.
+    fn encrypt(&mut self, plaintext: &[u8], records: &mut Vec<u8>) -> Result<(), String>;
+
+    /// Writes the `close_notify` alert. The stream can still decrypt.
+    fn close(&mut self, records: &mut Vec<u8>) -> Result<(), String>;
+
+    /// Returns the number of received bytes that belong to an incomplete record.
+    fn buffered_bytes(&self) -> usize;
+
+    /// Returns the negotiated parameters. The handshake must be complete.
+    fn session(&self) -> TlsSession;
+}
+
+/// The state of a [`Stream`] after it has processed its input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// The handshake needs more input.
+    Handshaking,
+    /// The stream carries application data.
+    Open,
+    /// The peer has sent `close_notify`. The stream can still encrypt.
+    PeerClosed,
+}

@@ -1,0 +1,128 @@
+//! The TLS settings of a process.
+
+use reactor::ClusterKey;
+use std::path::{Path, PathBuf};
+
+/// The TLS settings of a process. All files are in PEM format, and are reloaded on SIGHUP or when they change.
+///
+/// The default has no certificate, so it can only dial servers that the operating system trusts.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TlsConfig {
+    /// The certificates of listeners. A client gets the one that matches its requested host name, or else the first.
+    pub certificates: Vec<CertificateFiles>,
+    /// A file or directory of certificate authorities. If set, clients must present a certificate that one of them issued.
+    pub client_ca: Option<PathBuf>,
+    /// Whether clients without a certificate are accepted despite `client_ca`. They have no identity.
+    pub is_client_certificate_optional: bool,
+    /// The application protocols (ALPN) of listeners, in order of preference. If the list is not empty, a client that
+    /// offers only other protocols is refused.
+    pub protocols: Vec<String>,
+    /// The protocol versions for clients and dials.
+    pub versions: TlsVersions,
+    /// The maximum number of clients whose handshake is incomplete, divided evenly among the cores. At the limit, a new
+    /// client replaces the oldest one. The default is 10,000.
+    pub handshakes_max: usize,
+    /// The settings of outgoing connections, or `None` if the program dials no TLS server.
+    pub dial: Option<DialConfig>,
+    /// The certificates of links between nodes.
+    pub links: Option<LinkConfig>,
+}
+
+/// The files of a certificate and its private key. Both may be the same file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateFiles {
+    pub(crate) chain: PathBuf,
+    pub(crate) key: PathBuf,
+}
+
+/// The versions of TLS that may be negotiated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsVersions {
+    /// TLS 1.3, or TLS 1.2 for older peers.
+    #[default]
+    All,
+    /// Only TLS 1.2.
+    Tls12,
+    /// Only TLS 1.3.
+    Tls13,
+}
+
+/// The TLS settings of outgoing connections.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct DialConfig {
+    /// A file or directory of the certificate authorities to trust, instead of those of the operating system.
+    pub ca: Option<PathBuf>,
+    /// The certificate to present if a server asks for one.
+    pub certificate: Option<CertificateFiles>,
+    /// A name that replaces the server name of every dial.
+    pub server_name: Option<String>,
+    /// Whether any server certificate is accepted. Anyone on the network path can then read and change the traffic.
+    pub skips_verification: bool,
+    /// Whether every connection makes a full handshake, instead of resuming an earlier session.
+    pub skips_resumption: bool,
+}
+
+/// The source of the certificates with which nodes authenticate each other. Links use TLS 1.3, and check no host names.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum LinkConfig {
+    /// Every node derives the same certificate authority from the cluster key, and issues its own certificate.
+    Key(ClusterKey),
+    /// The operator provides the certificates.
+    Files {
+        /// The cluster's certificate authority. It must issue certificates only to nodes.
+        ca: PathBuf,
+        /// This node's certificate.
+        certificate: CertificateFiles,
+    },
+}
+
+impl CertificateFiles {
+    /// `chain` holds the certificate and its intermediates, like certbot's `fullchain.pem`. `key` holds an unencrypted
+    /// RSA, ECDSA or Ed25519 key.
+    pub fn new(chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        Self { chain: chain.into(), key: key.into() }
+    }
+}
+
+impl TlsConfig {
+    /// Returns the default settings with one [certificate](CertificateFiles::new) for listeners.
+    pub fn with_certificate(chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        Self { certificates: vec![CertificateFiles::new(chain, key)], ..Self::default() }
+    }
+
+    /// Returns every file and directory that these settings name.
+    #[must_use]
+    pub fn paths(&self) -> Vec<&Path> {
+        let mut certificates: Vec<&CertificateFiles> = self.certificates.iter().collect();
+        let mut paths: Vec<&Path> = self.client_ca.as_deref().into_iter().collect();
+        if let Some(dial) = &self.dial {
+            certificates.extend(&dial.certificate);
+            paths.extend(dial.ca.as_deref());
+        }
+        if let Some(LinkConfig::Files { ca, certificate }) = &self.links {
+            certificates.push(certificate);
+            paths.push(ca);
+        }
+        paths.extend(certificates.into_iter().flat_map(|files| [&*files.chain, &*files.key]));
+        paths
+    }
+}
+
+impl Default for TlsConfig {
+    fn default() -> Self {
+        Self {
+            certificates: Vec::new(),
+            client_ca: None,
+            is_client_certificate_optional: false,
+            protocols: Vec::new(),
+            versions: TlsVersions::All,
+            handshakes_max: 10_000,
+            dial: Some(DialConfig::default()),
+            links: None,
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The current certificates of a process, and their reloading.
+
+use crate::certificate::Expiry;
+use crate::config::TlsConfig;
+use crate::errors::describe;
+use crate::loaded::Loaded;
+use crate::stream;
+use machine::{Metrics, TlsRole};
+use reactor::tls::{Provider, Purpose, Stream};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The loaded certificates of a process. Pass them to `ListenAddresses::set_tls`.
+#[derive(Debug)]
+pub struct Credentials {
+    /// The lock is never held while files are read, so a core waits for it only briefly.
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    loaded: Arc<Loaded>,
+    /// The state of the files before the last attempt to read them.
+    stamps: Vec<Option<Stamp>>,
+    /// An error that is reported if the files are still the same at the next check. A certificate and its key are replaced
+    /// one after the other, so a brief mismatch is normal.
+    unreported: Option<String>,
+    reloads: u64,
+    failed_reloads: u64,
+}
+
+/// A file's inode, size and change time.
+type Stamp = (u64, u64, i64, i64);
+
+/// Follows symbolic links, which certbot and Kubernetes replace in a renewal.
+fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
+    let files = config.paths().into_iter().map(|path| path.metadata().ok());
+    files.map(|file| file.map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()))).collect()
+}
+
+impl Credentials {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// Returns a sentence that names the unusable file and its problem.
+    pub fn load(config: TlsConfig) -> Result<Arc<Self>, String> {
+        let stamps = stamps(&config);
+        let loaded = Loaded::read(config)?.into();
+        Ok(Arc::new(Self {
+            state: State { loaded, stamps, unreported: None, reloads: 0, failed_reloads: 0 }.into(),
+        }))
+    }
+
+    /// Switches to other settings for new connections.
+    ///
+    /// # Errors
+    /// Fails like [`load`](Self::load). The previous settings then stay in use.
+    pub fn replace(&self, config: TlsConfig) -> Result<(), String> {
+        let stamps = stamps(&config);
+        let loaded = Loaded::read(config)?.into();
+        let mut state = self.state();
+        *state = State { loaded, stamps, unreported: None, reloads: state.reloads + 1, ..*state };
+        Ok(())
+    }
+
+    /// Returns when the certificates of each file expire.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.loaded().expiries.clone()
+    }
+
+    /// Performs a client's handshake on a blocking socket, for a command-line tool. The socket's timeouts apply.
+    ///
+    /// # Errors
+    /// Fails if the socket fails, or with `InvalidData` if the handshake is refused.
+    pub fn connect(&self, server_name: &str, mut socket: TcpStream) -> io::Result<BlockingStream> {
+        let (config, name) = self.dial_config(server_name).map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        while connection.is_handshaking() {
+            connection.complete_io(&mut socket).map_err(explain)?;
+        }
+        Ok(BlockingStream(Box::new(StreamOwned::new(connection, socket))))
+    }
+
+    fn dial_config(&self, server_name: &str) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
+        let loaded = self.loaded();
+        let (config, dial) = loaded
+            .dial
+            .clone()
+            .zip(loaded.config.dial.as_ref())
+            .ok_or("TLS is not configured for outgoing connections")?;
+        let name = dial.server_name.as_deref().unwrap_or(server_name).trim_matches(['[', ']']);
+        let parsed =
+            ServerName::try_from(name).map_err(|_| format!("{name:?} is not a valid server name"))?;
+        Ok((config, parsed.to_owned()))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
+        self.state().loaded.clone()
+    }
+}
+
+impl Provider for Credentials {
+    fn begin(&self, purpose: Purpose<'_>) -> Result<Box<dyn Stream>, String> {
+        match purpose {
+            Purpose::Accept => {
+                stream::server(self.loaded().accept.clone().ok_or("no certificate is configured")?)
+            }
+            Purpose::Dial(name) => {
+                self.dial_config(name).and_then(|(config, name)| stream::client(config, name))
+            }
+            Purpose::Link(role) => {
+                let (server, client) =
+                    self.loaded().links.clone().ok_or("TLS is not configured for links")?;
+                match role {
+                    TlsRole::Server => stream::server(server),
+                    // rustls requires a server name, although links do not check it.
+                    TlsRole::Client => stream::client(client, IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()),
+                }
+            }
+        }
+    }
+
+    fn can_accept(&self) -> bool {
+        self.loaded().accept.is_some()
+    }
+
+    fn handshakes_max(&self) -> usize {
+        self.loaded().config.handshakes_max
+    }
+
+    fn has_files(&self) -> bool {
+        !self.state().stamps.is_empty()
+    }
+
+    fn reload(&self) -> Result<(), String> {
+        self.replace(self.loaded().config.clone()).inspect_err(|_| self.state().failed_reloads += 1)
+    }
+
+    fn reload_if_changed(&self) -> Result<(), String> {
+        let config = &self.loaded().config;
+        let stamps = stamps(config);
+        let mut state = self.state();
+        if state.stamps == stamps {
+            state.failed_reloads += u64::from(state.unreported.is_some());
+            return state.unreported.take().map_or(Ok(()), Err);
+        }
+        state.stamps = stamps;
+        drop(state);
+        if let Err(why) = self.replace(config.clone()) {
+            self.state().unreported = Some(why);
+        }
+        Ok(())
+    }
+
+    fn metrics(&self, into: &mut Metrics) {
+        let State { reloads, failed_reloads, .. } = *self.state();
+        into.counter("tls_reloads_total", "times the certificates were reloaded", reloads);
+        into.counter("tls_reloads_failed_total", "reloads that found an unusable file", failed_reloads);
+        for Expiry { file, unix_seconds, .. } in &self.loaded().expiries {
+            let file = file.to_string_lossy().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+            let name = format!("tls_certificate_expiry_timestamp_seconds{{file=\"{file}\"}}");
+            into.gauge(name, "Unix time at which a certificate expires", *unix_seconds);
+        }
+    }
+}
+
+/// A TLS connection on a blocking socket.
+#[derive(Debug)]
+pub struct BlockingStream(Box<StreamOwned<ClientConnection, TcpStream>>);
+
+impl BlockingStream {
+    /// Returns the socket, for changing its options.
+    #[must_use]
+    pub fn socket(&self) -> &TcpStream {
+        &self.0.sock
+    }
+}
+
+impl Read for BlockingStream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into).map_err(explain)
+    }
+}
+
+impl Write for BlockingStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).map_err(explain)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush().map_err(explain)
+    }
+}
+
+fn explain(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(inner) => io::Error::new(error.kind(), format!("TLS failed: {}", describe(inner))),
+        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+            io::Error::new(error.kind(), "the peer closed the TLS connection unexpectedly")
+        }
+        None => error,
+    }
+}

@@ -1,0 +1,60 @@
+//! Turns the errors of rustls into phrases on which an operator can act. The phrases contain no times or addresses, so
+//! the reactor can recognise a repeated failure and log it only once.
+
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+
+pub(crate) fn describe(error: &Error) -> String {
+    match error {
+        Error::NoCertificatesPresented => "the peer presented no certificate".into(),
+        Error::InvalidCertificate(problem) => {
+            format!("the peer's certificate {}", describe_certificate(problem))
+        }
+        Error::AlertReceived(alert) => format!("the peer {}", describe_alert(*alert)),
+        Error::InvalidMessage(
+            InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
+        ) => "the peer does not speak TLS".into(),
+        Error::PeerIncompatible(detail) => {
+            format!("the peer supports none of our TLS versions or ciphers ({detail:?})")
+        }
+        other => other.to_string(),
+    }
+}
+
+fn describe_certificate(problem: &CertificateError) -> String {
+    use CertificateError::*;
+    match problem {
+        Expired | ExpiredContext { .. } => "has expired".into(),
+        NotValidYet | NotValidYetContext { .. } => "is not valid yet".into(),
+        UnknownIssuer | BadSignature => "was not issued by a trusted certificate authority".into(),
+        Other(other) if matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) => {
+            "is self-signed or belongs to a certificate authority, and is not trusted".into()
+        }
+        NotValidForName => "has no subject alternative name".into(),
+        NotValidForNameContext { expected, .. } => {
+            format!("does not have {} among its subject alternative names", expected.to_str())
+        }
+        other => format!("is invalid: {other}"),
+    }
+}
+
+fn describe_alert(alert: AlertDescription) -> String {
+    use AlertDescription::*;
+    match alert {
+        CertificateRequired => "requires a client certificate".into(),
+        CertificateExpired => "refused our certificate, because it has expired".into(),
+        UnknownCA => "does not trust the authority that issued our certificate".into(),
+        BadCertificate | CertificateUnknown | UnsupportedCertificate => "refused our certificate".into(),
+        other => format!("sent the alert {other:?}"),
+    }
+}
+
+/// Returns a readable refusal for a client that has sent plain HTTP or RESP to a TLS port.
+pub(crate) fn refusal_for_plain_client(first_byte: u8) -> Option<&'static [u8]> {
+    const HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 37\r\n\
+                          Connection: close\r\n\r\nThis port requires TLS: use https://\n";
+    match first_byte {
+        b'*' => Some(b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n"),
+        b'A'..=b'Z' => Some(HTTP),
+        _ => None,
+    }
+}

@@ -1,0 +1,22 @@
+//! TLS 1.2 and 1.3 for the reactor, on rustls.
+//!
+//! A [`TlsConfig`] names the PEM files of a process. [`Credentials`] loads them, reloads them when they change, and
+//! creates the TLS state of each connection. A connection keeps the certificates with which it began, so a reload
+//! disturbs no connection.
+
+#![forbid(unsafe_code)]
+
+mod certificate;
+mod cluster_authority;
+mod config;
+mod credentials;
+mod errors;
+mod loaded;
+mod pem;
+mod resolver;
+mod stream;
+mod trust;
+
+pub use certificate::Expiry;
+pub use config::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
+pub use credentials::{BlockingStream, Credentials};

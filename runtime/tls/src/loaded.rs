@@ -1,0 +1,163 @@
+//! Reads the files of a [`TlsConfig`], and builds the rustls configuration for each kind of connection.
+
+use crate::certificate::{self, Expiry};
+use crate::config::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
+use crate::resolver::Resolver;
+use crate::trust::{Authorities, ClientVerifier, ServerChecks, ServerVerifier};
+use crate::{cluster_authority, pem};
+use rustls::client::Resumption;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The settings, together with the contents that their files had at one time.
+#[derive(Debug)]
+pub(crate) struct Loaded {
+    pub(crate) config: TlsConfig,
+    pub(crate) accept: Option<Arc<ServerConfig>>,
+    pub(crate) dial: Option<Arc<ClientConfig>>,
+    pub(crate) links: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
+    pub(crate) expiries: Vec<Expiry>,
+}
+
+impl Loaded {
+    pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
+        let mut loader = Loader { crypto: ring::default_provider().into(), expiries: Vec::new() };
+        Ok(Self {
+            accept: (!config.certificates.is_empty()).then(|| loader.accept(&config)).transpose()?,
+            dial: config.dial.as_ref().map(|dial| loader.dial(dial, config.versions)).transpose()?,
+            links: config.links.as_ref().map(|links| loader.links(links)).transpose()?,
+            expiries: loader.expiries,
+            config,
+        })
+    }
+}
+
+struct Loader {
+    crypto: Arc<CryptoProvider>,
+    expiries: Vec<Expiry>,
+}
+
+impl Loader {
+    fn accept(&mut self, config: &TlsConfig) -> Result<Arc<ServerConfig>, String> {
+        let keys =
+            config.certificates.iter().map(|files| self.certified_key(files)).collect::<Result<_, _>>()?;
+        let verifier: Arc<dyn ClientCertVerifier> = match &config.client_ca {
+            Some(ca) => ClientVerifier::new(
+                self.authorities(ca)?,
+                config.is_client_certificate_optional,
+                &self.crypto,
+            )?,
+            None => Arc::new(NoClientAuth),
+        };
+        let mut server = self.server(config.versions, verifier, keys);
+        server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
+        // All cores share these ticket keys. A reload replaces them, so no session outlives the trust in its authority.
+        server.ticketer =
+            ring::Ticketer::new().map_err(|error| format!("cannot create ticket keys: {error}"))?;
+        server.send_tls13_tickets = 1;
+        Ok(server.into())
+    }
+
+    fn dial(&mut self, dial: &DialConfig, versions: TlsVersions) -> Result<Arc<ClientConfig>, String> {
+        let authorities = match &dial.ca {
+            Some(ca) => self.authorities(ca)?,
+            None => Authorities::new(rustls_native_certs::load_native_certs().certs, &self.crypto),
+        };
+        let checks =
+            if dial.skips_verification { ServerChecks::Nothing } else { ServerChecks::IssuerAndName };
+        let key = dial.certificate.as_ref().map(|files| self.certified_key(files)).transpose()?;
+        let mut client = self.client(versions, ServerVerifier { authorities, checks }, key);
+        if dial.skips_resumption {
+            client.resumption = Resumption::disabled();
+        }
+        Ok(client.into())
+    }
+
+    fn links(&mut self, links: &LinkConfig) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), String> {
+        let (authorities, key) = match links {
+            LinkConfig::Files { ca, certificate } => {
+                (self.authorities(ca)?, self.certified_key(certificate)?)
+            }
+            LinkConfig::Key(cluster_key) => {
+                let (authority, key) = cluster_authority::issue(cluster_key)
+                    .map_err(|error| format!("cannot derive a certificate from the cluster key: {error}"))?;
+                (Authorities::new(vec![authority], &self.crypto), key.into())
+            }
+        };
+        let verifier = ClientVerifier::new(authorities.clone(), false, &self.crypto)?;
+        let server = self.server(TlsVersions::Tls13, verifier, vec![key.clone()]);
+        let verifier = ServerVerifier { authorities, checks: ServerChecks::Issuer };
+        Ok((server.into(), self.client(TlsVersions::Tls13, verifier, Some(key)).into()))
+    }
+
+    /// Returns a configuration that resumes no sessions.
+    fn server(
+        &self,
+        versions: TlsVersions,
+        verifier: Arc<dyn ClientCertVerifier>,
+        keys: Vec<Arc<CertifiedKey>>,
+    ) -> ServerConfig {
+        let mut server = ServerConfig::builder_with_provider(self.crypto.clone())
+            .with_protocol_versions(&protocol_versions(versions))
+            .expect("ring supports both versions")
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(Resolver::new(keys)));
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        server
+    }
+
+    fn client(
+        &self,
+        versions: TlsVersions,
+        verifier: ServerVerifier,
+        key: Option<Arc<CertifiedKey>>,
+    ) -> ClientConfig {
+        let builder = ClientConfig::builder_with_provider(self.crypto.clone())
+            .with_protocol_versions(&protocol_versions(versions))
+            .expect("ring supports both versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        match key {
+            Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+            None => builder.with_no_client_auth(),
+        }
+    }
+
+    fn certified_key(&mut self, files: &CertificateFiles) -> Result<Arc<CertifiedKey>, String> {
+        let key = pem::read_certified_key(files)?;
+        self.record_expiry(&files.chain, &key.cert[..1]);
+        Ok(key.into())
+    }
+
+    fn authorities(&mut self, path: &Path) -> Result<Arc<Authorities>, String> {
+        let listed = pem::read_authorities(path)?;
+        self.record_expiry(path, &listed);
+        Ok(Authorities::new(listed, &self.crypto))
+    }
+
+    /// Records the latest expiry of the certificates, because a bundle often keeps an old authority beside its successor.
+    fn record_expiry(&mut self, file: &Path, certificates: &[impl AsRef<[u8]>]) {
+        if self.expiries.iter().all(|expiry| expiry.file != file) {
+            let parsed = certificates.iter().filter_map(|der| certificate::parse(der.as_ref()).ok());
+            self.expiries.extend(
+                parsed.map(|parsed| Expiry::of(file, &parsed)).max_by_key(|expiry| expiry.unix_seconds),
+            );
+        }
+    }
+}
+
+fn protocol_versions(versions: TlsVersions) -> Vec<&'static SupportedProtocolVersion> {
+    match versions {
+        TlsVersions::All => vec![&TLS13, &TLS12],
+        TlsVersions::Tls12 => vec![&TLS12],
+        TlsVersions::Tls13 => vec![&TLS13],
+    }
+}

@@ -1,0 +1,52 @@
+//! Chooses a listener's certificate by the host name that the client requests (SNI).
+
+use crate::certificate;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+thread_local! {
+    /// The host name in the hello that this thread has just processed. The unbuffered connections of rustls reveal it
+    /// only to the resolver.
+    static REQUESTED_NAME: Cell<Option<Box<str>>> = const { Cell::new(None) };
+}
+
+/// Takes the requested host name, if this thread's last call to rustls has processed a client's hello.
+pub(crate) fn take_requested_name() -> Option<Box<str>> {
+    REQUESTED_NAME.take()
+}
+
+#[derive(Debug)]
+pub(crate) struct Resolver {
+    all: Vec<Arc<CertifiedKey>>,
+    /// The certificates for each name. The key of the wildcard `*.example.com` is `.example.com`.
+    by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
+}
+
+impl Resolver {
+    pub(crate) fn new(all: Vec<Arc<CertifiedKey>>) -> Self {
+        let mut by_name = HashMap::<String, Vec<_>>::new();
+        for key in &all {
+            for name in certificate::parse(&key.cert[0]).iter().flat_map(certificate::host_names) {
+                by_name.entry(name.trim_start_matches('*').into()).or_default().push(key.clone());
+            }
+        }
+        Self { all, by_name }
+    }
+}
+
+impl ResolvesServerCert for Resolver {
+    /// Prefers an exact name to a wildcard, and skips certificates whose kind of key the client does not support.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let exact = hello.server_name();
+        REQUESTED_NAME.set(exact.map(Into::into));
+        let wildcard = exact.and_then(|name| Some(&name[name.find('.')?..]));
+        let matching = [exact, wildcard].into_iter().filter_map(|name| self.by_name.get(name?)).flatten();
+        matching
+            .chain(&self.all)
+            .find(|key| key.key.choose_scheme(hello.signature_schemes()).is_some())
+            .cloned()
+    }
+}

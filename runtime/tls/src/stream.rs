@@ -1,0 +1,269 @@
+//! The TLS state of one connection, on the unbuffered interface of rustls.
+//!
+//! Complete records are decrypted in the reactor's receive buffer. Only an incomplete record is copied, and its memory is
+//! freed when the rest arrives, so an idle connection has no buffers.
+
+use crate::errors::{describe, refusal_for_plain_client};
+use crate::{certificate, resolver};
+use machine::{Identity, TlsSession};
+use reactor::tls::{Status, Stream};
+use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
+use rustls::unbuffered::{
+    ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
+};
+use rustls::{ClientConfig, CommonState, Error, HandshakeKind, ServerConfig};
+use std::sync::Arc;
+
+/// The maximum number of received bytes that cannot be processed yet. A record has at most 18 KiB, but a handshake
+/// message of up to 64 KiB may span many records.
+const INCOMPLETE_MAX: usize = 80 * 1024;
+/// The space that is reserved for the headers and tags of one call's records. It is enough for four records.
+const OVERHEAD_ESTIMATE: usize = 128;
+
+pub(crate) fn server(config: Arc<ServerConfig>) -> Result<Box<dyn Stream>, String> {
+    RustlsStream::boxed(UnbufferedServerConnection::new(config), true)
+}
+
+pub(crate) fn client(
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+) -> Result<Box<dyn Stream>, String> {
+    RustlsStream::boxed(UnbufferedClientConnection::new(config, name), false)
+}
+
+/// The methods that rustls defines separately for clients and servers.
+trait Endpoint: 'static {
+    type Data;
+    fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
+    fn common(&self) -> &CommonState;
+}
+
+impl Endpoint for UnbufferedServerConnection {
+    type Data = ServerConnectionData;
+
+    fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
+        self.process_tls_records(input)
+    }
+
+    fn common(&self) -> &CommonState {
+        self
+    }
+}
+
+impl Endpoint for UnbufferedClientConnection {
+    type Data = ClientConnectionData;
+
+    fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
+        self.process_tls_records(input)
+    }
+
+    fn common(&self) -> &CommonState {
+        self
+    }
+}
+
+struct RustlsStream<E> {
+    endpoint: E,
+    status: Status,
+    /// The input that rustls has not consumed. Every call to rustls must receive it again.
+    incomplete: Vec<u8>,
+    server_name: Option<Box<str>>,
+    /// Whether this is a server that has received nothing yet.
+    awaits_hello: bool,
+}
+
+impl<E: Endpoint> RustlsStream<E> {
+    fn boxed(endpoint: Result<E, Error>, awaits_hello: bool) -> Result<Box<dyn Stream>, String> {
+        let endpoint = endpoint.map_err(|error| describe(&error))?;
+        Ok(Box::new(Self {
+            endpoint,
+            status: Status::Handshaking,
+            incomplete: Vec::new(),
+            server_name: None,
+            awaits_hello,
+        }))
+    }
+
+    /// Processes all complete records, and returns the number of bytes consumed.
+    fn process(
+        &mut self,
+        input: &mut [u8],
+        plaintext: &mut Vec<u8>,
+        records: &mut Vec<u8>,
+    ) -> Result<usize, Error> {
+        let mut consumed = 0;
+        loop {
+            let UnbufferedStatus { discard, state } = self.endpoint.process(&mut input[consumed..]);
+            consumed += discard;
+            match state? {
+                ConnectionState::ReadTraffic(mut traffic) => {
+                    while let Some(record) = traffic.next_record().transpose()? {
+                        consumed += record.discard;
+                        plaintext.extend_from_slice(record.payload);
+                    }
+                }
+                ConnectionState::EncodeTlsData(data) => encode(data, records),
+                ConnectionState::TransmitTlsData(data) => data.done(),
+                ConnectionState::PeerClosed | ConnectionState::Closed => {
+                    self.status = Status::PeerClosed;
+                    // RFC 8446, section 6.1, requires that data after `close_notify` is ignored.
+                    return Ok(input.len());
+                }
+                _ => return Ok(consumed),
+            }
+        }
+    }
+
+    /// Processes new input together with the incomplete input that precedes it, and keeps the remainder.
+    fn receive(
+        &mut self,
+        input: &mut [u8],
+        plaintext: &mut Vec<u8>,
+        records: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        let mut gathered = std::mem::take(&mut self.incomplete);
+        if gathered.is_empty() {
+            let consumed = self.process(input, plaintext, records)?;
+            self.incomplete.extend_from_slice(&input[consumed..]);
+        } else {
+            gathered.extend_from_slice(input);
+            let consumed = self.process(&mut gathered, plaintext, records)?;
+            if consumed < gathered.len() {
+                gathered.drain(..consumed);
+                self.incomplete = gathered;
+            }
+        }
+        if self.incomplete.len() > INCOMPLETE_MAX { Err(Error::PeerSentOversizedRecord) } else { Ok(()) }
+    }
+
+    fn continue_handshake(
+        &mut self,
+        input: &mut [u8],
+        plaintext: &mut Vec<u8>,
+        records: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        let result = self.receive(input, plaintext, records);
+        self.server_name = resolver::take_requested_name().or(self.server_name.take());
+        result?;
+        let common = self.endpoint.common();
+        if common.is_handshaking() {
+            return if self.status == Status::Handshaking {
+                Ok(())
+            } else {
+                Err(Error::HandshakeNotComplete)
+            };
+        }
+        // Every resumed session yields a new ticket, so a peer could otherwise use an expired certificate forever.
+        if common.handshake_kind() == Some(HandshakeKind::Resumed)
+            && let Some(der) = self.peer_certificate()
+        {
+            certificate::check_validity(&certificate::parse(der)?, UnixTime::now())?;
+        }
+        if self.status == Status::Handshaking {
+            self.status = Status::Open;
+        }
+        Ok(())
+    }
+
+    /// Appends the alert that rustls has queued after an error.
+    fn write_alert(&mut self, records: &mut Vec<u8>) {
+        while self.endpoint.common().wants_write()
+            && let Ok(ConnectionState::EncodeTlsData(data)) = self.endpoint.process(&mut []).state
+        {
+            encode(data, records);
+        }
+    }
+
+    /// Appends the records that `write` produces for `plaintext_len` bytes.
+    fn write_records(
+        &mut self,
+        plaintext_len: usize,
+        records: &mut Vec<u8>,
+        write: impl Fn(&mut WriteTraffic<'_, E::Data>, &mut [u8]) -> Result<usize, EncryptError>,
+    ) -> Result<(), String> {
+        let Ok(ConnectionState::WriteTraffic(mut traffic)) =
+            self.endpoint.process(&mut self.incomplete).state
+        else {
+            return Err("the connection cannot send any more".into());
+        };
+        let start = records.len();
+        records.resize(start + plaintext_len + OVERHEAD_ESTIMATE, 0);
+        let mut written = write(&mut traffic, &mut records[start..]);
+        if let Err(EncryptError::InsufficientSize(needed)) = written {
+            records.resize(start + needed.required_size, 0);
+            written = write(&mut traffic, &mut records[start..]);
+        }
+        records.truncate(start + written.as_ref().unwrap_or(&0));
+        written.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.endpoint.common().peer_certificates()?.first()
+    }
+}
+
+/// Appends a record of the handshake, or an alert. Only a failed attempt reveals the record's size.
+fn encode<Data>(mut data: EncodeTlsData<'_, Data>, records: &mut Vec<u8>) {
+    if let Err(EncodeError::InsufficientSize(needed)) = data.encode(&mut []) {
+        let start = records.len();
+        records.resize(start + needed.required_size, 0);
+        data.encode(&mut records[start..]).expect("the buffer has the required size");
+    }
+}
+
+impl<E: Endpoint> Stream for RustlsStream<E> {
+    fn decrypt(
+        &mut self,
+        input: &mut [u8],
+        plaintext: &mut Vec<u8>,
+        records: &mut Vec<u8>,
+    ) -> Result<Status, String> {
+        if self.awaits_hello
+            && let Some(first_byte) = input.first()
+        {
+            self.awaits_hello = false;
+            if let Some(refusal) = refusal_for_plain_client(*first_byte) {
+                records.extend_from_slice(refusal);
+                return Err("the peer does not speak TLS".into());
+            }
+        }
+        let result = match self.status {
+            Status::Handshaking => self.continue_handshake(input, plaintext, records),
+            Status::Open => self.receive(input, plaintext, records),
+            Status::PeerClosed => Ok(()),
+        };
+        if let Err(error) = result {
+            self.write_alert(records);
+            return Err(describe(&error));
+        }
+        Ok(self.status)
+    }
+
+    fn encrypt(&mut self, plaintext: &[u8], records: &mut Vec<u8>) -> Result<(), String> {
+        self.write_records(plaintext.len(), records, |traffic, into| traffic.encrypt(plaintext, into))
+    }
+
+    fn close(&mut self, records: &mut Vec<u8>) -> Result<(), String> {
+        self.write_records(0, records, |traffic, into| traffic.queue_close_notify(into))
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.incomplete.len()
+    }
+
+    fn session(&self) -> TlsSession {
+        let mut session = TlsSession::default();
+        session.server_name = self.server_name.clone();
+        session.protocol =
+            self.endpoint.common().alpn_protocol().map(|name| String::from_utf8_lossy(name).into());
+        if let Some(der) = self.peer_certificate() {
+            let parsed = certificate::parse(der).ok();
+            let subject = parsed.as_ref().and_then(certificate::common_name).unwrap_or_default();
+            session.identity = Some(Identity { subject: subject.into() });
+            session.certificate = Some(der.as_ref().into());
+        }
+        session
+    }
+}

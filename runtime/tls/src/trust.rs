@@ -1,0 +1,224 @@
+//! Decides whether a peer's certificate is trusted.
+//!
+//! rustls verifies chains by the rules of the public web. Those rules refuse two kinds of certificates that the usual
+//! `openssl` commands create, and that OpenSSL accepts. This module accepts them too:
+//!
+//! - A certificate that is itself listed as an authority, such as a self-signed one from `openssl req -x509`.
+//! - A version 1 certificate, as `openssl x509 -req` creates without extensions, if a listed authority signed it directly.
+
+use crate::certificate::{self, check_validity};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{
+    CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
+};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use std::sync::Arc;
+use webpki::RawPublicKeyEntity;
+use x509_parser::prelude::{X509Certificate, X509Version};
+
+/// A set of certificate authorities.
+#[derive(Debug)]
+pub(crate) struct Authorities {
+    listed: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Authorities {
+    pub(crate) fn new(listed: Vec<CertificateDer<'static>>, crypto: &CryptoProvider) -> Arc<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(listed.iter().cloned());
+        Arc::new(Self { listed, roots: roots.into(), algorithms: crypto.signature_verification_algorithms })
+    }
+
+    /// Verifies the two kinds of certificates that rustls refuses, and calls `verify_chain` for all others.
+    fn verify(
+        &self,
+        der: &CertificateDer<'_>,
+        now: UnixTime,
+        verify_chain: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let peer = certificate::parse(der)?;
+        if !self.listed.contains(der) {
+            if peer.version() != X509Version::V1 {
+                return verify_chain();
+            }
+            if !self.has_issued(&peer) {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+        }
+        Ok(check_validity(&peer, now)?)
+    }
+
+    /// Authorities with name constraints do not count, because this function does not check those constraints.
+    fn has_issued(&self, peer: &X509Certificate<'_>) -> bool {
+        self.listed.iter().filter_map(|der| certificate::parse(der).ok()).any(|authority| {
+            authority.subject().as_raw() == peer.issuer().as_raw()
+                && matches!(authority.name_constraints(), Ok(None))
+                && has_signed(
+                    &authority,
+                    self.algorithms.all,
+                    peer.tbs_certificate.as_ref(),
+                    &peer.signature_value.data,
+                )
+        })
+    }
+
+    fn verify_tls12(
+        &self,
+        message: &[u8],
+        der: &[u8],
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let peer = certificate::parse(der)?;
+        let is_valid = self.algorithms.mapping.iter().any(|(scheme, algorithms)| {
+            *scheme == signed.scheme && has_signed(&peer, algorithms, message, signed.signature())
+        });
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or_else(|| CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13(
+        &self,
+        message: &[u8],
+        der: &[u8],
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let peer = certificate::parse(der)?;
+        verify_tls13_signature_with_raw_key(message, &peer.public_key().raw.into(), signed, &self.algorithms)
+    }
+}
+
+/// Returns whether the key of `signer` has signed `message` with one of the algorithms.
+fn has_signed(
+    signer: &X509Certificate<'_>,
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
+    RawPublicKeyEntity::try_from(&key).is_ok_and(|key| {
+        algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+    })
+}
+
+/// Implements the three methods that the verifiers of servers and clients have in common.
+macro_rules! signature_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.authorities.verify_tls12(message, der, signed)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.authorities.verify_tls13(message, der, signed)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.authorities.algorithms.supported_schemes()
+        }
+    };
+}
+
+/// The parts of a server's certificate that are verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServerChecks {
+    Nothing,
+    Issuer,
+    IssuerAndName,
+}
+
+#[derive(Debug)]
+pub(crate) struct ServerVerifier {
+    pub(crate) authorities: Arc<Authorities>,
+    pub(crate) checks: ServerChecks,
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Authorities { roots, algorithms, .. } = &*self.authorities;
+        if self.checks != ServerChecks::Nothing {
+            self.authorities.verify(der, now, || {
+                verify_server_cert_signed_by_trust_anchor(
+                    &der.try_into()?,
+                    roots,
+                    intermediates,
+                    now,
+                    algorithms.all,
+                )
+            })?;
+        }
+        if self.checks == ServerChecks::IssuerAndName {
+            // Parsing fails for a version 1 certificate, which cannot have alternative names.
+            let parsed = ParsedCertificate::try_from(der).map_err(|_| CertificateError::NotValidForName)?;
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signature_methods!();
+}
+
+#[derive(Debug)]
+pub(crate) struct ClientVerifier {
+    authorities: Arc<Authorities>,
+    chains: Arc<dyn ClientCertVerifier>,
+    is_optional: bool,
+}
+
+impl ClientVerifier {
+    pub(crate) fn new(
+        authorities: Arc<Authorities>,
+        is_optional: bool,
+        crypto: &Arc<CryptoProvider>,
+    ) -> Result<Arc<Self>, String> {
+        let chains =
+            WebPkiClientVerifier::builder_with_provider(authorities.roots.clone(), crypto.clone()).build();
+        let chains = chains.map_err(|error| format!("the certificate authority is not usable: {error}"))?;
+        Ok(Arc::new(Self { authorities, chains, is_optional }))
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.is_optional
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.chains.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.authorities
+            .verify(der, now, || self.chains.verify_client_cert(der, intermediates, now).map(drop))?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    signature_methods!();
+}

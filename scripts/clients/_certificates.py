@@ -1,0 +1,68 @@
+"""Creates certificates for the TLS tests with the openssl program."""
+
+import ssl
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+LOCAL_NAMES = "DNS:localhost,IP:127.0.0.1,IP:::1"
+EC = ("ec", "-pkeyopt", "ec_paramgen_curve:P-256")
+RSA = ("rsa:2048",)
+
+
+def openssl(*words):
+    return subprocess.run(["openssl", *map(str, words)], check=True, capture_output=True).stdout
+
+
+class Pair(NamedTuple):
+    """The paths of a certificate and its key."""
+
+    cert: str
+    key: str
+
+    def server_options(self):
+        return ["--tls-cert", self.cert, "--tls-key", self.key]
+
+    def client_options(self):
+        return ["--tls-client-cert", self.cert, "--tls-client-key", self.key]
+
+
+class Authority:
+    """A certificate authority in a temporary directory. `cert` is the path of its own certificate."""
+
+    def __init__(self, name="Test authority"):
+        self._temporary = tempfile.TemporaryDirectory(prefix="ringwise-certificates-")
+        self.folder = Path(self._temporary.name)
+        self.cert, self.key = self.self_signed(name, extension="keyUsage=critical,keyCertSign")
+
+    def _pair(self, name):
+        stem = self.folder / name.replace(" ", "-")
+        return Pair(f"{stem}.crt", f"{stem}.key")
+
+    def self_signed(self, name, extension=f"subjectAltName={LOCAL_NAMES}"):
+        pair = self._pair(name)
+        new_key = ["-newkey", *EC, "-nodes", "-keyout", pair.key]
+        openssl("req", "-x509", *new_key, "-subj", f"/CN={name}", "-addext", extension, "-days", 365, "-out", pair.cert)
+        return pair
+
+    def issue(self, name, names=LOCAL_NAMES, days=90, key=EC, issuer=None, is_authority=False):
+        """Issues a certificate for servers and clients. With `days=0`, it expires at the end of the current second.
+        With `names=None`, it has no extensions."""
+        pair = self._pair(name)
+        request, extensions = self.folder / "request", self.folder / "extensions"
+        openssl("req", "-newkey", *key, "-nodes", "-keyout", pair.key, "-subj", f"/CN={name}", "-out", request)
+        authority = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\n"
+        extensions.write_text(authority if is_authority else f"subjectAltName={names}\n")
+        issuer = issuer or self
+        signer = ["-CA", issuer.cert, "-CAkey", issuer.key, "-CAcreateserial"]
+        with_extensions = ["-extfile", extensions] if names else []
+        openssl("x509", "-req", "-in", request, *signer, *with_extensions, "-days", days, "-out", pair.cert)
+        return pair
+
+    def context(self, client=None):
+        """Returns a client context that trusts this authority, and presents the pair `client` if it is given."""
+        context = ssl.create_default_context(cafile=self.cert)
+        if client:
+            context.load_cert_chain(*client)
+        return context

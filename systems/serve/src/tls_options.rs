@@ -1,0 +1,169 @@
+//! The TLS options that all programs share.
+
+use crate::logs::{self, Level};
+use clap::{Args, ValueEnum, value_parser};
+use reactor::ExitError;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tls::{CertificateFiles, Credentials, DialConfig, TlsConfig, TlsVersions};
+
+/// The options for the connections of clients: TLS, and the limits that apply before a client has authenticated.
+#[derive(Args, Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct AcceptOptions {
+    /// PEM file with the server's certificate and its intermediates. All ports for clients then require TLS, unless
+    /// --tls-port is given. Repeatable: each client gets the certificate for the host name that it requests
+    #[arg(long, env = "RINGWISE_TLS_CERT", value_name = "FILE")]
+    pub tls_cert: Vec<PathBuf>,
+    /// PEM file with the unencrypted private key of --tls-cert. Repeat it for each certificate [default: the certificate's file]
+    #[arg(long, env = "RINGWISE_TLS_KEY", value_name = "FILE")]
+    pub tls_key: Vec<PathBuf>,
+    /// Require TLS clients to present a certificate from one of the authorities in this PEM file or directory
+    #[arg(long, env = "RINGWISE_TLS_CLIENT_CA", value_name = "FILE")]
+    pub tls_client_ca: Option<PathBuf>,
+    /// Whether TLS clients must present a certificate [default: yes with --tls-client-ca, otherwise no]
+    #[arg(long, env = "RINGWISE_TLS_AUTH_CLIENTS", value_name = "WHEN", ignore_case = true)]
+    pub tls_auth_clients: Option<ClientAuth>,
+    /// Serve TLS on this port, and keep the main port plain. The program's other ports then accept both. With `--port
+    /// none`, all ports require TLS. 0 picks a free port
+    #[arg(long, env = "RINGWISE_TLS_PORT")]
+    pub tls_port: Option<u16>,
+    /// TLS versions to allow
+    #[arg(long, env = "RINGWISE_TLS_PROTOCOLS", default_value = "TLSv1.2 TLSv1.3", value_name = "LIST", value_parser = versions)]
+    pub tls_protocols: TlsVersions,
+    /// Maximum number of TLS handshakes in progress. At the limit, a new client replaces the one that has waited longest
+    #[arg(long, env = "RINGWISE_MAX_TLS_HANDSHAKES", default_value_t = TlsConfig::default().handshakes_max as u32,
+          value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    pub max_tls_handshakes: u32,
+    /// Maximum number of client connections from one IPv4 address or IPv6 /64 network. Further connections are closed
+    /// immediately. 0 means no limit
+    #[arg(long, env = "RINGWISE_MAX_CONNECTIONS_PER_ADDRESS", default_value_t = 0, value_name = "N")]
+    pub max_connections_per_address: u32,
+}
+
+/// The values of `--tls-auth-clients`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum ClientAuth {
+    /// A client needs a valid certificate
+    Yes,
+    /// A client needs no certificate, but an invalid one is refused
+    Optional,
+    /// No certificate is requested
+    No,
+}
+
+/// The options for outgoing TLS connections.
+#[derive(Args, Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct DialOptions {
+    /// PEM file or directory with the authorities to trust in outgoing TLS connections [default: those of the operating system]
+    #[arg(long, env = "RINGWISE_TLS_CA", value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+    /// PEM file with the certificate to present in outgoing TLS connections
+    #[arg(long, env = "RINGWISE_TLS_CLIENT_CERT", value_name = "FILE")]
+    pub tls_client_cert: Option<PathBuf>,
+    /// PEM file with the private key of --tls-client-cert [default: the certificate's file]
+    #[arg(long, env = "RINGWISE_TLS_CLIENT_KEY", value_name = "FILE")]
+    pub tls_client_key: Option<PathBuf>,
+    /// Name that the server's certificate must have in outgoing TLS connections [default: the host in the server's address]
+    #[arg(long, env = "RINGWISE_TLS_SERVER_NAME", value_name = "NAME")]
+    pub tls_server_name: Option<String>,
+}
+
+impl AcceptOptions {
+    /// Returns whether clients can use TLS.
+    #[must_use]
+    pub fn has_tls(&self) -> bool {
+        !self.tls_cert.is_empty()
+    }
+
+    /// Returns the settings for listeners. The caller may add those for dials and links.
+    ///
+    /// # Errors
+    /// Fails with exit status 2 if the options contradict each other.
+    pub fn config(&self) -> Result<TlsConfig, ExitError> {
+        self.check().map_err(ExitError::misuse)?;
+        let keys = if self.tls_key.is_empty() { &self.tls_cert } else { &self.tls_key };
+        let mut config = TlsConfig::default();
+        config.certificates = self.tls_cert.iter().zip(keys).map(|(chain, key)| CertificateFiles::new(chain, key)).collect();
+        config.client_ca = self.tls_client_ca.clone().filter(|_| self.tls_auth_clients != Some(ClientAuth::No));
+        config.is_client_certificate_optional = self.tls_auth_clients == Some(ClientAuth::Optional);
+        config.versions = self.tls_protocols;
+        config.handshakes_max = self.max_tls_handshakes as usize;
+        config.dial = None;
+        Ok(config)
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        let verifies_clients = matches!(self.tls_auth_clients, Some(ClientAuth::Yes | ClientAuth::Optional));
+        if !self.tls_key.is_empty() && self.tls_key.len() != self.tls_cert.len() {
+            Err("--tls-key must be given once for each --tls-cert")
+        } else if self.tls_port.is_some() && !self.has_tls() {
+            Err("--tls-port needs a certificate: add --tls-cert and --tls-key")
+        } else if self.tls_client_ca.is_some() && !self.has_tls() {
+            Err("--tls-client-ca needs a server certificate: add --tls-cert and --tls-key")
+        } else if verifies_clients && self.tls_client_ca.is_none() {
+            Err("--tls-auth-clients needs the authority that issues the clients' certificates: add --tls-client-ca")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl DialOptions {
+    /// Returns whether any of these options is set.
+    #[must_use]
+    pub fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// Returns the settings for outgoing connections.
+    ///
+    /// # Errors
+    /// Fails with exit status 2 if there is a key without a certificate.
+    pub fn config(&self) -> Result<DialConfig, ExitError> {
+        let mut config = DialConfig::default();
+        config.ca = self.tls_ca.clone();
+        config.server_name = self.tls_server_name.clone();
+        config.certificate = match (&self.tls_client_cert, &self.tls_client_key) {
+            (Some(chain), key) => Some(CertificateFiles::new(chain, key.as_ref().unwrap_or(chain))),
+            (None, Some(_)) => return Err(ExitError::misuse("--tls-client-key needs --tls-client-cert")),
+            (None, None) => None,
+        };
+        Ok(config)
+    }
+
+    /// Loads the files for a program that only dials.
+    ///
+    /// # Errors
+    /// Fails with exit status 2 if an option or a file is unusable.
+    pub fn credentials(&self) -> Result<Arc<Credentials>, ExitError> {
+        let mut config = TlsConfig::default();
+        config.dial = Some(self.config()?);
+        load(config)
+    }
+}
+
+/// Loads the files of `config`. An expired certificate causes only a warning, because it can be replaced without a restart.
+pub(crate) fn load(config: TlsConfig) -> Result<Arc<Credentials>, ExitError> {
+    let credentials = Credentials::load(config).map_err(ExitError::misuse)?;
+    for expiry in credentials.expiries().iter().filter(|expiry| expiry.seconds_left() < 0) {
+        logs::say(Level::Warn, &format!("the certificate in {} expired on {}", expiry.file.display(), expiry.date));
+    }
+    Ok(credentials)
+}
+
+/// Parses a list of versions in the syntax of Redis and nginx. Versions before 1.2 may be listed, but are never used.
+fn versions(text: &str) -> Result<TlsVersions, String> {
+    let text = text.to_ascii_lowercase();
+    let words = text.split([' ', ',']).filter(|word| !word.is_empty());
+    let listed: Vec<&str> = words.map(|word| word.trim_start_matches("tlsv")).collect();
+    let are_known = listed.iter().all(|version| ["1", "1.1", "1.2", "1.3"].contains(version));
+    match (are_known, listed.contains(&"1.2"), listed.contains(&"1.3")) {
+        (true, true, true) => Ok(TlsVersions::All),
+        (true, true, false) => Ok(TlsVersions::Tls12),
+        (true, false, true) => Ok(TlsVersions::Tls13),
+        (false, _, _) | (true, false, false) => Err("it must list TLSv1.2, TLSv1.3 or both".into()),
+    }
+}
