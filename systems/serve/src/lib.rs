@@ -29,6 +29,7 @@ pub mod scheduler;
 mod service_manager;
 #[cfg(any(feature = "faas", feature = "scheduler"))]
 pub mod temporary;
+pub mod tls_options;
 #[cfg(any(feature = "faas", feature = "scheduler"))]
 mod user_namespaces;
 pub mod values;

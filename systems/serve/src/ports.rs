@@ -1,10 +1,14 @@
 //! Binds listening ports and enforces authentication on them. Every program binds its ports here, so one rule applies
-//! to all: an address that other machines can reach requires authentication or `--insecure-open`.
+//! to all: an address that other machines can reach requires authentication or `--insecure-open`. The TLS options and the limit
+//! per client address likewise apply to every port for clients.
 
 use crate::logs::{self, Level};
 use crate::options::Common;
-use reactor::{ExitError, ListenAddresses};
+use crate::tls_options::{self, AcceptOptions};
+use reactor::{AddressLimit, ExitError, ListenAddresses, PortPolicy, TlsMode};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use tls::{Credentials, TlsConfig};
 
 /// The authentication that a port requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,11 @@ pub struct Ports {
     addresses: ListenAddresses,
     /// Whether `--insecure-open` was given.
     is_open: bool,
+    /// The policy of the ports for clients.
+    policy: PortPolicy,
+    /// The port for TLS beside a plain main port.
+    tls_port: Option<u16>,
+    credentials: Option<Arc<Credentials>>,
 }
 
 impl Ports {
@@ -50,14 +59,73 @@ impl Ports {
     /// Creates a set that starts with the listeners inherited from the previous process in a hot upgrade.
     #[must_use]
     pub fn with(common: &Common, addresses: ListenAddresses) -> Self {
-        Self { addresses, is_open: common.insecure_open }
+        Self { addresses, is_open: common.insecure_open, ..Self::of_child() }
     }
 
     /// Creates an empty set for a child process. The set accepts any address, because the parent process has already checked
     /// the address.
     #[must_use]
     pub fn of_child() -> Self {
-        Self { addresses: ListenAddresses::default(), is_open: true }
+        Self {
+            addresses: ListenAddresses::default(),
+            is_open: true,
+            policy: PortPolicy::default(),
+            tls_port: None,
+            credentials: None,
+        }
+    }
+
+    /// Loads the certificates of `config`, and applies `options` to every port for clients that is bound afterwards.
+    /// `port` is the value of `--port`, or `None` for `--port none`. Returns the number of the main port, which is the
+    /// TLS port if there is no plain one.
+    ///
+    /// # Errors
+    /// Fails with exit status 2 if a certificate or key is unusable.
+    pub fn secure(
+        &mut self,
+        options: &AcceptOptions,
+        config: TlsConfig,
+        port: Option<u16>,
+    ) -> Result<Option<u16>, ExitError> {
+        self.tls_port =
+            options.tls_port.filter(|tls_port| port.is_some_and(|port| port == 0 || port != *tls_port));
+        self.policy.address_limit = AddressLimit::new(options.max_connections_per_address);
+        self.policy.tls = match (options.has_tls(), self.tls_port) {
+            (false, _) => TlsMode::Off,
+            (true, Some(_)) => TlsMode::Optional,
+            (true, None) => TlsMode::Required,
+        };
+        self.addresses.set_tls(self.credentials.insert(tls_options::load(config)?).clone());
+        Ok(port.or(options.tls_port))
+    }
+
+    /// Returns the certificates that [`secure`](Self::secure) has loaded.
+    #[must_use]
+    pub fn credentials(&self) -> Option<Arc<Credentials>> {
+        self.credentials.clone()
+    }
+
+    /// Returns whether every port for clients requires TLS.
+    #[must_use]
+    pub fn requires_tls(&self) -> bool {
+        self.policy.tls == TlsMode::Required
+    }
+
+    /// Binds `--tls-port` beside the bound port `main`. The service's listener for `main` receives the clients of both.
+    /// Returns the address for TLS clients, which is `main` itself if there is no plain port, or `None` without TLS.
+    ///
+    /// # Errors
+    /// Fails if [`bind`](Self::bind) fails.
+    pub fn bind_tls(&self, main: SocketAddr, guard: Guard) -> Result<Option<SocketAddr>, ExitError> {
+        let Some(port) = self.tls_port else { return Ok(self.requires_tls().then_some(main)) };
+        let at = self.bind("--listen", "tls", SocketAddr::new(main.ip(), port), guard)?;
+        let mut policy = self.policy.clone();
+        policy.tls = TlsMode::Required;
+        self.addresses.set_policy(at, policy.clone());
+        policy.tls = TlsMode::Off;
+        policy.second_port = Some(at);
+        self.addresses.set_policy(main, policy);
+        Ok(Some(at))
     }
 
     /// Refuses an address that other machines can reach, unless `guard` is enabled or `--insecure-open` was given.
@@ -89,7 +157,16 @@ impl Ports {
         guard: Guard,
     ) -> Result<SocketAddr, ExitError> {
         self.check(option, at.ip(), guard)?;
+        if name != "tls" && at.port() != 0 && Some(at.port()) == self.tls_port {
+            return Err(ExitError::misuse(format!(
+                "--tls-port {} is also the {name} port: change one of them",
+                at.port()
+            )));
+        }
         let at = self.addresses.reserve(at)?;
+        if let Guard::Token(_) = guard {
+            self.addresses.set_policy(at, self.policy.clone());
+        }
         let guard = if guard.is_enabled() { guard.description().0 } else { "none" };
         logs::say(Level::Debug, &format!("port {name} at {at} by {option}, guard: {guard}"));
         Ok(at)
@@ -120,6 +197,36 @@ impl Ports {
     pub fn into_addresses(self) -> ListenAddresses {
         self.addresses
     }
+}
+
+/// The value of `--port`: a number, or `none` for no plain port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MainPort(pub Option<u16>);
+
+impl std::str::FromStr for MainPort {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "none" => Ok(Self(None)),
+            _ => text
+                .parse()
+                .map(|port| Self(Some(port)))
+                .map_err(|_| "it must be a number from 0 to 65535, or none".into()),
+        }
+    }
+}
+
+/// Returns the error for a program that has neither a plain port nor a TLS port.
+#[must_use]
+pub fn no_port() -> ExitError {
+    ExitError::misuse("--port none leaves no port for clients: add --tls-port")
+}
+
+/// Formats the result of [`Ports::bind_tls`] as a field of the READY line, with a leading space.
+#[must_use]
+pub fn tls_field(at: Option<SocketAddr>) -> String {
+    at.map_or_else(String::new, |at| format!(" tls={at}"))
 }
 
 /// Whether `ip` is a loopback address, including an IPv4-mapped one.
@@ -159,7 +266,7 @@ mod tests {
     #[test]
     fn public_addresses_need_a_guard_or_insecure_open() {
         let check = |is_open: bool, ip: &str, guard: Guard| {
-            let ports = Ports { addresses: ListenAddresses::default(), is_open };
+            let ports = Ports { is_open, ..Ports::of_child() };
             ports.check("--here", ip.parse().expect("an address"), guard)
         };
         for own in ["127.0.0.1", "127.1.2.3", "::1", "::ffff:127.0.0.1"] {

@@ -86,8 +86,10 @@ impl AcceptOptions {
         self.check().map_err(ExitError::misuse)?;
         let keys = if self.tls_key.is_empty() { &self.tls_cert } else { &self.tls_key };
         let mut config = TlsConfig::default();
-        config.certificates = self.tls_cert.iter().zip(keys).map(|(chain, key)| CertificateFiles::new(chain, key)).collect();
-        config.client_ca = self.tls_client_ca.clone().filter(|_| self.tls_auth_clients != Some(ClientAuth::No));
+        config.certificates =
+            self.tls_cert.iter().zip(keys).map(|(chain, key)| CertificateFiles::new(chain, key)).collect();
+        config.client_ca =
+            self.tls_client_ca.clone().filter(|_| self.tls_auth_clients != Some(ClientAuth::No));
         config.is_client_certificate_optional = self.tls_auth_clients == Some(ClientAuth::Optional);
         config.versions = self.tls_protocols;
         config.handshakes_max = self.max_tls_handshakes as usize;
@@ -104,7 +106,9 @@ impl AcceptOptions {
         } else if self.tls_client_ca.is_some() && !self.has_tls() {
             Err("--tls-client-ca needs a server certificate: add --tls-cert and --tls-key")
         } else if verifies_clients && self.tls_client_ca.is_none() {
-            Err("--tls-auth-clients needs the authority that issues the clients' certificates: add --tls-client-ca")
+            Err(
+                "--tls-auth-clients needs the authority that issues the clients' certificates: add --tls-client-ca",
+            )
         } else {
             Ok(())
         }
@@ -149,7 +153,10 @@ impl DialOptions {
 pub(crate) fn load(config: TlsConfig) -> Result<Arc<Credentials>, ExitError> {
     let credentials = Credentials::load(config).map_err(ExitError::misuse)?;
     for expiry in credentials.expiries().iter().filter(|expiry| expiry.seconds_left() < 0) {
-        logs::say(Level::Warn, &format!("the certificate in {} expired on {}", expiry.file.display(), expiry.date));
+        logs::say(
+            Level::Warn,
+            &format!("the certificate in {} expired on {}", expiry.file.display(), expiry.date),
+        );
     }
     Ok(credentials)
 }
