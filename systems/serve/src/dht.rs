@@ -210,7 +210,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let users = args.users()?;
-    let (ports, guard) = (Ports::new(common), Guard::Token(!users.is_open()));
+    let (mut ports, guard) = (Ports::new(common), Guard::Token(!users.is_open()));
     if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
     }
@@ -233,11 +233,18 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none()) && args.ports.has_tcp();
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
     let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
-    let mut listeners = match &mut picked {
-        Some(picked) => {
-            args.ports.bind_replicated(&ports, common.listen, guard, args.replication.link_port, picked)?
-        }
-        None => args.ports.bind(&ports, common.listen, guard, this.as_ref(), core_count)?,
+    let tls_config = args.ports.tls.config()?;
+    let main = args.ports.secure(&mut ports, tls_config, this.as_ref())?;
+    let mut listeners = match picked.as_mut().zip(main) {
+        Some((picked, main)) => args.ports.bind_replicated(
+            &ports,
+            main,
+            common.listen,
+            guard,
+            args.replication.link_port,
+            picked,
+        )?,
+        None => args.ports.bind(&ports, main, common.listen, guard, this.as_ref(), core_count)?,
     };
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;

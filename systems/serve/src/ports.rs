@@ -118,6 +118,16 @@ impl Ports {
     /// Fails if [`bind`](Self::bind) fails.
     pub fn bind_tls(&self, main: SocketAddr, guard: Guard) -> Result<Option<SocketAddr>, ExitError> {
         let Some(port) = self.tls_port else { return Ok(self.requires_tls().then_some(main)) };
+        self.bind_tls_at(main, port, guard).map(Some)
+    }
+
+    /// Binds `port` for TLS beside the plain port `main`.
+    pub(crate) fn bind_tls_at(
+        &self,
+        main: SocketAddr,
+        port: u16,
+        guard: Guard,
+    ) -> Result<SocketAddr, ExitError> {
         let at = self.bind("--listen", "tls", SocketAddr::new(main.ip(), port), guard)?;
         let mut policy = self.policy.clone();
         policy.tls = TlsMode::Required;
@@ -125,7 +135,7 @@ impl Ports {
         policy.tls = TlsMode::Off;
         policy.second_port = Some(at);
         self.addresses.set_policy(main, policy);
-        Ok(Some(at))
+        Ok(at)
     }
 
     /// Refuses an address that other machines can reach, unless `guard` is enabled or `--insecure-open` was given.

@@ -4,11 +4,13 @@ use super::picked_ports::PickedPorts;
 use super::redis_options::RedisOptions;
 use super::static_nodes::This;
 use crate::free_ports::LASTING;
-use crate::ports::{self, Guard, Ports};
+use crate::ports::{self, Guard, MainPort, Ports};
+use crate::tls_options::AcceptOptions;
 use clap::Args;
 use reactor::{ExitError, ListenAddresses};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use tls::TlsConfig;
 
 /// The default port for RESP.
 const PORT: u16 = 6379;
@@ -23,20 +25,13 @@ const LINK_OFFSET: u16 = 10_000;
 /// The lowest port that needs no privileges.
 const UNPRIVILEGED_MIN: u16 = 1024;
 
-/// The value of `--port`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RespPort {
-    Number(u16),
-    None,
-}
-
 #[derive(Args)]
 pub(super) struct PortOptions {
     /// Port for Redis clients (RESP); 0 picks a free port, shown in the READY line. With `none`, Redis clients can connect
-    /// only through --unixsocket, which is then required. `none` also turns off all other TCP ports, unless you set
+    /// only through --tls-port or --unixsocket. Without --tls-port, `none` also turns off all other TCP ports, unless you set
     /// --frame-port or --metrics-port explicitly [default: 6379, or the port in --nodes]
-    #[arg(long, env = "RINGWISE_PORT", value_name = "PORT", value_parser = resp_port)]
-    port: Option<RespPort>,
+    #[arg(long, env = "RINGWISE_PORT", value_name = "PORT")]
+    port: Option<MainPort>,
     /// Port for the framed text protocol [default: 5050, or a free port with --port 0; with --key-file, it shifts with
     /// --port]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
@@ -49,12 +44,16 @@ pub(super) struct PortOptions {
     /// shifts with --port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
+    #[command(flatten)]
+    pub(super) tls: AcceptOptions,
 }
 
 /// The addresses that were bound. `Display` writes them as in the READY line.
 pub(super) struct Listeners {
     /// The RESP address. Its port is 0 if RESP is served only on the Unix socket.
     pub(super) resp: SocketAddr,
+    /// The RESP address for TLS clients. It equals `resp` if there is no plain port.
+    pub(super) tls: Option<SocketAddr>,
     pub(super) cores: Vec<SocketAddr>,
     pub(super) frame: Option<SocketAddr>,
     pub(super) metrics: Option<SocketAddr>,
@@ -65,13 +64,25 @@ pub(super) struct Listeners {
 impl PortOptions {
     /// Returns whether RESP is served over TCP.
     pub(super) fn has_tcp(&self) -> bool {
-        self.port != Some(RespPort::None)
+        self.port != Some(MainPort(None)) || self.tls.tls_port.is_some()
     }
 
-    /// Binds the TCP ports. `core_count` is the number of per-core ports.
+    /// Loads the certificates of `config` into `ports`. Returns the number of the main RESP port, or `None` without TCP.
+    pub(super) fn secure(
+        &self,
+        ports: &mut Ports,
+        config: TlsConfig,
+        this: Option<&This>,
+    ) -> Result<Option<u16>, ExitError> {
+        let default = this.and_then(|this| this.node().resp).map_or(PORT, |at| at.port());
+        ports.secure(&self.tls, config, self.port.map_or(Some(default), |port| port.0))
+    }
+
+    /// Binds the TCP ports. `main` is the result of [`secure`](Self::secure), and `core_count` is the number of per-core ports.
     pub(super) fn bind(
         &self,
         ports: &Ports,
+        main: Option<u16>,
         listen: IpAddr,
         guard: Guard,
         this: Option<&This>,
@@ -79,45 +90,52 @@ impl PortOptions {
     ) -> Result<Listeners, ExitError> {
         let bind = |name, port: u16| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
         let bind_if = |name, port: Option<u16>| port.map(|port| bind(name, port)).transpose();
-        let given = match self.port {
-            Some(RespPort::None) => {
-                let frame = bind_if("frame", self.frame_port)?;
-                let metrics = bind_if("metrics", self.metrics_port)?;
-                return Ok(Listeners {
-                    resp: (listen, 0).into(),
-                    cores: Vec::new(),
-                    frame,
-                    metrics,
-                    links: None,
-                    unix: None,
-                });
-            }
-            Some(RespPort::Number(port)) => Some(port),
-            None => None,
+        let Some(main) = this.map_or(Ok(main), |this| this.resp_port(main))? else {
+            return Ok(Listeners {
+                resp: (listen, 0).into(),
+                tls: None,
+                cores: Vec::new(),
+                frame: bind_if("frame", self.frame_port)?,
+                metrics: bind_if("metrics", self.metrics_port)?,
+                links: None,
+                unix: None,
+            });
         };
-        let default = |port: u16| if given == Some(0) { 0 } else { port };
-        let resp = bind("resp", this.map_or(Ok(given), |this| this.resp_port(given))?.unwrap_or(PORT))?;
+        let default = |port: u16| if main == 0 { 0 } else { port };
+        let resp = bind("resp", main)?;
+        let tls = ports.bind_tls(resp, guard)?;
         let listed_frame_port = this.map(|this| this.node().frame.port());
         let frame = bind("frame", self.frame_port.or(listed_frame_port).unwrap_or(default(FRAME_PORT)))?;
         // Redis cluster nodes often use ports from 7000 on, so the RESP port may collide with the default core ports. The
         // cores then use free ports.
-        let overlaps = resp.port().checked_sub(CORE_PORT).is_some_and(|core| usize::from(core) < core_count);
+        let is_core_port = |at: SocketAddr| {
+            at.port().checked_sub(CORE_PORT).is_some_and(|core| usize::from(core) < core_count)
+        };
+        let overlaps = is_core_port(resp) || tls.is_some_and(is_core_port);
         let core_port = self.core_port.unwrap_or(if overlaps { 0 } else { default(CORE_PORT) });
         let cores = ports.bind_each("core", listen, core_port, core_count, guard)?;
         let metrics = bind("metrics", self.metrics_port.unwrap_or(default(METRICS_PORT)))?;
-        Ok(Listeners { resp, cores, frame: Some(frame), metrics: Some(metrics), links: None, unix: None })
+        Ok(Listeners {
+            resp,
+            tls,
+            cores,
+            frame: Some(frame),
+            metrics: Some(metrics),
+            links: None,
+            unix: None,
+        })
     }
 
     /// Binds the TCP ports of a replicated node. All defaults depend on `--port`, so that several nodes can run on one machine.
     pub(super) fn bind_replicated(
         &self,
         ports: &Ports,
+        main: u16,
         listen: IpAddr,
         guard: Guard,
         link_port: Option<u16>,
         picked: &mut PickedPorts,
     ) -> Result<Listeners, ExitError> {
-        let given = if let Some(RespPort::Number(port)) = self.port { port } else { PORT };
         ports.check("--listen", listen, guard)?;
         let bind_at = |name, port, guard| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
         // `--join` assumes the default link port, so a picked RESP port is usable only if that port is free too.
@@ -127,7 +145,7 @@ impl PortOptions {
             }
             bind_at("resp", port, guard)
         };
-        let resp = match given {
+        let resp = match main {
             0 => picked.bind("resp", listen, LASTING.start..LASTING.end - LINK_OFFSET, with_link_port)?,
             port => bind_at("resp", port, guard)?,
         };
@@ -142,8 +160,13 @@ impl PortOptions {
             ))
         })?;
         let links = bind("link", link_port, Guard::Key(true))?;
-        let frame = bind("frame", self.frame_port.unwrap_or(shifted(FRAME_PORT, given)), guard)?;
-        let metrics = bind("metrics", self.metrics_port.unwrap_or(shifted(METRICS_PORT, given)), guard)?;
+        let frame = bind("frame", self.frame_port.unwrap_or(shifted(FRAME_PORT, main)), guard)?;
+        let metrics = bind("metrics", self.metrics_port.unwrap_or(shifted(METRICS_PORT, main)), guard)?;
+        let tls = if self.tls.tls_port == Some(0) && !ports.requires_tls() {
+            Some(picked.bind("tls", listen, LASTING, |port| ports.bind_tls_at(resp, port, guard))?)
+        } else {
+            ports.bind_tls(resp, guard)?
+        };
         let all = [resp, links, frame, metrics];
         if let Some(at) = all.iter().find(|at| all.iter().filter(|other| other == at).count() > 1) {
             let sentence = format!(
@@ -154,6 +177,7 @@ impl PortOptions {
         }
         Ok(Listeners {
             resp,
+            tls,
             cores: Vec::new(),
             frame: Some(frame),
             metrics: Some(metrics),
@@ -187,7 +211,7 @@ impl Listeners {
         match &self.unix {
             Some(path) => addresses.reserve_unix(path, mode, self.resp),
             None if self.resp.port() == 0 => Err(ExitError::misuse(
-                "--port none (`port 0` in a redis.conf) turns TCP off, so it requires a unixsocket"
+                "--port none (`port 0` in a redis.conf) turns TCP off, so it requires a unixsocket or a tls-port"
                     .to_owned(),
             )),
             None => Ok(()),
@@ -203,18 +227,12 @@ impl fmt::Display for Listeners {
             ("frame", self.frame.map(|at| at.to_string())),
             ("metrics", self.metrics.map(|at| at.to_string())),
             ("links", self.links.map(|at| at.to_string())),
+            ("tls", self.tls.map(|at| at.to_string())),
             ("unixsocket", self.unix.clone()),
         ];
         let fields = fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
         f.write_str(&fields.collect::<Vec<_>>().join(" "))
     }
-}
-
-fn resp_port(text: &str) -> Result<RespPort, String> {
-    if text == "none" {
-        return Ok(RespPort::None);
-    }
-    text.parse().map(RespPort::Number).map_err(|_| "expected a port from 0 to 65535, or none".to_owned())
 }
 
 #[cfg(test)]

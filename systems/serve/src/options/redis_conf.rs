@@ -129,6 +129,7 @@ pub(super) fn options(
             "loglevel" => option("log-level", &word),
             "protected-mode" => option("insecure-open", if is_yes(&name, &word)? { "false" } else { "true" }),
             "requirepass" | "cluster-announce-ip" if value.is_empty() => {}
+            "tls-port" | "tls-auth-clients" | "tls-protocols" if is_redis_conf => ignored.push(name),
             "appendonly" | "appendfsync" | "save" => {}
             "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
             // Valkey has a setting of this name, with other values.
