@@ -132,6 +132,7 @@ impl Clients {
             library: Box::default(),
             library_version: Box::default(),
             connected_at: cx.now(),
+            is_tls: cx.is_tls(conn),
             purpose: Purpose::Unknown,
         };
         self.accepted += 1;

@@ -6,12 +6,12 @@ pub(crate) mod topology;
 use crate::commands::server_command::ClusterQuery;
 use crate::config::Config;
 use crate::config::nodes::{self, Node};
+use crate::config::tls::TlsSetup;
 use crate::protocol::errors::{Error, Result};
 use machine::{Blob, CoreId, NodeId, ShardInfo};
 use prefetch_index::prefetch_index;
 use state::{Member, Placement, Slot, SlotSet};
-use std::net::IpAddr;
-use topology::{ReplyCache, View};
+use topology::{Client, ReplyCache, View, static_address};
 use wire::resp::Version;
 
 /// The owners of all slots.
@@ -83,41 +83,47 @@ impl Cluster {
         self.placement.slots_of((self.shard.node, self.shard.core)).count()
     }
 
-    /// Returns the reply to a CLUSTER command. It depends on whether the client uses the shared port or the core's own,
-    /// and on `host`, the address that it connected to.
+    /// Returns the reply to a CLUSTER command.
     pub(crate) fn reply(
         &mut self,
         query: ClusterQuery<'_>,
         config: &Config,
-        is_at_core_port: bool,
-        host: Option<IpAddr>,
+        client: Client<'_>,
         version: Version,
     ) -> Blob {
-        let view = View { placement: &self.placement, config, shard: self.shard, is_at_core_port, host };
+        let view = View { placement: &self.placement, config, shard: self.shard, client };
         self.cache.reply(view, query, version)
     }
 
     /// Fails if this node cannot execute a command with keys in these slots. With static nodes and at a core's own port, all keys
-    /// of a command must be in one slot, as in any cluster.
-    pub(crate) fn check_slots(&self, slots: &[Slot], is_at_core_port: bool) -> Result {
+    /// of a command must be in one slot, as in any cluster. `tls` returns `None` for a plain client. It is called only for a redirect, so
+    /// that other requests do not read the rarely used part of the session.
+    pub(crate) fn check_slots<'t>(
+        &self,
+        slots: &[Slot],
+        is_at_core_port: bool,
+        tls: impl FnOnce() -> Option<&'t TlsSetup>,
+    ) -> Result {
         match slots {
             [first, rest @ ..]
                 if (is_at_core_port || !self.nodes.is_empty()) && rest.iter().any(|slot| slot != first) =>
             {
                 Err(Error::CROSS_SLOT)
             }
-            [first, ..] if !self.is_on_this_node(*first) => Err(self.moved(*first, self.owner(*first).0)),
+            [first, ..] if !self.is_on_this_node(*first) => {
+                Err(self.moved(*first, self.owner(*first).0, tls()))
+            }
             _ => Ok(()),
         }
     }
 
     /// Redirects a client to the node that owns a slot.
-    fn moved(&self, slot: Slot, node: NodeId) -> Error {
+    fn moved(&self, slot: Slot, node: NodeId, tls: Option<&TlsSetup>) -> Error {
         let to = &self.nodes[usize::from(node.0)];
         let slot = slot.number();
-        match to.resp {
+        match static_address(&self.nodes, node, tls) {
             // As in Redis, an IPv6 address is written without brackets.
-            Some(resp) => format!("MOVED {slot} {}:{}", resp.ip(), resp.port()).into(),
+            Some((host, port)) => format!("MOVED {slot} {host}:{port}").into(),
             None => format!(
                 "ERR slot {slot} is on node {}, whose RESP port is not in the list of nodes; that node serves framed text at {}",
                 node.0, to.frame

@@ -10,6 +10,7 @@ pub(crate) mod output_limits;
 pub(crate) mod parameters;
 pub(crate) mod replication;
 pub(crate) mod settings;
+pub(crate) mod tls;
 
 use auth::Users;
 use eviction_policy::EvictionPolicy;

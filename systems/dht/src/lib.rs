@@ -42,6 +42,7 @@ pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
 pub use config::replication::Replication;
 pub use config::settings::{FullConfig, Settings};
+pub use config::tls::{TlsAddress, TlsSetup};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 #[doc(hidden)]
 pub use log::import;

@@ -32,6 +32,7 @@ use crate::config::Config;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
 use crate::config::settings::Settings;
+use crate::config::tls::TlsSetup;
 use crate::execution::Engine;
 use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
@@ -65,7 +66,10 @@ pub struct Dht {
     settings: Settings,
     replication: Option<Replication>,
     access: Access,
+    tls: TlsSetup,
+    /// The sources of Sentinel's events for plain clients and for TLS clients, which get different addresses.
     announcer: Announcer,
+    tls_announcer: Announcer,
     started_at: Instant,
     listeners: Listeners,
     /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
@@ -112,7 +116,9 @@ impl Service for Dht {
             settings: Settings::default(),
             replication: None,
             access: Access::default(),
+            tls: TlsSetup::default(),
             announcer: Announcer::default(),
+            tls_announcer: Announcer::default(),
             started_at: Instant::ZERO,
             listeners: Listeners::default(),
             unix_socket: Box::default(),

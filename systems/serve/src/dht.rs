@@ -12,6 +12,7 @@ mod picked_ports;
 mod redis_options;
 mod replication;
 pub mod static_nodes;
+mod tls_setup;
 
 use crate::auth;
 use crate::doctor::{self, Start};
@@ -32,6 +33,7 @@ use reactor::{ExitError, RecoveryScope};
 use redis_options::RedisOptions;
 use replication::ReplicationOptions;
 use static_nodes::This;
+use tls_setup::TlsSetupOptions;
 
 #[derive(Parser)]
 #[command(name = "dht", version = options::VERSION, about = "A distributed hash table: every core owns a part of all keys")]
@@ -64,6 +66,8 @@ struct Serve {
     common: Common,
     #[command(flatten)]
     ports: PortOptions,
+    #[command(flatten)]
+    tls: TlsSetupOptions,
     /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
     /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes, or no with --key-file]
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
@@ -233,7 +237,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none()) && args.ports.has_tcp();
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
     let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
-    let tls_config = args.ports.tls.config()?;
+    let mut tls_config = args.ports.tls.config()?;
+    if !nodes.is_empty() {
+        tls_config.dial = args.tls.dial_config(&args.ports.tls)?;
+    }
     let main = args.ports.secure(&mut ports, tls_config, this.as_ref())?;
     let mut listeners = match picked.as_mut().zip(main) {
         Some((picked, main)) => args.ports.bind_replicated(
@@ -248,6 +255,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     };
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;
+    let tls = args.tls.setup(&args.ports.tls, &listeners, this.as_ref(), args.cluster.tls_addresses()?)?;
     args.warn_of_data_loss();
     let pending_max = if args.strict_pipelines { 1 } else { Limits::default().pending_max };
     let pid = std::process::id();
@@ -273,6 +281,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut config = FullConfig::new(config, args.redis.settings());
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
+    let prompt_tls =
+        if args.cluster.prompt { args.tls.prompt_credentials(&args.ports.tls, &tls)? } else { None };
+    let prompt_tls = prompt_tls.map(|credentials| client::Tls { credentials, nodes: tls.nodes.clone() });
+    config.tls = tls;
     let loading = Loading::new(&config);
     let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
@@ -294,7 +306,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         picked.iter().for_each(PickedPorts::save);
         logs::ready(&ready);
         if let Some(frame) = prompt_at {
-            client::start_in_server(frame, this, credentials);
+            client::start_prompt(frame, this, credentials, prompt_tls);
         }
     });
     reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading)?;

@@ -19,6 +19,7 @@ pub(crate) struct ClientInfo {
     pub(crate) library: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
     pub(crate) connected_at: Instant,
+    pub(crate) is_tls: bool,
     pub(crate) purpose: Purpose,
 }
 

@@ -20,8 +20,19 @@ const SUBSCRIPTIONS_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Audience {
     Users,
-    /// All subscribers, including Sentinel clients that have not authenticated.
-    Anyone,
+    /// Either the plain or the TLS subscribers, including Sentinel clients that have not authenticated.
+    Anyone {
+        is_tls: bool,
+    },
+}
+
+impl Audience {
+    fn includes(self, session: &Session) -> bool {
+        match self {
+            Self::Users => !session.must_authenticate,
+            Self::Anyone { is_tls } => session.info.is_tls == is_tls,
+        }
+    }
 }
 
 impl Clients {
@@ -120,9 +131,15 @@ impl Clients {
         }
     }
 
-    /// Like [`deliver_event`](Self::deliver_event), for an event of Sentinel.
-    pub(crate) fn announce(&mut self, channel: &str, message: &str, cx: &mut impl Context) -> usize {
-        self.deliver_message(channel.as_bytes(), message.as_bytes(), Audience::Anyone, cx)
+    /// Like [`deliver_event`](Self::deliver_event), for an event of Sentinel. `is_tls` selects the subscribers.
+    pub(crate) fn announce(
+        &mut self,
+        channel: &str,
+        message: &str,
+        is_tls: bool,
+        cx: &mut impl Context,
+    ) -> usize {
+        self.deliver_message(channel.as_bytes(), message.as_bytes(), Audience::Anyone { is_tls }, cx)
     }
 
     fn deliver_message(
@@ -160,7 +177,7 @@ impl Clients {
             let Some(session) = self.sessions.get(*conn).filter(|session| !session.is_closing) else {
                 continue;
             };
-            if session.must_authenticate && audience == Audience::Users {
+            if !audience.includes(session) {
                 continue;
             }
             let version = session.version();

@@ -30,7 +30,7 @@ use wire::resp::{self, Reader, Version};
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Session {
-    pub(super) conn: ConnId,
+    pub(crate) conn: ConnId,
     protocol: Protocol,
     /// Keeps replies in the order of their requests.
     pub(super) replies: ReplyQueue,

@@ -12,11 +12,12 @@
 use crate::config::Config;
 use crate::config::auth::Users;
 use crate::config::nodes::{Node, fingerprint};
+use crate::config::tls::TlsSetup;
 use crate::protocol::reply::ReplyTo;
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
-use machine::{Address, Blob, ConnId, Context, Dial, Input, Instant, NodeId, Piece};
+use machine::{Address, Blob, ConnId, Context, Dial, Input, Instant, NodeId, Piece, Tls};
 use std::collections::VecDeque;
 use wire::{Outcome, frame};
 
@@ -47,6 +48,7 @@ pub(crate) struct NodeConnections {
 #[derive(Debug)]
 struct NodeConnection {
     address: Address,
+    tls: Option<Tls>,
     /// `None` until the connection is opened, and after it is lost.
     conn: Option<ConnId>,
     /// The other node has accepted the greeting.
@@ -68,6 +70,7 @@ impl NodeConnections {
     pub(crate) fn new(config: &Config) -> Self {
         let connection = |node: &Node| NodeConnection {
             address: Address::Ip(node.frame),
+            tls: None,
             conn: None,
             is_accepted: false,
             is_full: false,
@@ -81,6 +84,15 @@ impl NodeConnections {
             has_timer: false,
             forwarded: 0,
             failed: 0,
+        }
+    }
+
+    /// Decides whether new connections use TLS, and which names the nodes' certificates must contain.
+    pub(crate) fn set_tls(&mut self, config: &Config, tls: &TlsSetup) {
+        for (index, (connection, node)) in self.nodes.iter_mut().zip(&config.nodes).enumerate() {
+            let server_name =
+                tls.node_host(index).map_or_else(|| node.frame.ip().to_string().into(), Box::from);
+            connection.tls = tls.dials_nodes.then_some(Tls { server_name });
         }
     }
 
@@ -132,7 +144,7 @@ impl NodeConnections {
             return conn;
         }
         let by = cx.now() + DIAL_TIMEOUT;
-        let conn = cx.dial(Dial { to: node.address.clone(), from: None, tls: None, by });
+        let conn = cx.dial(Dial { to: node.address.clone(), from: None, tls: node.tls.clone(), by });
         node.conn = Some(conn);
         let fingerprint = format!("{:016x}", self.fingerprint);
         let mut greeting = Vec::new();

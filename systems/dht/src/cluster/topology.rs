@@ -10,15 +10,18 @@
 //! give the same answer.
 //!
 //! A node may have several addresses. Replies use the one that the client connected to, so that it can reach all cores.
+//! A TLS client gets TLS ports, and host names where they are known, because it checks the certificate against the host.
 //!
 //! With several cores there are about 8,000 slot ranges, and clients request them whenever they connect. These replies
 //! are therefore cached per placement epoch and address.
 
 use crate::commands::server_command::ClusterQuery;
+use crate::config::nodes::Node;
+use crate::config::tls::TlsSetup;
 use crate::config::{Announce, Config};
 use crate::protocol::reply::write_field;
 use core::fmt::Write as _;
-use machine::{Blob, ShardInfo};
+use machine::{Blob, NodeId, ShardInfo};
 use state::hash::hash64;
 use state::{Member, Placement, Slot};
 use std::net::{IpAddr, SocketAddr};
@@ -42,17 +45,32 @@ pub(super) struct View<'a> {
     pub(super) placement: &'a Placement,
     pub(super) config: &'a Config,
     pub(super) shard: ShardInfo,
-    pub(super) is_at_core_port: bool,
-    /// The local address to which the client has connected, if it is known.
-    pub(super) host: Option<IpAddr>,
+    pub(super) client: Client<'a>,
 }
 
-/// The cache key of a reply: the query, the RESP version, whether it arrived at a core's own port, and the address that
-/// the client connected to.
-type ReplyKey = (ClusterQuery<'static>, Version, bool, Option<IpAddr>);
+/// The properties of a client's connection that determine the addresses in a reply.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Client<'a> {
+    pub(crate) is_at_core_port: bool,
+    /// The local address to which the client has connected, if it is known.
+    pub(crate) host: Option<IpAddr>,
+    /// Present if the client uses TLS.
+    pub(crate) tls: Option<&'a TlsSetup>,
+    /// The host name that the client has requested in its TLS handshake.
+    pub(crate) server_name: Option<&'a str>,
+}
 
-/// The number of cached replies, each of up to 1 MiB. This covers all variants for one address. The oldest is evicted
-/// first.
+#[derive(Debug, PartialEq, Eq)]
+struct ReplyKey {
+    query: ClusterQuery<'static>,
+    version: Version,
+    is_at_core_port: bool,
+    is_tls: bool,
+    own_host: Option<String>,
+}
+
+/// The number of cached replies, each of about 1 MiB, or 3 MiB with the longest host name. This covers all variants for one
+/// address. The oldest is evicted first.
 const REPLIES_MAX: usize = 12;
 
 /// The cached replies of the current placement epoch.
@@ -78,7 +96,13 @@ impl ReplyCache {
         if self.epoch != view.placement.epoch() {
             *self = Self { epoch: view.placement.epoch(), replies: Vec::new() };
         }
-        let key = (query, version, view.is_at_core_port, view.host);
+        let key = ReplyKey {
+            query,
+            version,
+            is_at_core_port: view.client.is_at_core_port,
+            is_tls: view.client.tls.is_some(),
+            own_host: view.own_host(),
+        };
         if let Some((_, reply)) = self.replies.iter().find(|(known, _)| *known == key) {
             return reply.clone();
         }
@@ -94,7 +118,7 @@ impl ReplyCache {
 /// A node of the cluster as clients see it.
 struct Owner {
     id: String,
-    ip: String,
+    host: String,
     port: u16,
     ranges: Vec<(Slot, Slot)>,
     is_self: bool,
@@ -106,6 +130,20 @@ fn id(node: u16, core: u16) -> String {
     let mut digits: String = ID_SEEDS.iter().map(|seed| format!("{:016x}", hash64(&name, *seed))).collect();
     digits.truncate(ID_LENGTH);
     digits
+}
+
+/// Returns the host and the port of another static node, or `None` if its RESP port is unknown. `tls` is present for a TLS client.
+pub(super) fn static_address(nodes: &[Node], node: NodeId, tls: Option<&TlsSetup>) -> Option<(String, u16)> {
+    let index = usize::from(node.0);
+    let Node { frame, resp, .. } = nodes.get(index)?;
+    let port = tls.and_then(|tls| tls.nodes.get(index)?.port).or(resp.map(|at| at.port()))?;
+    let name = tls.and_then(|tls| tls.node_host(index));
+    Some((name.map_or_else(|| host_text(resp.unwrap_or(*frame).ip()), str::to_owned), port))
+}
+
+/// Formats an address for clients. A wildcard becomes an empty string, which means the host that they are connected to.
+fn host_text(ip: IpAddr) -> String {
+    if ip.is_unspecified() { String::new() } else { ip.to_string() }
 }
 
 impl View<'_> {
@@ -133,29 +171,40 @@ impl View<'_> {
 
     /// The id of the node that this connection is connected to.
     fn own_id(&self) -> String {
-        let core = if self.names_cores() && self.is_at_core_port { self.shard.core.0 } else { SHARED };
+        let core = if self.names_cores() && self.client.is_at_core_port { self.shard.core.0 } else { SHARED };
         id(self.shard.node.0, core)
     }
 
     /// Returns a member's address and the core number for its ID, or `None` if the node's RESP port is unknown.
-    fn address(&self, (node, core): Member, names_cores: bool) -> Option<(SocketAddr, u16)> {
+    fn address(&self, (node, core): Member, names_cores: bool) -> Option<((String, u16), u16)> {
         if node != self.shard.node {
-            let node = self.config.nodes.get(usize::from(node.0))?;
-            return node.resp.map(|at| (at, SHARED));
+            return static_address(&self.config.nodes, node, self.client.tls).map(|at| (at, SHARED));
         }
         match self.config.core_ports.get(core.index()) {
-            Some(at) if names_cores => Some((*at, core.0)),
-            Some(_) | None => self.config.resp.map(|at| (at, SHARED)),
+            // A core's port accepts TLS whenever the node does.
+            Some(at) if names_cores => Some((self.own_address(*at), core.0)),
+            Some(_) | None => self.shared_address().map(|at| (at, SHARED)),
         }
     }
 
-    /// Returns the IP address that clients get for a node. An empty string means the host that they are connected to.
-    fn ip(&self, node: u16, at: SocketAddr) -> String {
-        let own = if node == self.shard.node.0 { self.config.announce_ip.or(self.host) } else { None };
-        match own.unwrap_or(at.ip()) {
-            ip if ip.is_unspecified() => String::new(),
-            ip => ip.to_string(),
-        }
+    fn shared_address(&self) -> Option<(String, u16)> {
+        let (host, port) = self.own_address(self.config.resp?);
+        Some((host, self.client.tls.and_then(|tls| tls.announced.port).unwrap_or(port)))
+    }
+
+    fn own_address(&self, listener: SocketAddr) -> (String, u16) {
+        (self.own_host().unwrap_or_else(|| host_text(listener.ip())), listener.port())
+    }
+
+    /// Returns the host that the client gets for this node instead of the listener's address.
+    fn own_host(&self) -> Option<String> {
+        // With several nodes, the requested name may resolve to any of them.
+        let requested = self.client.server_name.filter(|_| self.config.nodes.len() <= 1);
+        let announced = self.client.tls.and_then(|tls| tls.announced.host.clone());
+        announced
+            .or_else(|| self.config.announce_ip.map(host_text))
+            .or_else(|| requested.map(str::to_owned))
+            .or_else(|| self.client.host.map(host_text))
     }
 
     fn owners(&self) -> Vec<Owner> {
@@ -164,14 +213,15 @@ impl View<'_> {
 
     /// Returns the lines of CLUSTER NODES: each node, and the id of its master if it is listed as a replica.
     fn listed(&self) -> Vec<(Owner, Option<String>)> {
-        let lists_cores = self.names_cores() && (self.is_at_core_port || self.config.nodes.len() <= 1);
+        let lists_cores = self.names_cores() && (self.client.is_at_core_port || self.config.nodes.len() <= 1);
         let owners = self.owners_as(lists_cores);
-        let shared = self.config.resp.filter(|_| !owners.iter().any(|owner| owner.is_self)).map(|at| {
-            let node = self.shard.node.0;
-            let ip = self.ip(node, at);
-            let shared = Owner { id: self.own_id(), ip, port: at.port(), ranges: Vec::new(), is_self: true };
-            (shared, Some(id(node, 0)))
-        });
+        let shared = self.shared_address().filter(|_| !owners.iter().any(|owner| owner.is_self)).map(
+            |(host, port)| {
+                let node = self.shard.node.0;
+                let shared = Owner { id: self.own_id(), host, port, ranges: Vec::new(), is_self: true };
+                (shared, Some(id(node, 0)))
+            },
+        );
         shared.into_iter().chain(owners.into_iter().map(|owner| (owner, None))).collect()
     }
 
@@ -183,11 +233,11 @@ impl View<'_> {
         // The index in `owners` of each node and core, so that the owner of a range is found without comparing ids.
         let mut positions: Vec<(Member, Option<usize>)> = Vec::new();
         for member in self.placement.members() {
-            let position = self.address(*member, names_cores).map(|(at, core)| {
+            let position = self.address(*member, names_cores).map(|((host, port), core)| {
                 let id = id(member.0.0, core);
                 owners.iter().position(|owner| owner.id == id).unwrap_or_else(|| {
-                    let (ip, is_self) = (self.ip(member.0.0, at), id == own_id);
-                    owners.push(Owner { id, ip, port: at.port(), ranges: Vec::new(), is_self });
+                    let is_self = id == own_id;
+                    owners.push(Owner { id, host, port, ranges: Vec::new(), is_self });
                     owners.len() - 1
                 })
             });
@@ -235,7 +285,7 @@ impl View<'_> {
             into.integer(i64::from(first.number()));
             into.integer(i64::from(last.number()));
             into.array(4);
-            into.bulk(owner.ip.as_bytes());
+            into.bulk(owner.host.as_bytes());
             into.integer(i64::from(owner.port));
             into.bulk(owner.id.as_bytes());
             into.map(0);
@@ -255,12 +305,16 @@ impl View<'_> {
             }
             into.bulk(b"nodes");
             into.array(1);
-            into.map(7);
+            let port_fields: &[&[u8]] =
+                if self.client.tls.is_some() { &[b"port", b"tls-port"] } else { &[b"port"] };
+            into.map(6 + port_fields.len());
             write_field(into, "id", &owner.id);
-            into.bulk(b"port");
-            into.integer(i64::from(owner.port));
-            write_field(into, "ip", &owner.ip);
-            write_field(into, "endpoint", &owner.ip);
+            for field in port_fields {
+                into.bulk(field);
+                into.integer(i64::from(owner.port));
+            }
+            write_field(into, "ip", &owner.host);
+            write_field(into, "endpoint", &owner.host);
             write_field(into, "role", "master");
             into.bulk(b"replication-offset");
             into.integer(0);
@@ -271,11 +325,11 @@ impl View<'_> {
     fn nodes(&self) -> String {
         let epoch = self.placement.epoch();
         let mut text = String::new();
-        for (Owner { id, ip, port, ranges, is_self }, master) in self.listed() {
+        for (Owner { id, host, port, ranges, is_self }, master) in self.listed() {
             let myself = if is_self { "myself," } else { "" };
             let role = master.map_or_else(|| "master -".to_owned(), |master| format!("slave {master}"));
             let link = port.checked_add(LINK_PORT_OFFSET).unwrap_or(0);
-            let _ = write!(text, "{id} {ip}:{port}@{link} {myself}{role} 0 0 {epoch} connected");
+            let _ = write!(text, "{id} {host}:{port}@{link} {myself}{role} 0 0 {epoch} connected");
             for (first, last) in ranges {
                 let _ = match first == last {
                     true => write!(text, " {}", first.number()),

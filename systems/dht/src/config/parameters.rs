@@ -9,6 +9,7 @@ use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::output_limits::OutputLimits;
 use crate::config::settings::Settings;
+use crate::config::tls::TlsSetup;
 use crate::config::{Config, Durability, Limits};
 use crate::protocol::errors::{Error, Result};
 use core::time::Duration;
@@ -83,6 +84,7 @@ pub(crate) fn all(
     settings: &Settings,
     encoding: EncodingParameters,
     unix_socket: &str,
+    tls: &TlsSetup,
 ) -> Vec<(&'static str, String)> {
     let limits = &config.limits;
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
@@ -103,24 +105,26 @@ pub(crate) fn all(
         ("maxmemory-policy", limits.policy.name().into()),
         ("maxmemory-samples", SAMPLES.to_string()),
         ("notify-keyspace-events", settings.keyspace_events.to_string()),
-        ("port", tcp.map_or(0, |at| at.port()).to_string()),
+        ("port", tls.plain_port(config).to_string()),
         ("proto-max-bulk-len", limits.value_max.to_string()),
         ("script-memory-limit", settings.script_memory_max.to_string()),
         ("script-time-limit", settings.script_time_max.as_millis().to_string()),
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
         ("slowlog-max-len", limits.slow_max.to_string()),
         ("timeout", limits.idle_max_s.to_string()),
+        ("tls-port", tls.port.unwrap_or(0).to_string()),
         ("tracking-table-max-keys", settings.tracked_keys_max.to_string()),
         ("unixsocket", unix_socket.to_owned()),
     ];
+    all.extend_from_slice(&tls.parameters);
     all.extend(encoding.all());
     all.extend(FIXED.iter().map(|(name, value)| (*name, (*value).to_owned())));
     all
 }
 
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
-pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>> {
-    let known = all(config, &Settings::default(), EncodingParameters::default(), "");
+pub(crate) fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result<Vec<ConfigChange>> {
+    let known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a name repeats it as given. An error about a value uses the lowercase name.
@@ -244,7 +248,8 @@ mod tests {
         #[track_caller]
         fn check(line: &str, expected: core::result::Result<Vec<ConfigChange>, &str>) {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let found = parse_changes(&words, &Config::default()).map_err(|error| error.text().to_owned());
+            let found = parse_changes(&words, &Config::default(), &TlsSetup::default())
+                .map_err(|error| error.text().to_owned());
             assert_eq!(found, expected.map_err(str::to_owned), "{line}");
         }
         #[track_caller]

@@ -1,5 +1,6 @@
 //! The configuration of a node that is a member of a replicated cluster.
 
+use crate::config::tls::TlsAddress;
 use core::time::Duration;
 use machine::Address;
 use std::net::SocketAddr;
@@ -19,6 +20,8 @@ pub struct Replication {
     /// The host name or IP address at which other nodes and clients reach this node. With `None`, it is the address of `links`. If that is
     /// a wildcard, the node uses the local address of its first link.
     pub host: Option<Box<str>>,
+    /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
+    pub(crate) tls_address: TlsAddress,
     /// The link addresses of nodes whose cluster this node joins. If the list is empty, a node without a cluster creates one.
     pub join: Vec<Address>,
     /// A follower starts an election when it has received nothing from the leader for between one and two times this duration. All nodes
@@ -43,6 +46,7 @@ impl Replication {
             secret,
             links,
             host: None,
+            tls_address: TlsAddress::default(),
             join: Vec::new(),
             election_timeout: Duration::from_millis(250),
             tail_bytes: 64 * 1024 * 1024,

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::replication::Replication;
+use crate::config::tls::TlsSetup;
 use core::time::Duration;
 
 /// The configuration of a [`DhtWithSettings`](crate::DhtWithSettings).
@@ -13,6 +14,8 @@ pub struct FullConfig {
     pub base: Config,
     /// The further settings.
     pub settings: Settings,
+    /// The TLS of the ports for clients.
+    pub tls: TlsSetup,
     /// Present if the node is a member of a replicated cluster.
     pub replication: Option<Replication>,
 }
@@ -21,7 +24,7 @@ impl FullConfig {
     /// Combines the two parts.
     #[must_use]
     pub fn new(base: Config, settings: Settings) -> Self {
-        Self { base, settings, replication: None }
+        Self { base, settings, tls: TlsSetup::default(), replication: None }
     }
 }
 

@@ -10,6 +10,7 @@ impl View {
             json!({
                 "node": member.node,
                 "address": member.endpoint.to_string(),
+                "tls_address": member.tls_address.port.map(|_| member.tls_endpoint().to_string()),
                 "link_port": member.endpoint.link_port,
                 "role": match member.standing {
                     Standing::Voter if self.leader == Some(member.node) => "leader",

@@ -1,7 +1,9 @@
 //! The state of the cluster as one node sees it.
 
+use crate::config::tls::TlsAddress;
 use crate::membership::member_list::Endpoint;
 use rkyv::{Archive, Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// Core 0 sends the view to all cores when anything other than the log indexes has changed.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +33,8 @@ pub struct MemberView {
     pub node: u16,
     pub disk: u64,
     pub endpoint: Endpoint,
+    /// The address that the member has last announced for TLS clients. It is empty until this node has had a link to the member.
+    pub tls_address: TlsAddress,
     pub standing: Standing,
     /// Whether this node has a link to the member, or is the member.
     pub is_reachable: bool,
@@ -56,7 +60,27 @@ pub enum Standing {
     Leaving,
 }
 
+impl MemberView {
+    /// Returns the member's address for TLS clients.
+    pub(crate) fn tls_endpoint(&self) -> Endpoint {
+        Endpoint {
+            host: self.tls_address.host.as_ref().unwrap_or(&self.endpoint.host).clone(),
+            port: self.tls_address.port.unwrap_or(self.endpoint.port),
+            link_port: self.endpoint.link_port,
+        }
+    }
+}
+
 impl View {
+    /// Returns the view with the addresses that a TLS client or a plain client can use.
+    pub(crate) fn for_client(&self, is_tls: bool) -> Cow<'_, Self> {
+        let mut view = Cow::Borrowed(self);
+        if is_tls {
+            view.to_mut().members.iter_mut().for_each(|member| member.endpoint = member.tls_endpoint());
+        }
+        view
+    }
+
     pub(crate) fn is_leader(&self) -> bool {
         self.leader == Some(self.node)
     }

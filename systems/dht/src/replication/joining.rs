@@ -223,7 +223,12 @@ impl Replica {
             seen_from,
             is_disk_full: self.is_disk_full,
             election_timeout_us: self.config.election_timeout.as_micros() as u64,
-            options: self.options.clone(),
+            options: self
+                .options
+                .iter()
+                .cloned()
+                .chain(Status::tls_options(&self.config.tls_address))
+                .collect(),
             applied: self.group.applied(),
             log_end: (self.group.last_term(), self.group.last_index()),
             checksum: self.checks.result,

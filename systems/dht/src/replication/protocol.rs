@@ -3,6 +3,7 @@
 //! The layout of an archive is fixed within a protocol version. A release that changes one adds a version to [`VERSIONS`], and keeps using
 //! the old layout on links that have agreed on the old version.
 
+use crate::config::tls::TlsAddress;
 use crate::log::replicated::Checkpoint;
 use crate::membership::member_list::{Endpoint, MemberList};
 use crate::protocol::archive;
@@ -79,11 +80,36 @@ pub(super) struct Status {
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
     pub(super) election_timeout_us: u64,
-    /// The names and values of the options that all nodes should share.
+    /// The names and values of the options that all nodes should share, and the sender's address for TLS clients. A receiver ignores
+    /// names that it does not know.
     pub(super) options: Vec<(String, String)>,
     pub(super) applied: u64,
     /// The term and the index of the last entry in the sender's log.
     pub(super) log_end: (u64, u64),
     /// The cutoff that identifies the sender's last complete check, and the sender's checksum in that check.
     pub(super) checksum: Option<(u64, u64)>,
+}
+
+impl Status {
+    const TLS_HOST: &str = "tls-host";
+    const TLS_PORT: &str = "tls-port";
+
+    /// Returns the entries of `options` that hold an address for TLS clients.
+    pub(super) fn tls_options(address: &TlsAddress) -> impl Iterator<Item = (String, String)> {
+        let parts = [
+            (Self::TLS_HOST, address.host.clone()),
+            (Self::TLS_PORT, address.port.map(|port| port.to_string())),
+        ];
+        parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
+    }
+
+    /// Returns the sender's address for TLS clients.
+    pub(super) fn tls_address(&self) -> TlsAddress {
+        let option =
+            |wanted: &str| self.options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
+        TlsAddress::new(
+            option(Self::TLS_HOST).cloned(),
+            option(Self::TLS_PORT).and_then(|port| port.parse().ok()),
+        )
+    }
 }

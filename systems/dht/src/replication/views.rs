@@ -23,6 +23,15 @@ impl Replica {
                     .find(|endpoint| !endpoint.host.is_empty())
                     .unwrap_or(&member.endpoint)
                     .clone(),
+                tls_address: match status {
+                    _ if is_me => self.config.tls_address.clone(),
+                    Some(status) => status.tls_address(),
+                    None => self
+                        .published
+                        .member(member.node)
+                        .map(|known| known.tls_address.clone())
+                        .unwrap_or_default(),
+                },
                 standing: match voters.contains(&NodeId(member.node)) {
                     _ if member.is_leaving => Standing::Leaving,
                     true => Standing::Voter,

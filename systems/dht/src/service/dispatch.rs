@@ -137,10 +137,11 @@ impl Dht {
         } else {
             command.keys_of(words).map(Slot::of).collect()
         };
-        self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
+        let tls = || session.info.is_tls.then_some(&self.tls);
+        self.engine.cluster.check_slots(&slots, session.is_at_core_port, tls)?;
         if command.has(PUBSUB) {
             let slots: SmallVec<[Slot; 16]> = command.shard_channels_of(words).map(Slot::of).collect();
-            self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
+            self.engine.cluster.check_slots(&slots, session.is_at_core_port, tls)?;
         }
         if session.is_subscribed() {
             check_subscriber(session, command)?;

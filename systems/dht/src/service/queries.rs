@@ -103,7 +103,10 @@ impl Results {
             Query::Slowlog(count) => slowlog::write(self.slowlog, *count as usize, &mut reply.resp()),
             Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
             Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
-            Query::Role => replication::write_role(self.view.as_deref(), &mut reply.resp()),
+            Query::Role => {
+                let view = self.view.as_ref().map(|view| view.for_client(self.server.is_tls));
+                replication::write_role(view.as_deref(), &mut reply.resp());
+            }
             Query::KeySurvey => unreachable!("only the status page asks for a survey"),
         }
         Ok(())
@@ -128,6 +131,7 @@ impl Dht {
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
         results.server.is_sentinel = session.info.purpose == Purpose::Sentinel;
+        results.server.is_tls = session.info.is_tls;
         results.add(self.answer(&query, cx));
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
@@ -282,6 +286,7 @@ impl Dht {
         ServerInfo {
             pid: self.config.pid,
             port: self.config.resp.map_or(0, |at| at.port()),
+            tls_port: self.tls.port,
             uptime_seconds: now.since(self.started_at).as_secs(),
             now,
             limits: self.config.limits,
@@ -290,6 +295,7 @@ impl Dht {
             snapshots: SnapshotInfo { running_seconds, ..self.snapshots.info },
             is_cluster,
             is_sentinel: false,
+            is_tls: false,
             core: self.shard.core.0,
             runtime: None,
         }

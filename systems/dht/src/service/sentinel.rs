@@ -30,7 +30,7 @@ impl Dht {
             unreachable!("only a replicated node has the command")
         };
         let discovery = Discovery {
-            view: &state.view,
+            view: &state.view.for_client(session.info.is_tls),
             name: &replication.sentinel_name,
             listener: session.info.listener,
         };
@@ -55,7 +55,9 @@ impl Dht {
         let find = |(host, port): (&[u8], i64)| {
             let mut followers = self.optional_view().into_iter().flat_map(View::followers);
             let found = followers.find(|member| {
-                member.endpoint.host.as_bytes() == host && i64::from(member.endpoint.port) == port
+                [&member.endpoint, &member.tls_endpoint()]
+                    .iter()
+                    .any(|at| at.host.as_bytes() == host && i64::from(at.port) == port)
             });
             found
                 .map(|member| member.node)
@@ -96,8 +98,12 @@ impl Dht {
     /// Publishes the events that a new view causes to the subscribers of this core. It must be called before the view is stored.
     pub(super) fn announce_view(&mut self, new: &View, cx: &mut impl DhtContext) {
         let (Some(state), Some(replication)) = (&self.engine.replicated, &self.replication) else { return };
-        for (channel, message) in self.announcer.events(&replication.sentinel_name, &state.view, new) {
-            self.engine.stats.counters.overfull_closed += self.clients.announce(channel, &message, cx) as u64;
+        for (announcer, is_tls) in [(&mut self.announcer, false), (&mut self.tls_announcer, true)] {
+            let [old, new] = [&state.view, new].map(|view| view.for_client(is_tls));
+            for (channel, message) in announcer.events(&replication.sentinel_name, &old, &new) {
+                self.engine.stats.counters.overfull_closed +=
+                    self.clients.announce(channel, &message, is_tls, cx) as u64;
+            }
         }
     }
 }

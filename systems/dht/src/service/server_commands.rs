@@ -2,6 +2,7 @@
 
 use super::Dht;
 use crate::clients::session::Session;
+use crate::cluster::topology::Client;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
@@ -100,7 +101,7 @@ impl Dht {
             ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
             ServerCommand::ConfigSet(args) => {
-                let changes = parameters::parse_changes(&args.words[1..], &self.config)?;
+                let changes = parameters::parse_changes(&args.words[1..], &self.config, &self.tls)?;
                 return self.query_every_core(session, Query::Configure(changes), cx);
             }
             ServerCommand::Reset => {
@@ -111,14 +112,14 @@ impl Dht {
                 return self.reply_resp(session, |writer| writer.simple("RESET"));
             }
             ServerCommand::Cluster(query) => {
-                let host = session.info.listener.map(|at| at.ip());
-                let text = self.engine.cluster.reply(
-                    query,
-                    &self.config,
-                    session.is_at_core_port,
-                    host,
-                    session.version(),
-                );
+                let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
+                let client = Client {
+                    is_at_core_port: session.is_at_core_port,
+                    host: session.info.listener.map(|at| at.ip()),
+                    tls: session.info.is_tls.then_some(&self.tls),
+                    server_name: server_name.as_deref(),
+                };
+                let text = self.engine.cluster.reply(query, &self.config, client, session.version());
                 self.clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
                 return Ok(());
             }
@@ -257,9 +258,13 @@ impl Dht {
             })
         };
         let wanted: Vec<(&[u8], String)> =
-            parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket)
+            parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket, &self.tls)
                 .into_iter()
-                .chain(self.optional_view().into_iter().flat_map(replication::parameters))
+                .chain(
+                    self.optional_view()
+                        .into_iter()
+                        .flat_map(|view| replication::parameters(&view.for_client(session.info.is_tls))),
+                )
                 .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
                 .collect();
         self.reply_resp(session, |writer| {

@@ -2,6 +2,7 @@
 
 use super::Dht;
 use crate::config::settings::FullConfig;
+use crate::config::tls::TlsSetup;
 use crate::membership::view::View;
 use crate::message::Message;
 use machine::{
@@ -19,6 +20,16 @@ impl DhtWithSettings {
     #[must_use]
     pub fn view(&self) -> Option<View> {
         self.0.engine.replica.as_ref().map(|replica| replica.view())
+    }
+}
+
+impl Dht {
+    fn set_tls(&mut self, tls: &TlsSetup) {
+        self.nodes.set_tls(&self.config, tls);
+        if let Some(replication) = &mut self.replication {
+            replication.tls_address = tls.announced.clone();
+        }
+        self.tls = tls.clone();
     }
 }
 
@@ -46,6 +57,7 @@ impl Service for DhtWithSettings {
             ..Dht::start(&config.base, cx)
         };
         config.replication.iter().for_each(|replication| dht.engine.enable_replication(replication));
+        dht.set_tls(&config.tls);
         Self(dht)
     }
 

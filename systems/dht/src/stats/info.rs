@@ -18,6 +18,7 @@ pub(crate) struct ServerInfo {
     pub(crate) pid: u32,
     /// The RESP port; 0 for none.
     pub(crate) port: u16,
+    pub(crate) tls_port: Option<u16>,
     pub(crate) uptime_seconds: u64,
     pub(crate) now: Instant,
     pub(crate) limits: Limits,
@@ -28,6 +29,8 @@ pub(crate) struct ServerInfo {
     pub(crate) is_cluster: bool,
     /// The client uses this node as a Sentinel.
     pub(crate) is_sentinel: bool,
+    /// The client uses TLS.
+    pub(crate) is_tls: bool,
     /// The core that the client is connected to.
     pub(crate) core: u16,
     /// The runtime's counters, if the requested sections need them.
@@ -129,6 +132,9 @@ fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", info.pid);
     line(text, "tcp_port", info.port);
+    if let Some(port) = info.tls_port {
+        line(text, "tls_port", port);
+    }
     line(text, "uptime_in_seconds", info.uptime_seconds);
     line(text, "uptime_in_days", info.uptime_seconds / 86_400);
 }
@@ -271,8 +277,9 @@ fn cpu(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "cores", info.cores);
 }
 
-fn replication(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
-    for field in info_lines(cores.iter().find_map(|stats| stats.view.as_ref())) {
+fn replication(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
+    let view = cores.iter().find_map(|stats| stats.view.as_ref()).map(|view| view.for_client(info.is_tls));
+    for field in info_lines(view.as_deref()) {
         let _ = write!(text, "{field}\r\n");
     }
 }

@@ -15,6 +15,7 @@ use crate::auth::{self, Credentials};
 use crate::dht::nodes_file::{self, PLACEMENTS};
 use crate::dht::static_nodes::This;
 use crate::logs::{self, Level};
+use crate::tls_options::DialOptions;
 use crate::values;
 use clap::Args;
 use dht::nodes::{Node, Nodes, Rule};
@@ -26,6 +27,7 @@ use std::time::Duration;
 
 use prompt::Prompt;
 use servers::Servers;
+pub(super) use servers::Tls;
 
 /// The default size of a benchmark's values, in bytes.
 const VALUE_SIZE: usize = 20;
@@ -55,6 +57,11 @@ pub struct Options {
     /// Timeout for connecting to a server, and for each reply
     #[arg(long, default_value = "10s", value_parser = values::span)]
     timeout: Duration,
+    /// Connect with TLS. Each of the other TLS options implies this one
+    #[arg(long)]
+    tls: bool,
+    #[command(flatten)]
+    dial: DialOptions,
 }
 
 /// Runs until `exit` or the end of the input.
@@ -62,10 +69,13 @@ pub struct Options {
 /// # Errors
 /// Status 1 if a piped command could not reach its server. Status 2 if a piped command or an option is invalid.
 pub fn run(options: &Options) -> Result<(), ExitError> {
-    let mut servers = match &options.nodes {
-        Some(file) => cluster_servers(nodes_file::read(file)?, options.placement)?,
-        None => Servers::one(&options.host, options.port),
+    let (mut servers, nodes) = match options.nodes.as_deref().map(nodes_file::read_with_tls).transpose()? {
+        Some((nodes, tls)) => (cluster_servers(nodes, options.placement)?, tls),
+        None => (Servers::one(&options.host, options.port), Vec::new()),
     };
+    if options.tls || options.dial.is_given() {
+        servers.tls = Some(Tls { credentials: options.dial.credentials()?, nodes });
+    }
     servers.timeout = options.timeout;
     servers.credentials = options.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     let is_pipe = !stdin().is_terminal();
@@ -80,6 +90,16 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
 /// key, or to this server if there is no list of nodes. When the prompt ends, the server shuts down as on SIGTERM. Call this once
 /// the server is ready.
 pub fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<Credentials>) {
+    start_prompt(own, this, credentials, None);
+}
+
+/// Like [`start_in_server`], for servers that may require TLS.
+pub(super) fn start_prompt(
+    own: SocketAddr,
+    this: Option<This>,
+    credentials: Option<Credentials>,
+    tls: Option<Tls>,
+) {
     let run_prompt = move || {
         let servers = match this {
             Some(this) => cluster_servers(this.nodes, this.placement),
@@ -90,6 +110,7 @@ pub fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<
             // Do not hold the lock on standard output, because other threads write to it too.
             Ok(mut servers) => {
                 servers.credentials = credentials;
+                servers.tls = tls;
                 Prompt::new(servers, VALUE_SIZE, shows_prompt).run(stdin().lock(), stdout());
             }
             Err(why) => logs::say(Level::Error, &why.sentence),

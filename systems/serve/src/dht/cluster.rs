@@ -4,6 +4,8 @@
 mod nodes;
 mod status;
 
+use crate::dht::exchange::connection::Access;
+use crate::tls_options::DialOptions;
 use crate::values;
 use clap::{Args, Subcommand};
 use nodes::Nodes;
@@ -31,15 +33,18 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
+#[command(mut_args(|option| option.global(true)))]
 pub(super) struct Options {
     #[command(subcommand)]
     action: Action,
-    /// HOST, HOST:PORT or socket path of any node. Repeatable; the first node that answers is used
-    #[arg(long, global = true, value_delimiter = ',', default_value = "127.0.0.1:6379", value_name = "HOST")]
+    /// HOST, HOST:PORT, `rediss://HOST:PORT` or socket path of any node. Repeatable; the first node that answers is used
+    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:6379", value_name = "HOST")]
     server: Vec<String>,
     /// File with credentials for the nodes: user:password, or only a password
-    #[arg(long, global = true, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
+    #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    dial: DialOptions,
 }
 
 #[derive(Subcommand)]
@@ -74,7 +79,8 @@ enum Action {
 }
 
 pub(super) fn run(options: &Options) -> Result<(), ExitError> {
-    let mut nodes = Nodes::new(&options.server, options.auth_file.as_deref());
+    let access = Access::new(&options.server, options.auth_file.as_deref(), &options.dial)?;
+    let mut nodes = Nodes::new(&options.server, access);
     match &options.action {
         Action::Status { json, wait } => show_status(&mut nodes, *json, *wait),
         Action::Remove { node } => remove(&mut nodes, node),

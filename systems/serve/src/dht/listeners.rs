@@ -4,6 +4,7 @@ use super::picked_ports::PickedPorts;
 use super::redis_options::RedisOptions;
 use super::static_nodes::This;
 use crate::free_ports::LASTING;
+use crate::logs::{self, Level};
 use crate::ports::{self, Guard, MainPort, Ports};
 use crate::tls_options::AcceptOptions;
 use clap::Args;
@@ -74,6 +75,11 @@ impl PortOptions {
         config: TlsConfig,
         this: Option<&This>,
     ) -> Result<Option<u16>, ExitError> {
+        if self.port == Some(MainPort(Some(0))) && self.tls.tls_port.is_some_and(|port| port != 0) {
+            let warning =
+                "unlike in Redis, --port 0 opens a free plain port: use --port none to accept only TLS";
+            logs::say(Level::Warn, warning);
+        }
         let default = this.and_then(|this| this.node().resp).map_or(PORT, |at| at.port());
         ports.secure(&self.tls, config, self.port.map_or(Some(default), |port| port.0))
     }

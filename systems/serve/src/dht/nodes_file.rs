@@ -4,7 +4,10 @@
 //! `"port"` is the port for framed text. A node may also have `"resp"`, its RESP port, to which other nodes redirect
 //! clients, and `"cores"`, its number of cores (default 1). With `ring` placement, other nodes rely on both fields. With
 //! `md5-mod`, they use neither. Validation is strict, because a slightly wrong list would misplace keys without any error.
+//!
+//! `"tls"` is a node's RESP port for TLS clients, and `"hostname"` is the name in its certificate.
 
+use dht::TlsAddress;
 use dht::nodes::{NODES_MAX, Node, Rule};
 use reactor::ExitError;
 use serde::de::{MapAccess, Visitor};
@@ -32,6 +35,11 @@ pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
 /// # Errors
 /// Status 2 if the file is unreadable or invalid.
 pub fn read(file: &Path) -> Result<Vec<Node>, ExitError> {
+    read_with_tls(file).map(|(nodes, _)| nodes)
+}
+
+/// Like [`read`], but also returns each node's address for TLS clients.
+pub(super) fn read_with_tls(file: &Path) -> Result<(Vec<Node>, Vec<TlsAddress>), ExitError> {
     let invalid = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| invalid(error.to_string()))?;
     parse(&text).map_err(invalid)
@@ -54,7 +62,7 @@ pub fn own_id(nodes: &[Node], at: SocketAddr) -> Result<u16, ExitError> {
 /// Appended to syntax errors.
 const EXAMPLE: &str = r#"a list of nodes looks like {"0": {"ip": "127.0.0.1", "port": 5050}, "1": …}"#;
 
-fn parse(text: &str) -> Result<Vec<Node>, String> {
+fn parse(text: &str) -> Result<(Vec<Node>, Vec<TlsAddress>), String> {
     let List(entries) = serde_json::from_str(text).map_err(|error| format!("{error}; {EXAMPLE}"))?;
     if entries.is_empty() {
         return Err(format!("it names no node; {EXAMPLE}"));
@@ -62,7 +70,7 @@ fn parse(text: &str) -> Result<Vec<Node>, String> {
     if entries.len() > NODES_MAX {
         return Err(format!("it names {} nodes, but the maximum is {NODES_MAX}", entries.len()));
     }
-    let mut nodes: Vec<Option<Node>> = vec![None; entries.len()];
+    let mut nodes: Vec<Option<(Node, TlsAddress)>> = vec![None; entries.len()];
     for (id, entry) in &entries {
         let number: Option<usize> = id.parse().ok().filter(|number: &usize| number.to_string() == *id);
         let Some(slot) = number.and_then(|number| nodes.get_mut(number)) else {
@@ -72,14 +80,14 @@ fn parse(text: &str) -> Result<Vec<Node>, String> {
                 entries.len() - 1
             ));
         };
-        if slot.replace(entry.node(id)?).is_some() {
+        if slot.replace((entry.node(id)?, entry.tls_address()?)).is_some() {
             return Err(format!("node {id} is listed twice"));
         }
     }
     // There are as many distinct IDs as slots and all are in range, so every slot is filled.
-    let nodes: Vec<Node> = nodes.into_iter().flatten().collect();
+    let (nodes, tls): (Vec<Node>, _) = nodes.into_iter().flatten().unzip();
     check_distinct(&nodes)?;
-    Ok(nodes)
+    Ok((nodes, tls))
 }
 
 /// Checks that no two listeners have the same address.
@@ -105,11 +113,18 @@ struct Entry {
     port: u16,
     resp: Option<u16>,
     cores: Option<u16>,
+    tls: Option<u16>,
+    hostname: Option<String>,
 }
 
 impl Entry {
+    fn tls_address(&self) -> Result<TlsAddress, String> {
+        let host = self.hostname.as_deref().map(crate::values::host_name).transpose()?;
+        Ok(TlsAddress::new(host.map(String::from), self.tls))
+    }
+
     fn node(&self, id: &str) -> Result<Node, String> {
-        if self.port == 0 || self.resp == Some(0) {
+        if self.port == 0 || self.resp == Some(0) || self.tls == Some(0) {
             return Err(format!("node {id} has port 0; other nodes and clients need a fixed port"));
         }
         match self.cores.unwrap_or(1) {
@@ -156,7 +171,7 @@ mod tests {
             r#"{"1": {"ip": "::1", "port": 5051, "cores": 2},
                 "0": {"port": 5050, "ip": "127.0.0.1", "resp": 6379}}"#,
         );
-        let nodes = nodes.expect("the list is valid");
+        let (nodes, _) = nodes.expect("the list is valid");
         assert_eq!(nodes[0].frame, SocketAddr::from(([127, 0, 0, 1], 5050)));
         assert_eq!(nodes[0].resp, Some(SocketAddr::from(([127, 0, 0, 1], 6379))));
         assert_eq!((nodes[0].cores, nodes[1].cores), (1, 2));

@@ -7,6 +7,7 @@
 use crate::dht::nodes_file::{self, PLACEMENTS};
 use crate::values::one_of;
 use clap::Args;
+use dht::TlsAddress;
 use dht::nodes::{Node, Rule};
 use machine::NodeId;
 use reactor::ExitError;
@@ -17,7 +18,8 @@ use std::path::PathBuf;
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have
-    /// "resp", its RESP port, and "cores", its number of cores (default 1)
+    /// "resp", its RESP port, "cores", its number of cores (default 1), "tls", its --tls-port, and "hostname", the name in
+    /// its certificate
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
     pub(super) nodes: Option<PathBuf>,
     /// This node's ID in --nodes. By default, the server uses the entry whose address matches --listen and --frame-port
@@ -46,6 +48,11 @@ pub struct This {
 }
 
 impl Options {
+    /// Returns the listed nodes' addresses for TLS clients.
+    pub(super) fn tls_addresses(&self) -> Result<Vec<TlsAddress>, ExitError> {
+        self.nodes.as_ref().map_or(Ok(Vec::new()), |file| Ok(nodes_file::read_with_tls(file)?.1))
+    }
+
     /// Finds this node in the list, or returns `None` without `--nodes`. `frame_port` is the value of `--frame-port` or
     /// its default.
     ///

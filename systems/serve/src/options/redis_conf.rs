@@ -6,6 +6,7 @@
 
 mod acl;
 mod file;
+mod tls;
 
 use clap::{Arg, Command};
 pub(super) use file::{is_redis_syntax, read};
@@ -24,6 +25,12 @@ const ALIASES: &[(&str, &str)] = &[
     ("maxmemory", "max-memory"),
     ("maxmemory-policy", "max-memory-policy"),
     ("proto-max-bulk-len", "max-value"),
+    ("tls-ca-cert-dir", "tls-client-ca"),
+    ("tls-ca-cert-file", "tls-client-ca"),
+    ("tls-cert-file", "tls-cert"),
+    ("tls-client-cert-file", "tls-client-cert"),
+    ("tls-client-key-file", "tls-client-key"),
+    ("tls-key-file", "tls-key"),
 ];
 
 /// Settings of Redis that a TOML file may contain although they have no effect. In the names of these settings, versions before 7
@@ -36,8 +43,8 @@ const WITHOUT_OPTION: &str = "
     aof-use-rdb-preamble appenddirname appendfilename auto-aof-rewrite-min-size auto-aof-rewrite-percentage
     bgsave-cpulist bind-source-addr bio-cpulist client-query-buffer-limit
     cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down cluster-allow-replica-migration
-    cluster-announce-bus-port cluster-announce-hostname cluster-announce-human-nodename cluster-announce-port
-    cluster-announce-tls-port cluster-config-file cluster-link-sendbuf-limit cluster-migration-barrier
+    cluster-announce-bus-port cluster-announce-human-nodename cluster-announce-port
+    cluster-config-file cluster-link-sendbuf-limit cluster-migration-barrier
     cluster-node-timeout cluster-port cluster-preferred-endpoint-type cluster-replica-no-failover
     cluster-replica-validity-factor cluster-require-full-coverage crash-log-enabled crash-memcheck-enabled
     daemonize dbfilename disable-thp dynamic-hz enable-debug-command enable-module-command
@@ -59,15 +66,22 @@ const WITHOUT_OPTION: &str = "
     set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint shutdown-on-sigterm
     shutdown-timeout socket-mark-id stop-writes-on-bgsave-error
     stream-node-max-bytes stream-node-max-entries supervised syslog-enabled syslog-facility syslog-ident
-    tcp-backlog tls-auth-clients tls-ca-cert-dir tls-ca-cert-file tls-cert-file tls-ciphers tls-ciphersuites
-    tls-client-cert-file tls-client-key-file tls-client-key-file-pass tls-cluster tls-dh-params-file tls-key-file
-    tls-key-file-pass tls-port tls-prefer-server-ciphers tls-protocols tls-replication tls-session-cache-size
+    tcp-backlog tls-ciphers tls-ciphersuites tls-client-key-file-pass tls-cluster tls-dh-params-file
+    tls-key-file-pass tls-prefer-server-ciphers tls-replication tls-session-cache-size
     tls-session-cache-timeout tls-session-caching
     zset-max-listpack-entries zset-max-listpack-value";
 
 /// A misspelling of these settings is an error, because ignoring it would leave the server unprotected or lose data.
-const CRITICAL: &[&str] =
-    &["appendfsync", "appendonly", "auth-file", "key-file", "requirepass", "unixsocket", "unixsocketperm"];
+const CRITICAL: &[&str] = &[
+    "appendfsync",
+    "appendonly",
+    "auth-file",
+    "key-file",
+    "requirepass",
+    "tls-port",
+    "unixsocket",
+    "unixsocketperm",
+];
 
 /// The hidden option that locates the files of Redis. [`read`] always sets this option, so its presence also shows that the configuration
 /// came from a redis.conf.
@@ -108,12 +122,13 @@ pub(super) fn with_aliases(command: Command) -> Command {
 /// # Errors
 /// A message about a setting that affects access or persistence and is not supported.
 pub(super) fn options(
-    settings: Vec<Setting>,
+    mut settings: Vec<Setting>,
     is_option: impl Fn(&str) -> bool,
 ) -> Result<(Vec<Setting>, Vec<String>), String> {
     let is_redis_conf = value_of(&settings, REDIS_FILES).is_some();
     let persistence = Persistence::read(&settings, is_redis_conf)?;
-    let (mut options, mut ignored) = (Vec::new(), Vec::new());
+    let mut ignored = tls::apply(&mut settings, is_redis_conf)?;
+    let mut options = Vec::new();
     for (name, value) in settings {
         let word = value.to_ascii_lowercase();
         let mut option = |name: &str, value: &str| options.push((name.to_owned(), value.to_owned()));
@@ -128,8 +143,7 @@ pub(super) fn options(
             }
             "loglevel" => option("log-level", &word),
             "protected-mode" => option("insecure-open", if is_yes(&name, &word)? { "false" } else { "true" }),
-            "requirepass" | "cluster-announce-ip" if value.is_empty() => {}
-            "tls-port" | "tls-auth-clients" | "tls-protocols" if is_redis_conf => ignored.push(name),
+            "requirepass" | "cluster-announce-ip" | "cluster-announce-hostname" if value.is_empty() => {}
             "appendonly" | "appendfsync" | "save" => {}
             "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
             // Valkey has a setting of this name, with other values.
@@ -248,7 +262,6 @@ fn refusal(name: &str, value: &str) -> Option<&'static str> {
         "sentinel" => {
             "dht needs no separate Sentinel; with --key-file, every node answers Sentinel's clients"
         }
-        "tls-port" if value != "0" => "TLS is not supported; put a TLS proxy in front of this server",
         "unixsocketgroup" if !value.is_empty() => {
             "the socket's group cannot be set; put the socket in a setgid directory of that group"
         }

@@ -19,7 +19,12 @@ fn reply(config: &Config, is_at_core_port: bool, query: ClusterQuery<'_>) -> Str
 fn reply_at(host: Option<IpAddr>, config: &Config, is_at_core_port: bool, query: ClusterQuery<'_>) -> String {
     let placement = Cluster::new(config, SHARD).placement;
     let mut bytes = Vec::new();
-    let view = View { placement: &placement, config, shard: SHARD, is_at_core_port, host };
+    let view = View {
+        placement: &placement,
+        config,
+        shard: SHARD,
+        client: Client { is_at_core_port, host, ..Client::default() },
+    };
     view.write(query, &mut Writer::new(&mut bytes, Version::Two));
     String::from_utf8(bytes).expect("the reply is UTF-8")
 }
@@ -121,8 +126,7 @@ fn replies_about_slots_are_cached() {
                     placement: &placement,
                     config: &config,
                     shard: SHARD,
-                    is_at_core_port,
-                    host: None,
+                    client: Client { is_at_core_port, ..Client::default() },
                 };
                 let first = cache.reply(view, query, version);
                 let again = cache.reply(view, query, version);

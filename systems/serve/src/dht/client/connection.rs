@@ -1,5 +1,6 @@
 //! A blocking connection that speaks the framed text protocol, one request at a time.
 
+use crate::connect::Stream;
 use dht::Limits;
 use dht::framed_text::{HEADER, Outcome, read_text, text_max};
 use std::io::{self, Read, Write as _};
@@ -31,17 +32,17 @@ pub(crate) fn read_more(from: &mut impl Read, max: usize, into: &mut Vec<u8>) ->
 /// An open connection.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     /// Received bytes that do not form a complete reply yet.
     received: Vec<u8>,
     text_max: usize,
 }
 
 impl Connection {
-    pub(super) fn open(to: Vec<SocketAddr>, timeout: Duration) -> io::Result<Self> {
+    pub(super) fn new(stream: Stream) -> Self {
         let Limits { key_max, value_max, .. } = Limits::default();
         let text_max = text_max(key_max, value_max);
-        Ok(Self { stream: connect(to, timeout)?, received: Vec::new(), text_max })
+        Self { stream, received: Vec::new(), text_max }
     }
 
     /// Sends a request and returns the text of its reply. The connection must be discarded after an error.

@@ -2,12 +2,15 @@
 //! when a request needs it, so each failure is reported once.
 
 use super::command::{KeyRequest, Verb};
-use super::connection::Connection;
+use super::connection::{Connection, connect};
 use crate::auth::Credentials;
+use crate::connect::Stream;
+use dht::TlsAddress;
 use dht::framed_text::{Request, write_auth, write_request};
 use dht::nodes::Nodes;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default timeout for connecting and for each reply.
@@ -23,8 +26,17 @@ pub(super) struct Servers {
     pub(super) timeout: Duration,
     /// Sent on each new connection, if set.
     pub(super) credentials: Option<Credentials>,
+    pub(super) tls: Option<Tls>,
     /// A reusable buffer for encoding requests.
     request: Vec<u8>,
+}
+
+/// The certificates for TLS connections, and the names that the nodes' certificates must contain.
+#[derive(Debug)]
+pub(in crate::dht) struct Tls {
+    pub(in crate::dht) credentials: Arc<tls::Credentials>,
+    /// Indexed by node, and empty for a single server.
+    pub(in crate::dht) nodes: Vec<TlsAddress>,
 }
 
 #[derive(Debug)]
@@ -47,7 +59,14 @@ impl Servers {
 
     fn new(placement: Placement, count: usize) -> Self {
         let connections = std::iter::repeat_with(|| None).take(count).collect();
-        Self { placement, connections, timeout: DEFAULT_TIMEOUT, credentials: None, request: Vec::new() }
+        Self {
+            placement,
+            connections,
+            timeout: DEFAULT_TIMEOUT,
+            credentials: None,
+            tls: None,
+            request: Vec::new(),
+        }
     }
 
     /// Sends a request to the server that owns its key, and waits for the reply.
@@ -75,7 +94,9 @@ impl Servers {
             Placement::One { host, port } => (host.as_str(), *port).to_socket_addrs()?.collect(),
             Placement::Table(nodes) => vec![nodes.all()[node].frame],
         };
-        let mut connection = Connection::open(to, self.timeout)?;
+        let tls = self.tls.as_ref().map(|tls| &*tls.credentials);
+        let stream = Stream::new(connect(to, self.timeout)?, &self.server_name(node), tls)?;
+        let mut connection = Connection::new(stream);
         if let Some(credentials) = &self.credentials {
             let mut request = Vec::new();
             write_auth(&mut request, &credentials.token);
@@ -86,6 +107,17 @@ impl Servers {
             }
         }
         Ok(connection)
+    }
+
+    /// Returns the host that a server's certificate must contain.
+    fn server_name(&self, node: usize) -> String {
+        match &self.placement {
+            Placement::One { host, .. } => host.clone(),
+            Placement::Table(nodes) => {
+                let listed = self.tls.as_ref().and_then(|tls| tls.nodes.get(node)?.host.clone());
+                listed.unwrap_or_else(|| nodes.all()[node].frame.ip().to_string())
+            }
+        }
     }
 
     fn name(&self, node: usize) -> String {

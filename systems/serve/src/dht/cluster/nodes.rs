@@ -1,10 +1,9 @@
 //! Finds the leader of a cluster, starting from the nodes that the operator has named, and sends requests to it.
 
 use super::status::Status;
-use crate::dht::exchange::connection::{Connection, error_text};
+use crate::dht::exchange::connection::{Access, Connection, error_text};
 use dht::export::Reply;
 use reactor::{ExitError, fatal};
-use std::path::Path;
 use std::time::Duration;
 
 /// The time allowed for connecting to a node, and for each of its replies. A node that hangs delays a status by this much.
@@ -13,14 +12,14 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Nodes<'a> {
     /// The addresses to try, in order.
     addresses: Vec<String>,
-    auth_file: Option<&'a Path>,
+    access: Access<'a>,
     /// The address of the node whose status was returned last.
     current: String,
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn new(addresses: &[String], auth_file: Option<&'a Path>) -> Self {
-        Self { addresses: addresses.to_vec(), auth_file, current: String::new() }
+    pub(super) fn new(addresses: &[String], access: Access<'a>) -> Self {
+        Self { addresses: addresses.to_vec(), access, current: String::new() }
     }
 
     /// Returns the leader's status. If no leader answers, it returns the status of the first node that answers.
@@ -34,11 +33,12 @@ impl<'a> Nodes<'a> {
         let mut others: Vec<_> = first.members.iter().filter(|member| member.node != first.node).collect();
         others.sort_by_key(|member| (first.leader != Some(member.node), !member.reachable));
         for member in others {
-            if let Ok(status) = self.ask(&member.address)
+            let address = member.address_for(self.access.is_tls());
+            if let Ok(status) = self.ask(&address)
                 && status.cluster == first.cluster
                 && status.is_from_leader()
             {
-                self.current.clone_from(&member.address);
+                self.current = address;
                 return Ok(status);
             }
         }
@@ -49,8 +49,9 @@ impl<'a> Nodes<'a> {
     /// removed, and it then stops answering.
     pub(super) fn add_members(&mut self, status: &Status) {
         for member in &status.members {
-            if !self.addresses.contains(&member.address) {
-                self.addresses.push(member.address.clone());
+            let address = member.address_for(self.access.is_tls());
+            if !self.addresses.contains(&address) {
+                self.addresses.push(address);
             }
         }
     }
@@ -58,7 +59,7 @@ impl<'a> Nodes<'a> {
     /// Sends a subcommand of `REPLICATION` to the node whose status was returned last. Returns the reason if the node refuses it.
     pub(super) fn request(&self, words: &[&str]) -> Result<Option<String>, ExitError> {
         let words: Vec<&[u8]> = ["REPLICATION"].iter().chain(words).map(|word| word.as_bytes()).collect();
-        let error = Connection::connect(&self.current, self.auth_file, TIMEOUT)?.call(&words, error_text)?;
+        let error = Connection::connect(&self.current, &self.access, TIMEOUT)?.call(&words, error_text)?;
         Ok(error.map(|error| error.trim_start_matches("ERR ").to_owned()))
     }
 
@@ -82,8 +83,8 @@ impl<'a> Nodes<'a> {
             Reply::Bulk(json) => serde_json::from_slice(json).map_err(|error| error.to_string()),
             other => Err(error_text(other).unwrap_or_else(|| "the reply has the wrong type".to_owned())),
         };
-        let status = Connection::connect(address, self.auth_file, TIMEOUT)?
-            .call(&[b"REPLICATION", b"STATUS"], parse)?;
+        let status =
+            Connection::connect(address, &self.access, TIMEOUT)?.call(&[b"REPLICATION", b"STATUS"], parse)?;
         status.map_err(|error| {
             let sentence =
                 format!("the server at {address} has no status: {}", error.trim_start_matches("ERR "));

@@ -25,7 +25,8 @@ pub(super) struct Status {
 #[derive(Deserialize, Serialize)]
 pub(super) struct Member {
     pub(super) node: u16,
-    pub(super) address: String,
+    address: String,
+    tls_address: Option<String>,
     role: String,
     pub(super) reachable: bool,
     disk_full: bool,
@@ -37,6 +38,11 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// Returns the address for a TLS connection or a plain connection.
+    pub(super) fn address_for(&self, is_tls: bool) -> String {
+        self.tls_address.as_ref().filter(|_| is_tls).unwrap_or(&self.address).clone()
+    }
+
     fn is_voter(&self) -> bool {
         matches!(&*self.role, "leader" | "follower")
     }
@@ -72,8 +78,11 @@ impl Status {
     /// Returns the number of the member with this number or address.
     pub(super) fn find(&self, name: &str) -> Result<u16, ExitError> {
         // A member that is leaving may have the same address as its replacement, which comes later in the list.
-        let found =
-            self.members.iter().rfind(|member| member.address == name || name.parse() == Ok(member.node));
+        let found = self.members.iter().rfind(|member| {
+            member.address == name
+                || member.tls_address.as_deref() == Some(name)
+                || name.parse() == Ok(member.node)
+        });
         found.map(|member| member.node).ok_or_else(|| {
             let all: Vec<_> = self.members.iter().map(|member| self.name(member.node)).collect();
             failed(format!("the cluster has no node {name}; its members are: {}", all.join(", ")))

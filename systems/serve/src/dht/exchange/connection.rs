@@ -1,6 +1,8 @@
 //! A blocking connection to a RESP server, on which requests can be pipelined.
 
+use crate::connect::Stream;
 use crate::dht::client::connection::{connect, read_more};
+use crate::tls_options::DialOptions;
 use dht::export::{Outcome, Replies, Reply, replies, write_request};
 use machine::WallTime;
 use reactor::ExitError;
@@ -8,7 +10,9 @@ use std::io::{self, BufWriter, Read, Write};
 use std::net::ToSocketAddrs as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tls::Credentials;
 
 /// The longest time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,6 +26,29 @@ const WRITE_BUFFER: usize = 256 * 1024;
 trait Socket: Read + Write {}
 impl<T: Read + Write> Socket for T {}
 
+/// The password and the certificates with which a subcommand connects.
+pub(in crate::dht) struct Access<'a> {
+    auth_file: Option<&'a Path>,
+    tls: Option<Arc<Credentials>>,
+}
+
+impl<'a> Access<'a> {
+    /// Selects TLS if any TLS option is given, or if any address begins with `rediss://`.
+    pub(in crate::dht) fn new(
+        addresses: &[impl AsRef<str>],
+        auth_file: Option<&'a Path>,
+        dial: &DialOptions,
+    ) -> Result<Self, ExitError> {
+        let is_tls =
+            dial.is_given() || addresses.iter().any(|address| address.as_ref().starts_with("rediss://"));
+        Ok(Self { auth_file, tls: is_tls.then(|| dial.credentials()).transpose()? })
+    }
+
+    pub(in crate::dht) fn is_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+}
+
 pub(in crate::dht) struct Connection {
     address: String,
     socket: BufWriter<Box<dyn Socket>>,
@@ -32,20 +59,21 @@ pub(in crate::dht) struct Connection {
 }
 
 impl Connection {
-    /// Connects to HOST, HOST:PORT or the path of a Unix socket, and authenticates if there is an `auth_file`. `timeout` applies to each
+    /// Connects to HOST, HOST:PORT, a URL or the path of a Unix socket, and authenticates if there is a password. `timeout` applies to each
     /// read and write.
     pub(in crate::dht) fn connect(
         address: &str,
-        auth_file: Option<&Path>,
+        access: &Access<'_>,
         timeout: Duration,
     ) -> Result<Self, ExitError> {
+        let address = without_scheme(address).map_err(ExitError::misuse)?;
         let is_complete = address.contains('/') || has_port(address);
         let address = if is_complete { address.to_owned() } else { format!("{address}:6379") };
-        let socket = dial(&address, timeout)
+        let socket = dial(&address, access.tls.as_deref(), timeout)
             .map_err(|error| ExitError::unreadable(format!("cannot reach a server at {address}: {error}")))?;
         let socket = BufWriter::with_capacity(WRITE_BUFFER, socket);
         let mut connection = Self { address, socket, received: Vec::new(), used: 0, replies: replies() };
-        if let Some(file) = auth_file {
+        if let Some(file) = access.auth_file {
             connection.authenticate(file)?;
         }
         Ok(connection)
@@ -53,8 +81,8 @@ impl Connection {
 
     /// Like [`connect`](Self::connect), but fails if the server does not accept commands, for example because it needs a password or is
     /// still loading.
-    pub(super) fn open(address: &str, auth_file: Option<&Path>) -> Result<Self, ExitError> {
-        let mut connection = Self::connect(address, auth_file, IO_TIMEOUT)?;
+    pub(super) fn open(address: &str, access: &Access<'_>) -> Result<Self, ExitError> {
+        let mut connection = Self::connect(address, access, IO_TIMEOUT)?;
         match connection.call(&[b"PING"], error_text)? {
             // A user who may not send PING may still be allowed to read or write keys.
             Some(error) if !error.starts_with("NOPERM") => {
@@ -142,7 +170,7 @@ impl Connection {
 }
 
 /// Connects to a Unix socket, or to the first address of a host that accepts the connection.
-fn dial(address: &str, timeout: Duration) -> io::Result<Box<dyn Socket>> {
+fn dial(address: &str, tls: Option<&Credentials>, timeout: Duration) -> io::Result<Box<dyn Socket>> {
     if address.contains('/') {
         let socket = UnixStream::connect(address)?;
         socket.set_read_timeout(Some(timeout))?;
@@ -150,9 +178,28 @@ fn dial(address: &str, timeout: Duration) -> io::Result<Box<dyn Socket>> {
         return Ok(Box::new(socket));
     }
     let socket = connect(address.to_socket_addrs()?, timeout.min(CONNECT_TIMEOUT))?;
-    socket.set_read_timeout(Some(timeout))?;
-    socket.set_write_timeout(Some(timeout))?;
-    Ok(Box::new(socket))
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let stream = Stream::new(socket, host, tls)?;
+    stream.socket().set_read_timeout(Some(timeout))?;
+    stream.socket().set_write_timeout(Some(timeout))?;
+    Ok(Box::new(stream))
+}
+
+/// Returns the host and port of a URL, and any other address unchanged. An error does not repeat the URL, which may contain a password.
+fn without_scheme(address: &str) -> Result<&str, &'static str> {
+    match address.split_once("://") {
+        None => Ok(address),
+        Some((_, rest)) if rest.contains('@') => {
+            Err("the URL must not contain a user or a password: pass --auth-file")
+        }
+        Some(("redis" | "rediss", rest)) => match rest.trim_end_matches('/') {
+            host if host.contains(['/', '?']) => {
+                Err("the URL must end after the port, because this command covers all databases")
+            }
+            host => Ok(host),
+        },
+        Some(_) => Err("the URL must begin with redis:// or rediss://"),
+    }
 }
 
 /// Returns the text of an error reply.

@@ -10,7 +10,8 @@ mod server;
 mod source;
 mod stream_reader;
 
-use super::connection::{Connection, now};
+use super::connection::{Access, Connection, now};
+use crate::tls_options::DialOptions;
 use clap::Args;
 use dht::export::{Restored, write_request};
 use machine::NodeId;
@@ -24,8 +25,8 @@ use std::path::{Path, PathBuf};
 /// The options of `dht export`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT or a socket path). The
-    /// server may also be Redis or Valkey
+    /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT, `rediss://HOST:PORT`
+    /// or a socket path). The server may also be Redis or Valkey
     #[arg(value_name = "DIR|HOST")]
     from: String,
     /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot
@@ -37,6 +38,8 @@ pub struct Options {
     /// File with credentials for the server: user:password, or only a password
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    dial: DialOptions,
 }
 
 /// Writes the export to standard output, and a summary to standard error.
@@ -48,10 +51,11 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     let is_socket = path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
     let origin = if path.is_dir() {
         Origin::Directory(Box::new(recover(path, options.id)?))
-    } else if options.from.contains('/') && !is_socket {
+    } else if options.from.contains('/') && !options.from.contains("://") && !is_socket {
         return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
     } else {
-        Origin::Server(Box::new(server::connect(&options.from, options.auth_file.as_deref())?))
+        let access = Access::new(&[&options.from], options.auth_file.as_deref(), &options.dial)?;
+        Origin::Server(Box::new(server::connect(&options.from, &access)?))
     };
     let writer = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, Output::new(writer)) }

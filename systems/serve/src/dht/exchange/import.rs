@@ -18,7 +18,8 @@ mod source;
 mod target;
 mod window;
 
-use super::connection::Connection;
+use super::connection::{Access, Connection};
+use crate::tls_options::DialOptions;
 use clap::Args;
 use reactor::ExitError;
 use report::Report;
@@ -33,12 +34,14 @@ pub struct Options {
     /// standard input
     #[arg(value_name = "FILE")]
     file: String,
-    /// HOST, HOST:PORT or socket path of the server
+    /// HOST, HOST:PORT, `rediss://HOST:PORT` or socket path of the server
     #[arg(long, value_name = "HOST", default_value = "127.0.0.1:6379")]
     to: String,
     /// File with credentials for the server: user:password, or only a password
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    dial: DialOptions,
     /// If an export or an append-only file is truncated, import its complete commands and transactions
     #[arg(long)]
     allow_truncated: bool,
@@ -52,7 +55,8 @@ pub struct Options {
 /// # Errors Status 5 if the input is unreadable, truncated or damaged. In that case, no key has been changed. The status is also
 /// 5 if the connection to the server is lost, or if anything was left out or refused.
 pub fn run(options: &Options) -> Result<(), ExitError> {
-    let connect = || Connection::open(&options.to, options.auth_file.as_deref());
+    let access = Access::new(&[&options.to], options.auth_file.as_deref(), &options.dial)?;
+    let connect = || Connection::open(&options.to, &access);
     if !options.check {
         // A wrong address should fail at once. The connection is not kept, because it could time out while the input is verified.
         drop(connect()?);

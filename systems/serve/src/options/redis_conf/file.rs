@@ -92,8 +92,10 @@ impl File {
         if self.get("port").is_some_and(|port| port.parse() == Ok(0_u16)) {
             self.set("port", "none".to_owned());
         }
-        if let Some(socket) = self.get("unixsocket").filter(|path| !path.is_empty()) {
-            self.set("unixsocket", self.path(socket).display().to_string());
+        for name in super::tls::PATHS.into_iter().chain(["unixsocket"]) {
+            if let Some(path) = self.get(name).filter(|path| !path.is_empty()) {
+                self.set(name, self.path(path).display().to_string());
+            }
         }
         if self.get("proto-max-bulk-len").or(self.get("max-value")).is_none() {
             // Use Redis's default limit, because data from Redis may contain values of up to this size.

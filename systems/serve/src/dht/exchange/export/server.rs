@@ -4,12 +4,11 @@
 use super::key_reader::{KeyReader, Progress};
 use super::output::Output;
 use super::source::{Replied, Source, array, describe, scan_page};
-use crate::dht::exchange::connection::{Connection, config_number, error_text};
+use crate::dht::exchange::connection::{Access, Connection, config_number, error_text};
 use dht::export::Reply;
 use reactor::ExitError;
 use std::collections::VecDeque;
 use std::io::Write;
-use std::path::Path;
 
 /// The number of keys to request with each SCAN.
 const KEYS: &[u8] = b"512";
@@ -24,8 +23,8 @@ pub(super) struct LeftOut {
 }
 
 /// Connects to a server, and warns if it holds only part of the keys.
-pub(super) fn connect(address: &str, auth_file: Option<&Path>) -> Result<Connection, ExitError> {
-    let mut server = Connection::open(address, auth_file)?;
+pub(super) fn connect(address: &str, access: &Access<'_>) -> Result<Connection, ExitError> {
+    let mut server = Connection::open(address, access)?;
     if server.call(&[b"INFO", b"server"], is_cluster_node)? {
         eprintln!(
             "{address} is one node of a cluster, or the port of one core, so the export has only its share of the keys; \

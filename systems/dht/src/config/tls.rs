@@ -1,0 +1,50 @@
+//! The service's knowledge of TLS. The runtime encrypts, so the service only has to give TLS clients addresses that they can use.
+
+use crate::config::Config;
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// Describes the TLS that the runtime provides on this node's ports. The default describes a node without TLS.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TlsSetup {
+    /// The port on which TLS clients are accepted. It is the port of [`Config::resp`] if there is no plain port.
+    pub port: Option<u16>,
+    /// The address that TLS clients get for this node.
+    pub announced: TlsAddress,
+    /// The addresses that TLS clients get for the entries of [`Config::nodes`].
+    pub nodes: Vec<TlsAddress>,
+    /// Whether requests are forwarded to static nodes over TLS.
+    pub dials_nodes: bool,
+    /// Further parameters that CONFIG GET reports, such as `tls-cert-file`.
+    pub parameters: Vec<(&'static str, String)>,
+}
+
+/// A node's address for TLS clients. A missing part is the same as for plain clients.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TlsAddress {
+    /// A host name that the node's certificate contains.
+    pub host: Option<String>,
+    /// The node's TLS port.
+    pub port: Option<u16>,
+}
+
+impl TlsAddress {
+    /// Combines the two parts.
+    #[must_use]
+    pub fn new(host: Option<String>, port: Option<u16>) -> Self {
+        Self { host, port }
+    }
+}
+
+impl TlsSetup {
+    /// Returns the port for plain RESP, or 0 if there is none.
+    pub(crate) fn plain_port(&self, config: &Config) -> u16 {
+        config.resp.map(|at| at.port()).filter(|port| Some(*port) != self.port).unwrap_or(0)
+    }
+
+    /// Returns the host that the certificate of the static node with this index must contain.
+    pub(crate) fn node_host(&self, index: usize) -> Option<&str> {
+        self.nodes.get(index)?.host.as_deref()
+    }
+}

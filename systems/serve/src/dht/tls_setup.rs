@@ -1,0 +1,129 @@
+//! The TLS options that are specific to `dht serve`: the addresses that TLS clients get, and the server's own connections to static nodes
+//! and from its prompt.
+
+use super::listeners::Listeners;
+use super::static_nodes::This;
+use crate::tls_options::{self, AcceptOptions, ClientAuth, DialOptions};
+use crate::values;
+use clap::Args;
+use dht::nodes::Rule;
+use dht::{TlsAddress, TlsSetup};
+use reactor::ExitError;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tls::{Credentials, DialConfig, TlsConfig, TlsVersions};
+
+#[derive(Args)]
+pub(super) struct TlsSetupOptions {
+    /// Host name that cluster and Sentinel clients get for this node if they use TLS. The certificate must contain it [default:
+    /// for cluster clients of a single node, the name that they requested; otherwise the host that plain clients get]
+    #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_HOSTNAME", value_name = "NAME", value_parser = values::host_name)]
+    cluster_announce_hostname: Option<Box<str>>,
+    /// Port that cluster and Sentinel clients get instead of this node's TLS port, for use behind a port mapping; 0 for the real
+    /// port. Cluster clients also need --cluster-announce node
+    #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_TLS_PORT", default_value_t = 0, value_name = "PORT")]
+    cluster_announce_tls_port: u16,
+    #[command(flatten)]
+    dial: DialOptions,
+}
+
+impl TlsSetupOptions {
+    /// Returns the settings for dialling static nodes, or `None` without TLS. As in Redis, a node by default presents its server
+    /// certificate, and trusts the authority of its clients.
+    pub(super) fn dial_config(&self, accept: &AcceptOptions) -> Result<Option<DialConfig>, ExitError> {
+        let Some(own) = accept.config()?.certificates.into_iter().next() else { return Ok(None) };
+        let mut dial = self.dial.config()?;
+        dial.certificate.get_or_insert(own);
+        dial.ca = dial.ca.or_else(|| accept.tls_client_ca.clone());
+        Ok(Some(dial))
+    }
+
+    /// Returns the certificates with which `--prompt` connects, or `None` if it uses plain connections.
+    pub(super) fn prompt_credentials(
+        &self,
+        accept: &AcceptOptions,
+        setup: &TlsSetup,
+    ) -> Result<Option<Arc<Credentials>>, ExitError> {
+        let Some(mut dial) = self.dial_config(accept)?.filter(|_| setup.dials_nodes) else { return Ok(None) };
+        // Without a list of nodes, the prompt connects only to a socket of its own process, whose address the certificate need not contain.
+        dial.skips_verification = setup.nodes.is_empty();
+        let mut config = TlsConfig::default();
+        config.dial = Some(dial);
+        tls_options::load(config).map(Some)
+    }
+
+    /// Describes the bound ports to the service. `nodes` has the addresses from `--nodes`.
+    ///
+    /// # Errors
+    /// Status 2 if the other static nodes would redirect TLS clients to the wrong port.
+    pub(super) fn setup(
+        &self,
+        accept: &AcceptOptions,
+        listeners: &Listeners,
+        this: Option<&This>,
+        nodes: Vec<TlsAddress>,
+    ) -> Result<TlsSetup, ExitError> {
+        let listed = this.and_then(|this| nodes.get(usize::from(this.id.0))).cloned().unwrap_or_default();
+        let mut setup = TlsSetup::default();
+        setup.port = listeners.tls.map(|at| at.port());
+        setup.announced.host = self.cluster_announce_hostname.as_deref().map(str::to_owned).or(listed.host);
+        setup.announced.port = match self.cluster_announce_tls_port {
+            0 => setup.port,
+            mapped => setup.port.and(Some(mapped)),
+        };
+        this.map_or(Ok(()), |this| check_listed_port(this, listed.port, setup.announced.port))?;
+        let all_have_tls = !nodes.is_empty() && nodes.iter().all(|node| node.port.is_some());
+        setup.dials_nodes = all_have_tls || listeners.tls == Some(listeners.resp);
+        setup.nodes = nodes;
+        setup.parameters = self.parameters(accept);
+        Ok(setup)
+    }
+
+    /// Returns the options under the names that Redis uses in CONFIG GET.
+    fn parameters(&self, accept: &AcceptOptions) -> Vec<(&'static str, String)> {
+        let path = |path: Option<&PathBuf>| path.map_or_else(String::new, |path| path.display().to_string());
+        let ca = accept.tls_client_ca.as_ref();
+        let auth_clients = match (ca, accept.tls_auth_clients) {
+            (None, _) | (_, Some(ClientAuth::No)) => "no",
+            (Some(_), Some(ClientAuth::Optional)) => "optional",
+            (Some(_), Some(ClientAuth::Yes) | None) => "yes",
+        };
+        let protocols = match accept.tls_protocols {
+            TlsVersions::Tls12 => "TLSv1.2",
+            TlsVersions::Tls13 => "TLSv1.3",
+            _ => "TLSv1.2 TLSv1.3",
+        };
+        vec![
+            (
+                "cluster-announce-hostname",
+                self.cluster_announce_hostname.as_deref().unwrap_or_default().to_owned(),
+            ),
+            ("cluster-announce-tls-port", self.cluster_announce_tls_port.to_string()),
+            ("tls-auth-clients", auth_clients.to_owned()),
+            ("tls-ca-cert-dir", path(ca.filter(|ca| ca.is_dir()))),
+            ("tls-ca-cert-file", path(ca.filter(|ca| !ca.is_dir()))),
+            ("tls-cert-file", path(accept.tls_cert.first())),
+            ("tls-client-cert-file", path(self.dial.tls_client_cert.as_ref())),
+            ("tls-client-key-file", path(self.dial.tls_client_key.as_ref())),
+            ("tls-key-file", path(accept.tls_key.first().or(accept.tls_cert.first()))),
+            ("tls-protocols", protocols.to_owned()),
+        ]
+    }
+}
+
+/// Compares this node's TLS port with the field `"tls"` of its entry. Without that field, a ring redirects TLS clients to `"resp"`.
+fn check_listed_port(this: &This, listed: Option<u16>, own: Option<u16>) -> Result<(), ExitError> {
+    let id = this.id.0;
+    let redirected_to = this.node().resp.filter(|_| this.placement == Rule::Ring);
+    match (listed, own) {
+        (Some(listed), _) if own != Some(listed) => Err(ExitError::misuse(format!(
+            "--nodes gives node {id} the TLS port {listed}: start it with --tls-port {listed}"
+        ))),
+        (None, Some(own)) if redirected_to.is_some_and(|at| at.port() != own) => {
+            Err(ExitError::misuse(format!(
+                "the other nodes must know where to redirect TLS clients: add \"tls\": {own} to node {id} in --nodes"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
