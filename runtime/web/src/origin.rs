@@ -33,6 +33,17 @@ pub fn is_of_another_site(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool 
     }
 }
 
+/// Returns whether a request that arrived over TLS comes from a plain HTTP page that is not one of `friends`.
+///
+/// A WebSocket handshake may lack `Sec-Fetch-Site`, and the host alone does not distinguish `http://host` from
+/// `https://host`. If a proxy reports that the browser used plain HTTP for this request too, the schemes agree.
+pub(crate) fn is_of_plain_page(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool {
+    let origin = head.fields.get("origin").unwrap_or_default();
+    origin.starts_with(b"http://")
+        && friends.iter().all(|friend| friend.as_bytes() != origin)
+        && !matches!(head.fields.get("x-forwarded-proto"), Some(b"http"))
+}
+
 /// Returns whether a URL has the same host and port as the request's `Host` header.
 fn is_ours(head: &RequestHead<'_>, address: &[u8]) -> bool {
     let address = String::from_utf8_lossy(address);

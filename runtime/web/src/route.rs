@@ -38,6 +38,8 @@ pub struct Route<R> {
     pub(crate) kind: RouteKind,
     /// Whether cross-site requests are allowed.
     pub(crate) is_read_only: bool,
+    /// Whether a read-only token is enough.
+    pub(crate) is_for_readers: bool,
 }
 
 /// The default body limit of a route: 64 KiB.
@@ -47,7 +49,14 @@ impl<R> Route<R> {
     /// Creates a route that maps a method and a path to `to`. A GET route also matches HEAD.
     #[must_use]
     pub const fn new(method: Method<'static>, path: &'static str, to: R) -> Self {
-        Self { method, path, to, kind: RouteKind::Plain(BodyRule::Whole(BODY_MAX)), is_read_only: false }
+        Self {
+            method,
+            path,
+            to,
+            kind: RouteKind::Plain(BodyRule::Whole(BODY_MAX)),
+            is_read_only: false,
+            is_for_readers: false,
+        }
     }
 
     /// A route for GET and HEAD. The route is assumed to change state, so other sites cannot request it or link to it.
@@ -72,10 +81,18 @@ impl<R> Route<R> {
     /// A route for WebSockets. A GET without the upgrade gets status 426.
     #[must_use]
     pub const fn socket(path: &'static str, to: R) -> Self {
-        Self { method: Method::Get, path, to, kind: RouteKind::Socket, is_read_only: false }
+        Self {
+            method: Method::Get,
+            path,
+            to,
+            kind: RouteKind::Socket,
+            is_read_only: false,
+            is_for_readers: false,
+        }
     }
 
-    /// Declares that the route never changes state, which allows other sites to link to it.
+    /// Declares that the route never changes state, which allows other sites to link to it, and read-only tokens to
+    /// request it.
     ///
     /// # Panics
     /// Panics unless this is a plain GET route.
@@ -83,6 +100,13 @@ impl<R> Route<R> {
     pub const fn read_only(mut self) -> Self {
         assert!(matches!(self.method, Method::Get) && matches!(self.kind, RouteKind::Plain(_)));
         self.is_read_only = true;
+        self.for_readers(true)
+    }
+
+    /// Sets whether a read-only token may request the route. It does not affect cross-site requests.
+    #[must_use]
+    pub const fn for_readers(mut self, is_allowed: bool) -> Self {
+        self.is_for_readers = is_allowed;
         self
     }
 

@@ -1,5 +1,6 @@
 //! The server's connection lifecycle: accepting, timeouts and closing.
 
+mod access;
 pub(crate) mod body;
 pub(crate) mod forward;
 pub(crate) mod live;
@@ -13,12 +14,13 @@ pub(crate) mod writer;
 use crate::config::HttpConfig;
 use crate::request::{RequestId, ResponseForm};
 use crate::route::Routes;
+use crate::server::access::Guard;
 use crate::server::live::{Live, end_stream};
 use crate::server::session::{DeadlineKind, Reading, Session};
 use crate::server::sessions::Sessions;
-use crate::tokens::{Guard, Tokens};
+use crate::tokens::Tokens;
 use machine::id::Key;
-use machine::{ConnId, Context, DisconnectReason, Instant, Metrics, Ticket, TimerId, Timers};
+use machine::{Address, ConnId, Context, DisconnectReason, Instant, Metrics, Ticket, TimerId, Timers};
 use std::collections::VecDeque;
 use wire::websocket::Reason;
 
@@ -122,9 +124,15 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Requires one of `tokens` for every route for which `is_open` returns false. A request without a valid token is
-    /// refused before its body is read. Static files, `/metrics`, `/healthz` and `/live` need no token.
+    /// refused before its body is read. `/healthz` needs no token. Static files, `/metrics` and `/live` need one only if
+    /// there are [read-only tokens](Tokens::with_readers).
     pub fn guard(&mut self, tokens: Tokens, is_open: fn(R) -> bool) {
         (self.guard.tokens, self.guard.is_open) = (tokens, is_open);
+    }
+
+    /// Replaces the tokens that were passed to [`guard`](Self::guard).
+    pub fn set_tokens(&mut self, tokens: Tokens) {
+        self.guard.tokens = tokens;
     }
 
     /// Refuses requests from other users of this machine, except on routes for which `but_for` returns true. This
@@ -165,6 +173,17 @@ impl<R: Copy> HttpServer<R> {
             self.write_refusal(&mut session, id, 503, "there are too many connections", cx);
         }
         self.finish_event(session, cx);
+    }
+
+    /// Like [`on_open`](Self::on_open), with the client's address, which the limit on failed logins needs.
+    pub fn on_open_from(&mut self, conn: ConnId, from: &Address, cx: &mut impl Context) {
+        self.on_open(conn, cx);
+        if let Address::Ip(from) = from
+            && let Some(mut session) = self.sessions.take(conn)
+        {
+            session.from = Some(from.ip());
+            self.sessions.put_back(session);
+        }
     }
 
     /// Handles the end of a client's input. Call [`ended`](Self::ended) afterwards.
@@ -293,6 +312,7 @@ impl<R: Copy> HttpServer<R> {
             "events dropped because an event stream's client was too slow",
             counts.missed,
         );
+        self.guard.logins.metrics(into);
         into.gauge("web_connections", "open connections to the HTTP server", self.sessions.len() as i64);
         into.gauge("web_listeners", "clients connected to event streams", self.live.listeners() as i64);
     }

@@ -6,17 +6,8 @@
 //! enters the token as the password.
 
 use core::fmt;
-use machine::User;
 use wire::auth::{is_same, password};
 use wire::http::RequestHead;
-
-/// The error message for a request without a valid token.
-pub(crate) const TOKEN_REQUIRED: &str =
-    "a token from --auth-file is required: send Authorization: Bearer TOKEN";
-
-/// The error message for a request from another local user, sent when only the user who runs the server is allowed.
-pub(crate) const OTHER_USER: &str = "without --auth-file only the user who runs this program may send requests, \
-     because they run programs as that user; add --insecure-open to allow all users";
 
 /// The header that makes a browser prompt for a token.
 pub const BASIC: (&str, &str) =
@@ -33,74 +24,83 @@ pub(crate) fn challenges(head: &RequestHead<'_>) -> &'static [(&'static str, &'s
 
 /// The set of valid tokens. An empty set allows every request.
 #[derive(Clone, Default)]
-pub struct Tokens(Vec<Box<str>>);
+pub struct Tokens {
+    full: Vec<Box<str>>,
+    readers: Vec<Box<str>>,
+    pub(crate) failed_logins_max: u32,
+}
 
 impl Tokens {
     /// Creates a set from the given tokens.
     #[must_use]
     pub fn new(tokens: Vec<Box<str>>) -> Self {
-        Self(tokens)
+        Self { full: tokens, ..Self::default() }
+    }
+
+    /// Adds read-only tokens, which allow only static files, metrics and the routes that are marked `read_only` or
+    /// `for_readers`. If there are any, static files and metrics are no longer open to everybody. [`know`](Self::know) and
+    /// [`allow`](Self::allow) do not accept these tokens.
+    #[must_use]
+    pub fn with_readers(self, readers: Vec<Box<str>>) -> Self {
+        Self { readers, ..self }
+    }
+
+    /// Sets how many wrong tokens one core checks per minute for one client address. The default, 0, means no limit.
+    #[must_use]
+    pub fn with_failed_logins_max(self, failed_logins_max: u32) -> Self {
+        Self { failed_logins_max, ..self }
+    }
+
+    /// Returns whether there are read-only tokens.
+    #[must_use]
+    pub const fn has_readers(&self) -> bool {
+        !self.readers.is_empty()
     }
 
     /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.full.is_empty() && self.readers.is_empty()
     }
 
     /// Returns whether `shown` is a valid token, or the set is empty. The running time does not reveal how close a
     /// guess is.
     #[must_use]
     pub fn know(&self, shown: &[u8]) -> bool {
-        self.0.is_empty()
-            | self.0.iter().fold(false, |is_good, token| is_good | is_same(token.as_bytes(), shown))
+        self.is_empty() | is_one_of(&self.full, shown)
     }
 
     /// Returns whether an `Authorization` header grants access. It must be `Bearer TOKEN`, or `Basic` with a token as
     /// the password.
     #[must_use]
     pub fn allow(&self, field: Option<&[u8]>) -> bool {
-        let field = field.unwrap_or_default();
-        let space = field.iter().position(|byte| *byte == b' ').unwrap_or(field.len());
-        let (scheme, shown) = (&field[..space], field[space..].trim_ascii());
-        if scheme.eq_ignore_ascii_case(b"bearer") {
-            return self.know(shown);
-        }
-        let password = scheme.eq_ignore_ascii_case(b"basic").then_some(shown).and_then(password);
-        password.map_or(self.0.is_empty(), |password| self.know(&password))
+        self.is_empty() || has_one_of(&self.full, field)
     }
+
+    /// Returns whether an `Authorization` header has a read-only token.
+    pub(crate) fn allow_reading(&self, field: Option<&[u8]>) -> bool {
+        has_one_of(&self.readers, field)
+    }
+}
+
+fn is_one_of(tokens: &[Box<str>], shown: &[u8]) -> bool {
+    tokens.iter().fold(false, |is_good, token| is_good | is_same(token.as_bytes(), shown))
+}
+
+fn has_one_of(tokens: &[Box<str>], field: Option<&[u8]>) -> bool {
+    let field = field.unwrap_or_default();
+    let space = field.iter().position(|byte| *byte == b' ').unwrap_or(field.len());
+    let (scheme, shown) = (&field[..space], field[space..].trim_ascii());
+    if scheme.eq_ignore_ascii_case(b"bearer") {
+        return is_one_of(tokens, shown);
+    }
+    scheme.eq_ignore_ascii_case(b"basic")
+        && password(shown).is_some_and(|password| is_one_of(tokens, &password))
 }
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} tokens", self.0.len())
-    }
-}
-
-/// The access rules of a server's routes.
-#[derive(Clone, Debug)]
-pub(crate) struct Guard<R> {
-    pub(crate) tokens: Tokens,
-    pub(crate) is_open: fn(R) -> bool,
-    /// Returns whether other local users may request a route when no tokens are configured.
-    pub(crate) is_for_others: fn(R) -> bool,
-}
-
-impl<R> Default for Guard<R> {
-    fn default() -> Self {
-        Self { tokens: Tokens::default(), is_open: |_| true, is_for_others: |_| true }
-    }
-}
-
-impl<R> Guard<R> {
-    /// Returns whether the route is open or the request has a valid token.
-    pub(crate) fn allows(&self, to: R, head: &RequestHead<'_>) -> bool {
-        (self.is_open)(to) || self.tokens.allow(head.fields.get("authorization"))
-    }
-
-    /// Returns whether the client's user may request the route. If tokens are configured, the user is irrelevant.
-    pub(crate) fn allows_user(&self, to: R, user: impl FnOnce() -> User) -> bool {
-        !self.tokens.is_empty() || (self.is_for_others)(to) || user() != User::Other
+        write!(f, "{} tokens", self.full.len() + self.readers.len())
     }
 }
 

@@ -4,7 +4,7 @@
 //! The head is therefore parsed twice: once to find the body's length, and once to deliver the request.
 
 use crate::request::{Request, RequestId, ResponseForm};
-use crate::route::{BODY_MAX, BodyRule};
+use crate::route::{BODY_MAX, BodyRule, Route};
 use crate::server::forward::{Call, forward};
 use crate::server::parser::{HttpEvent, Step, pause};
 use crate::server::session::{BufferedBody, Reading, Session};
@@ -106,7 +106,7 @@ impl<R: Copy> HttpServer<R> {
         let Outcome::Done { value: head, used } = session.reader.next(bytes) else {
             unreachable!("the same head was parsed successfully before")
         };
-        let Ok((to, parameters, _)) = self.find_route(&head) else {
+        let Ok((Route { to, .. }, parameters)) = self.find_route(&head) else {
             unreachable!("the same request matched a route before")
         };
         input.consume(end);

@@ -1,20 +1,25 @@
 //! Turns bytes into requests, parts of bodies and messages, one at a time, in order.
 
 use crate::host::{MISDIRECTED, misdirected};
+use crate::logins::Login;
+use crate::origin::is_of_plain_page;
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::response::Response;
 use crate::route::RouteKind;
 use crate::server::HttpServer;
+use crate::server::access::Denial;
 use crate::server::live::GAUGES;
 use crate::server::routing::BuiltIn;
 use crate::server::session::{Reading, Session};
 use crate::server::writer::refusal_fields;
-use crate::tokens::{OTHER_USER, TOKEN_REQUIRED, challenges};
+use crate::tokens::challenges;
 use machine::{ConnId, Context, Input, Instant};
 use std::borrow::Cow;
 use wire::Outcome;
 use wire::http::{Framing, Method, RequestHead};
 use wire::websocket::{Data, Text};
+
+const CROSS_ORIGIN: &str = "cross-origin requests are not allowed here";
 
 /// An event that the server has parsed from a connection's input.
 #[derive(Debug)]
@@ -133,7 +138,7 @@ impl<R: Copy> HttpServer<R> {
         session.began = cx.now();
         session.received = 0;
         let id = session.reserve(self.response_form(&head));
-        let (to, parameters, kind) = match self.find_route(&head) {
+        let (route, parameters) = match self.find_route(&head) {
             Ok(route) => route,
             Err(built_in) => {
                 let id = self.skip_body(session, id, &head, used, input);
@@ -142,23 +147,23 @@ impl<R: Copy> HttpServer<R> {
             }
         };
         let wants_upgrade = head.upgrade.is_some_and(|upgrade| wire::http::has_token(upgrade, "websocket"));
-        let refusal = match kind {
-            _ if !self.guard.allows(to, &head) => Some((401, TOKEN_REQUIRED)),
-            _ if !self.guard.allows_user(to, || session.user(cx)) => Some((403, OTHER_USER)),
+        let refusal = match route.kind {
+            RouteKind::Socket if cx.is_tls(session.conn) && is_of_plain_page(&head, &self.config.origins) => {
+                Some((403, CROSS_ORIGIN))
+            }
             RouteKind::Socket if !wants_upgrade => Some((426, "this path requires a WebSocket upgrade")),
             RouteKind::Socket if head.framing != Framing::None => {
                 Some((400, "a WebSocket handshake must not have a body"))
             }
             RouteKind::Socket | RouteKind::Plain(_) => None,
         };
-        if let Some((status, message)) = refusal {
+        if let Some(denial) = self.guard.check_route(&route, &head, session, cx).or(refusal) {
             let id = self.skip_body(session, id, &head, used, input);
-            let fields = if status == 401 { challenges(&head) } else { refusal_fields(status) };
-            self.write_refusal_with(session, id, (status, message, fields), cx);
+            self.deny(session, id, denial, &head, cx);
             return Step::Again;
         }
-        let request = Request { id, to, head, parameters, body: Cow::Borrowed(b"") };
-        match kind {
+        let request = Request { id, to: route.to, head, parameters, body: Cow::Borrowed(b"") };
+        match route.kind {
             RouteKind::Plain(rule) => self.begin_body(session, (request, used), rule, input, cx),
             RouteKind::Socket => {
                 input.consume(used);
@@ -168,6 +173,22 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
+    fn deny(
+        &mut self,
+        session: &mut Session,
+        id: RequestId,
+        (status, message): Denial,
+        head: &RequestHead<'_>,
+        cx: &mut impl Context,
+    ) {
+        let fields: &[(&str, &str)] = match status {
+            401 => challenges(head),
+            429 => &[("Retry-After", Login::RETRY_AFTER)],
+            _ => refusal_fields(status),
+        };
+        self.write_refusal_with(session, id, (status, message, fields), cx);
+    }
+
     fn respond_built_in(
         &mut self,
         session: &mut Session,
@@ -175,11 +196,14 @@ impl<R: Copy> HttpServer<R> {
         (built_in, head): (BuiltIn, &RequestHead<'_>),
         cx: &mut impl Context,
     ) {
+        if matches!(built_in, BuiltIn::File(_) | BuiltIn::Metrics | BuiltIn::Live)
+            && let Some(denial) = self.guard.check_page(head, session, cx)
+        {
+            return self.deny(session, id, denial, head, cx);
+        }
         match built_in {
             BuiltIn::Misdirected => self.write_refusal(session, id, MISDIRECTED, &misdirected(head.host), cx),
-            BuiltIn::Foreign => {
-                self.write_refusal(session, id, 403, "cross-origin requests are not allowed here", cx)
-            }
+            BuiltIn::Foreign => self.write_refusal(session, id, 403, CROSS_ORIGIN, cx),
             BuiltIn::Nothing => self.write_refusal(session, id, 404, "there is nothing here", cx),
             BuiltIn::OtherMethods(allowed) => {
                 self.write_allowed_methods(session, (id, &allowed, head.method == Method::Options), cx);

@@ -5,7 +5,7 @@ use crate::config::Watched;
 use crate::host::is_own_host;
 use crate::origin::is_of_another_site;
 use crate::request::ResponseForm;
-use crate::route::{BODY_MAX, BodyRule, Found, Parameters, RouteKind};
+use crate::route::{Found, Parameters, Route};
 use crate::server::HttpServer;
 use wire::http::{Method, RequestHead, Version};
 
@@ -24,12 +24,12 @@ pub(crate) enum BuiltIn {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Returns the value, path parameters and kind of the matching route, or the built-in response if the service does
+    /// Returns the matching route and its path parameters, or the built-in response if the service does
     /// not handle the request. Every request passes through here, so the host and origin checks are also done here.
     pub(crate) fn find_route<'i>(
         &self,
         head: &RequestHead<'i>,
-    ) -> Result<(R, Parameters<'i>, RouteKind), BuiltIn> {
+    ) -> Result<(Route<R>, Parameters<'i>), BuiltIn> {
         if !is_own_host(head, &self.config.host_names) {
             return Err(BuiltIn::Misdirected);
         }
@@ -38,7 +38,7 @@ impl<R: Copy> HttpServer<R> {
         let mut is_known = false;
         match self.routes.find(&head.method, path) {
             Found::Route(route, _) if !route.is_read_only && is_foreign() => return Err(BuiltIn::Foreign),
-            Found::Route(route, parameters) => return Ok((route.to, parameters, route.kind)),
+            Found::Route(route, parameters) => return Ok((*route, parameters)),
             Found::OtherMethods => is_known = true,
             Found::Nothing => {}
         }
@@ -49,7 +49,7 @@ impl<R: Copy> HttpServer<R> {
             (Some(_), _) => Err(BuiltIn::OtherMethods("GET, HEAD, OPTIONS".to_owned())),
             (None, _) if is_known => Err(BuiltIn::OtherMethods(self.routes.allowed(path))),
             (None, Some(_)) if is_foreign() => Err(BuiltIn::Foreign),
-            (None, Some(to)) => Ok((to, Parameters::default(), RouteKind::Plain(BodyRule::Whole(BODY_MAX)))),
+            (None, Some(to)) => Ok((Route::get("", to), Parameters::default())),
             (None, None) => Err(BuiltIn::Nothing),
         }
     }

@@ -7,6 +7,7 @@ use crate::limits::Limits;
 use crate::request::{REQUESTS_MAX, RequestId, ResponseForm};
 use core::time::Duration;
 use machine::{ConnId, Context, Instant, NodeId, Progress, Reader, ReplyQueue, User};
+use std::net::IpAddr;
 use wire::http::{Body, RequestReader};
 use wire::websocket::Socket;
 
@@ -57,6 +58,8 @@ pub(crate) enum DeadlineKind {
 pub(crate) struct Session {
     pub(crate) conn: ConnId,
     pub(crate) node: NodeId,
+    /// The client's address, if the service has provided it.
+    pub(crate) from: Option<IpAddr>,
     /// The peer's user, cached after the first lookup.
     user: Option<User>,
     pub(crate) reader: RequestReader,
@@ -97,6 +100,7 @@ impl Session {
         Self {
             conn,
             node,
+            from: None,
             user: None,
             reader: RequestReader::new(limits.http),
             replies: ReplyQueue::new(),

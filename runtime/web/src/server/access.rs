@@ -1,0 +1,73 @@
+//! Decides whether a request is allowed, by its token or by the local user who sent it.
+
+use crate::logins::{Login, Logins};
+use crate::route::Route;
+use crate::server::session::Session;
+use crate::tokens::Tokens;
+use machine::{Context, User};
+use wire::http::RequestHead;
+
+/// The error message for a request from another local user, sent when only the user who runs the server is allowed.
+const OTHER_USER: &str = "without --auth-file only the user who runs this program may send requests, \
+     because they run programs as that user; add --insecure-open to allow all users";
+
+/// The status and message of a refused request.
+pub(crate) type Denial = (u16, &'static str);
+
+/// The access rules of a server's routes.
+#[derive(Clone, Debug)]
+pub(crate) struct Guard<R> {
+    pub(crate) tokens: Tokens,
+    pub(crate) is_open: fn(R) -> bool,
+    /// Returns whether other local users may request a route when no tokens are configured.
+    pub(crate) is_for_others: fn(R) -> bool,
+    pub(crate) logins: Logins,
+}
+
+impl<R> Default for Guard<R> {
+    fn default() -> Self {
+        Self {
+            tokens: Tokens::default(),
+            is_open: |_| true,
+            is_for_others: |_| true,
+            logins: Logins::default(),
+        }
+    }
+}
+
+impl<R: Copy> Guard<R> {
+    /// Checks a request for one of the service's routes. If tokens are configured, the client's user is irrelevant.
+    pub(crate) fn check_route(
+        &mut self,
+        route: &Route<R>,
+        head: &RequestHead<'_>,
+        session: &mut Session,
+        cx: &impl Context,
+    ) -> Option<Denial> {
+        if self.tokens.is_empty() {
+            (!(self.is_for_others)(route.to) && session.user(cx) == User::Other).then_some((403, OTHER_USER))
+        } else if (self.is_open)(route.to) {
+            None
+        } else {
+            self.log_in(head, session, cx).refusal(&self.tokens, route.is_for_readers)
+        }
+    }
+
+    /// Checks a request for a static file or for metrics. These need a token only if read-only tokens exist.
+    pub(crate) fn check_page(
+        &mut self,
+        head: &RequestHead<'_>,
+        session: &Session,
+        cx: &impl Context,
+    ) -> Option<Denial> {
+        if self.tokens.has_readers() {
+            self.log_in(head, session, cx).refusal(&self.tokens, true)
+        } else {
+            None
+        }
+    }
+
+    fn log_in(&mut self, head: &RequestHead<'_>, session: &Session, cx: &impl Context) -> Login {
+        self.logins.check(&self.tokens, head.fields.get("authorization"), session.from, cx.now())
+    }
+}
