@@ -32,6 +32,7 @@ class Balancer:
         env = {**os.environ, "RINGWISE_REPLICA_PORTS": f"{self.first_port}-{self.first_port + RANGE_LENGTH - 1}"}
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.folder, env=env)
         keys = ready(self.process, "balancer")
+        self.keys = keys
         self.site = "http://" + keys["http"]
         self.http = address(keys["http"])
         self.admin = address(keys["admin"])

@@ -27,6 +27,7 @@ class Waves:
         command = [sys.argv[1], "up", "--port", "0", "--log-level", "error", *self.options]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
         keys = ready(self.process, "waves")
+        self.keys = keys
         self.at = keys["http"]
         self.ports = [port for _, port in addresses(keys["units"])]
         # Its keeper and its units, if it has any.

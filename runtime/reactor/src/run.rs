@@ -40,11 +40,14 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-struct CoreStart<C> {
+type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
+
+struct CoreStart<S: Service> {
     name: &'static str,
     shard: ShardInfo,
-    config: C,
-    configs: Receiver<C>,
+    config: S::Config,
+    setup: Setup<S>,
+    configs: Receiver<S::Config>,
     seed: Seed,
     limits: Limits,
     rx_timestamps: bool,
@@ -78,7 +81,24 @@ where
     S: Service + Send,
     S::Config: Clone + Send,
 {
-    run_cores(config.into(), |_, _| Vec::new())
+    run_with_setup(config.into(), |_| {})
+}
+
+/// Like [`run()`], but calls `setup` on each core's service right after `Service::start`. Our programs use it for
+/// settings that a released configuration type has no field for.
+///
+/// # Errors
+/// The errors of [`run()`].
+#[doc(hidden)]
+pub fn run_with_setup<S>(
+    config: RuntimeConfig<S::Config>,
+    setup: impl Fn(&mut S) + Send + Sync + 'static,
+) -> Result<Vec<S>, ExitError>
+where
+    S: Service + Send,
+    S::Config: Clone + Send,
+{
+    run_cores::<S>(config, Arc::new(setup), |_, _| Vec::new())
 }
 
 /// Like [`run()`], but `stand_in` answers the clients that connect to `addresses` while the cores recover their data.
@@ -101,7 +121,7 @@ where
         return run(config);
     }
     let listeners = config.listen.listen_early(addresses, config.limits.keepalive)?;
-    run_cores(config, move |recovery, is_interrupted| {
+    run_cores::<S>(config, Arc::new(|_: &mut S| {}), move |recovery, is_interrupted| {
         stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted)
     })
 }
@@ -110,6 +130,7 @@ where
 /// returns true when a signal or a report is waiting for the main thread. `during_recovery` must then return.
 fn run_cores<S>(
     mut config: RuntimeConfig<S::Config>,
+    setup: Setup<S>,
     during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
 ) -> Result<Vec<S>, ExitError>
 where
@@ -148,6 +169,7 @@ where
             name: config.name,
             shard: ShardInfo { node: config.node, core, cores: cpus.len() as u16 },
             config: config.config.clone(),
+            setup: setup.clone(),
             configs: core_configs,
             seed: Seed::new(config.seed).derive("core", index as u64),
             limits: config.limits,
@@ -218,7 +240,7 @@ fn service_of<S>(ended: std::thread::Result<Option<Option<S>>>) -> Result<Option
 }
 
 /// The body of a core's thread. Returns `None` after reporting a failure.
-fn run_core<S: Service>(executor: Executor, start: CoreStart<S::Config>, end_report: EndReport) -> Option<S> {
+fn run_core<S: Service>(executor: Executor, start: CoreStart<S>, end_report: EndReport) -> Option<S> {
     // Dropped last, or during a panic, so that `Ended` is always the final report.
     let _end_report = end_report;
     let reports = start.reports.clone();
@@ -230,11 +252,7 @@ fn run_core<S: Service>(executor: Executor, start: CoreStart<S::Config>, end_rep
     local.run(serve::<S>(start, ring, buffers)).map_err(report_failure).ok()
 }
 
-async fn serve<S: Service>(
-    start: CoreStart<S::Config>,
-    ring: Ring,
-    buffers: ReceiveBuffers,
-) -> Result<S, ExitError> {
+async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuffers) -> Result<S, ExitError> {
     let (shard, limits) = (start.shard, start.limits);
     let marks = (limits.lane_high, limits.lane_low);
     let Inbox { deliveries, commands } = start.inbox;
@@ -265,6 +283,7 @@ async fn serve<S: Service>(
         message: PhantomData,
     };
     let mut service = S::start(&start.config, &mut cx);
+    (start.setup)(&mut service);
     if let Some(generations) = &start.generations {
         let (name, version) = (start.name, start.log_version);
         let mut on_recovered = |recovered: Recovered<'_>| {

@@ -5,6 +5,7 @@ use crate::balancing::Algorithm;
 use machine::{Address, Signal};
 use std::time::Duration;
 pub use web::Network;
+use web::Tokens;
 use wire::http;
 
 /// The lower bound on the default value of [`Settings::restart_after`].
@@ -294,6 +295,18 @@ pub struct Settings {
     pub shutdown_drain: Option<Duration>,
     /// Receives the lines that containers print. By default, container output is not read.
     pub container_output: Option<LogSink>,
+    /// Replaces [`Config::tokens`], to add read-only tokens or a limit on failed logins.
+    pub tokens: Option<Tokens>,
+    /// Whether requests and health checks use TLS to reach replicas. A reload does not change this setting.
+    pub replica_tls: bool,
+    /// Whether the runtime refuses plain connections to the admin port. A reload does not change this setting.
+    pub admin_requires_tls: bool,
+}
+
+impl Settings {
+    pub(crate) fn effective_tokens(&self) -> Tokens {
+        self.tokens.clone().unwrap_or_else(|| Tokens::new(self.config.tokens.clone()))
+    }
 }
 
 impl From<Config> for Settings {
@@ -303,6 +316,9 @@ impl From<Config> for Settings {
             restart_after: Some(config.timeouts.response.max(RESTART_AFTER_MIN)),
             shutdown_drain: None,
             container_output: None,
+            tokens: None,
+            replica_tls: false,
+            admin_requires_tls: false,
             config,
         }
     }

@@ -9,7 +9,7 @@ use crate::health::{ProbeResult, Probes};
 use crate::message::{ArchivedMessage, Context, Message};
 use crate::replica_id::ReplicaInstance;
 use crate::replicas::{Action, ReplicaRegistry};
-use machine::{Command, ConnId, CoreId, Input, Instant, Limit, Seed, ShardInfo};
+use machine::{Command, ConnId, CoreId, Dial, DisconnectReason, Input, Instant, Limit, Seed, ShardInfo};
 
 /// The registry, together with the components that perform its I/O, such as the probes and the Docker client.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Controller {
             registry: ReplicaRegistry::new(settings, shard.cores, seed),
             probes: Probes::default(),
             engine,
-            forwarding: Forwarding::default(),
+            forwarding: Forwarding::new(settings.admin_requires_tls),
             has_successor: false,
             changes: 0,
             cores_done: 0,
@@ -103,7 +103,7 @@ impl Controller {
     }
 
     /// Handles a connection that was closed, was half-closed or could not be established.
-    pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
+    pub(crate) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
             return self.forwarding.on_close(conn, cx);
         }
@@ -113,7 +113,11 @@ impl Controller {
                 self.on_container_events(cx.now());
             }
             Some(_) | None => {
-                let result = self.probes.on_close(conn, cx);
+                let result = if reason == DisconnectReason::Untrusted {
+                    self.probes.on_tls_failed(conn)
+                } else {
+                    self.probes.on_close(conn, cx)
+                };
                 self.on_probe_result(result, cx.now());
             }
         }
@@ -219,7 +223,8 @@ impl Controller {
             }
             Action::CheckHealth(replica, at, by) => {
                 let check = self.registry.health_check_of(replica);
-                self.probes.check_health(replica, at, &check, by, cx);
+                let dial = Dial { to: at, from: None, tls: self.registry.tls_of(replica), by };
+                self.probes.check_health_over(dial, replica, &check, cx);
             }
             Action::CancelProbes(replica) => self.probes.cancel(replica, cx),
             Action::Signal(child, signal) => cx.signal(child, signal),

@@ -6,7 +6,7 @@
 
 #![allow(missing_docs, reason = "rkyv derives archived types, whose fields have no documentation")]
 
-use machine::Address;
+use machine::{Address, Tls};
 use rkyv::{Archive, Serialize};
 
 /// One message. `index` and `id` name a [`ReplicaInstance`](crate::ReplicaInstance).
@@ -41,7 +41,7 @@ pub enum ReplicaChange {
     /// The replica is healthy and may receive requests.
     Join {
         name: String,
-        /// The address in the display format of [`Address`].
+        /// The address in the display format of [`Address`]. For TLS, a space and the server name follow.
         address: String,
         /// The replica receives its full share immediately, without slow start.
         is_warm: bool,
@@ -74,6 +74,14 @@ impl From<&ArchivedControlAction> for ControlAction {
             ArchivedControlAction::Add => Self::Add,
             ArchivedControlAction::Remove => Self::Remove,
         }
+    }
+}
+
+/// Parses the address of a [`ReplicaChange::Join`].
+pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>) {
+    match text.split_once(' ') {
+        Some((address, name)) => (parse_address(address), Some(Tls { server_name: name.into() })),
+        None => (parse_address(text), None),
     }
 }
 

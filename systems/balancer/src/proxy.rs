@@ -27,7 +27,7 @@ mod upstream;
 
 use crate::access_log::AccessLog;
 use crate::balancing::CoreView;
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::message::Context;
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
@@ -39,6 +39,7 @@ use retries::RetryBudget;
 use std::collections::VecDeque;
 use std::time::Duration;
 use upstream::Upstream;
+use web::{Logins, Tokens};
 
 /// How long an idle client connection stays open for one more request after a new process has taken over in a hot
 /// upgrade.
@@ -59,6 +60,8 @@ pub(crate) struct Proxy {
     pub(crate) view: CoreView,
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
+    tokens: Tokens,
+    logins: Logins,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
     /// The requests for which no replica is available, each with its connection and queue ticket. A request that
@@ -80,12 +83,15 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) fn new(shard: ShardInfo, config: &Config, seed: &Seed) -> Self {
+    pub(crate) fn new(shard: ShardInfo, settings: &Settings, seed: &Seed) -> Self {
+        let config = &settings.config;
         Self {
             config: config.clone(),
             view: CoreView::new(config, shard.core.0, shard.cores),
             metrics: RequestMetrics::new(),
             access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log")),
+            tokens: settings.effective_tokens(),
+            logins: Logins::default(),
             clients: ConnectionTable::default(),
             upstreams: ConnectionTable::default(),
             unplaced: VecDeque::new(),
@@ -101,7 +107,9 @@ impl Proxy {
         }
     }
 
-    pub(crate) fn reload(&mut self, config: &Config, shard: ShardInfo) {
+    pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
+        let config = &settings.config;
+        self.tokens = settings.effective_tokens();
         self.config = config.clone();
         self.view.reload(config, shard.core.0, shard.cores);
         self.access_log.reload(config.access_log.as_ref());
@@ -139,6 +147,7 @@ impl Proxy {
         ];
         into.counter("balancer_changes_total", "updates applied to the replica table", self.view.changes());
         self.metrics.write(&gauges, replicas, into);
+        self.logins.metrics(into);
     }
 
     /// Begins the shutdown: each connection closes after its current request.

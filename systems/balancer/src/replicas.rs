@@ -71,6 +71,7 @@ pub struct ReplicaRegistry {
     config: Config,
     health_timeout: Duration,
     restart_after: Option<Duration>,
+    has_tls: bool,
     rollout: Rollout,
     cores: u16,
     /// All replicas, in the order in which they were added.
@@ -110,6 +111,7 @@ impl ReplicaRegistry {
             config: config.clone(),
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
+            has_tls: settings.replica_tls,
             rollout: Rollout::new(config),
             cores,
             replicas: Vec::new(),

@@ -8,7 +8,7 @@ use crate::balancing::{CoreView, Rotation};
 use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
-use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_address};
+use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
 use crate::proxy::{ClientPort, OwnRequest, Proxy, ReceivedRequest};
 use crate::replica_id::ReplicaInstance;
 use crate::replicas::ReplicaRegistry;
@@ -73,7 +73,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         let settings: Settings = config.clone().into();
         let (shard, seed) = (cx.shard(), cx.seed());
         Self {
-            proxy: Proxy::new(shard, &settings.config, &seed),
+            proxy: Proxy::new(shard, &settings, &seed),
             controller: (shard.core == CONTROL_CORE).then(|| Controller::new(shard, &settings, &seed)),
             admin: AdminPort::new(&seed),
             traffic: None,
@@ -142,18 +142,18 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_read_closed(conn, cx);
         } else if let Some(controller) = &mut self.controller {
-            controller.on_close(conn, cx);
+            controller.on_close(conn, DisconnectReason::Closed, cx);
         }
         self.after_event(cx);
     }
 
-    fn on_close(&mut self, conn: ConnId, _: DisconnectReason, cx: &mut impl Context) {
+    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         if self.proxy.is_client(conn) {
             self.proxy.on_client_close(conn, cx);
         } else if self.proxy.is_upstream(conn) {
-            self.proxy.on_upstream_close(conn, cx);
+            self.proxy.on_upstream_close(conn, reason, cx);
         } else if let Some(controller) = &mut self.controller {
-            controller.on_close(conn, cx);
+            controller.on_close(conn, reason, cx);
         }
         self.after_event(cx);
     }
@@ -246,7 +246,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_reload(&mut self, config: &C, cx: &mut impl Context) {
         let settings: Settings = config.clone().into();
         self.shutdown_drain = settings.shutdown_drain;
-        self.proxy.reload(&settings.config, cx.shard());
+        self.proxy.reload(&settings, cx.shard());
         if let Some(controller) = &mut self.controller {
             controller.reload(&settings, cx.now());
             self.admin.on_reload(Ok(controller.registry.held_back()), &mut self.proxy, cx);
@@ -377,7 +377,7 @@ impl<C> Balancer<C> {
         match change {
             ArchivedReplicaChange::Join { name, address, is_warm } => {
                 self.proxy.metrics.add_replica(index, name);
-                self.proxy.view.join(instance, name, parse_address(address), *is_warm, cx.now());
+                self.proxy.view.join(instance, name, parse_join_address(address), *is_warm, cx.now());
                 if self.proxy.view.has_slow_starts() {
                     self.continue_slow_starts(cx);
                 }

@@ -31,6 +31,12 @@ pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
     })
 }
 
+/// Like [`tokens`], for `--read-token-file`.
+pub(crate) fn read_only_tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
+    tokens(path)
+        .map_err(|error| ExitError::misuse(error.sentence.replacen("--auth-file", "--read-token-file", 1)))
+}
+
 /// Returns the first entry of a token file.
 pub fn first_credentials(path: &Path) -> Result<Credentials, ExitError> {
     read(path, |all| Credentials {

@@ -7,10 +7,11 @@ mod option_values;
 mod options;
 mod reload;
 mod settings;
+mod tls;
 
 use crate::doctor::{self, Start};
 use crate::logs::{self, Level};
-use crate::ports::{Guard, Ports};
+use crate::ports::{Guard, Ports, no_port, tls_field};
 use crate::service_manager;
 use balancer::config::HealthCheck;
 use balancer::demo_replica::{self, DemoReplica};
@@ -74,16 +75,19 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     };
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
-    let ports = Ports::with(common, addresses);
-    let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, args.port), guard)?;
+    let mut ports = Ports::with(common, addresses);
+    let port = ports.secure(&args.tls, args.tls_config()?, args.port.0)?.ok_or_else(no_port)?;
+    let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, port), guard)?;
     let admin = SocketAddr::new(args.admin_listen, args.admin_port);
     let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
+    let tls = tls_field(ports.bind_tls(traffic, guard)?);
     let mut settings = args.settings(traffic, admin, count)?;
+    settings.admin_requires_tls = ports.requires_tls();
     settings.config.access_log = args.access_log()?;
     settings.container_output = args.container_output()?;
     let uses_connect_check = settings.config.health.check == HealthCheck::Connect;
     let has_own_paths = settings.config.control_on_traffic_port;
-    let mut reloader = Reloader::new(args, &settings, traffic, admin, count);
+    let mut reloader = Reloader::new(args, &settings, &ports, traffic, admin, count);
     let mut plan = common.runtime("balancer", settings, ports.into_addresses());
     plan.shutdown_timeout = args.shutdown_timeout();
     plan.handover = handover;
@@ -93,7 +97,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.supervisor = Some(supervisor);
     let gatherer = plan.metrics.clone();
     let ready = move || {
-        let ready = format!("READY balancer http={traffic} admin={admin} pid={}", std::process::id());
+        let ready = format!("READY balancer http={traffic} admin={admin}{tls} pid={}", std::process::id());
         logs::ready(&ready);
         if uses_connect_check {
             logs::say(Level::Info, CONNECT_CHECK);

@@ -20,6 +20,7 @@ mod free_ports;
 pub mod http;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
 mod key_file;
+pub mod login_options;
 pub mod logs;
 pub mod options;
 pub mod ports;
@@ -27,9 +28,12 @@ mod released;
 #[cfg(feature = "scheduler")]
 pub mod scheduler;
 mod service_manager;
-#[cfg(any(feature = "faas", feature = "scheduler"))]
+#[cfg(any(feature = "faas", feature = "scheduler", feature = "waves"))]
 pub mod temporary;
 pub mod tls_options;
 #[cfg(any(feature = "faas", feature = "scheduler"))]
 mod user_namespaces;
 pub mod values;
+#[cfg(feature = "waves")]
+#[doc(hidden)]
+pub mod waves_security;

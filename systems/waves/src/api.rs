@@ -16,7 +16,7 @@ mod websocket;
 
 pub(crate) use websocket::MemberMessage;
 
-use crate::config::Config;
+use crate::config::{Config, Security};
 use crate::message::{COORDINATOR, Cx, Message, Recipient, ReplyTo};
 use crate::topology::{NetworkState, UnitId};
 use crate::wave::WaveId;
@@ -106,6 +106,11 @@ impl Api {
         }
     }
 
+    pub(crate) fn secure(&mut self, security: &Security) {
+        self.server.set_tokens(security.tokens.clone());
+        self.balancer_ports.extend(security.tls_port);
+    }
+
     /// Opens this core's listeners. Every core listens on the balancer's addresses, but only a unit's own core listens on
     /// that unit's address.
     pub(crate) fn listen(&mut self, config: &Config, network: &NetworkState, cx: &mut impl Cx) {
@@ -133,7 +138,7 @@ impl Api {
         let port = self.listeners.get(&listener).copied().flatten();
         let is_local = receivers::is_local(from, &self.addresses);
         self.connections.insert(conn, Accepted { port, is_local });
-        self.server.on_open(conn, cx);
+        self.server.on_open_from(conn, from, cx);
     }
 
     pub(crate) fn on_bytes(

@@ -6,6 +6,7 @@ use crate::topology::Network;
 use crate::wave::WaveLimits;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use web::Tokens;
 
 /// The configuration of a network.
 #[derive(Clone, Debug, Default)]
@@ -37,4 +38,27 @@ pub struct Config {
     pub is_multiprocess: bool,
     /// A readable description of how the network was created, such as `family=grid&units=64&seed=1`.
     pub label: String,
+}
+
+/// The settings for TLS and logins, which supplement a [`Config`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Security {
+    /// The tokens that requests need. They must include those of [`Config::tokens`].
+    pub tokens: Tokens,
+    /// The port at which the runtime serves the balancer's interface with TLS.
+    pub tls_port: Option<u16>,
+    /// A private directory with a Unix socket for each process. If it is set, the processes connect to these sockets
+    /// instead of each other's ports, so they need no client certificates.
+    pub socket_directory: Option<Box<str>>,
+    /// Further arguments for the processes of units.
+    pub unit_arguments: Vec<Box<str>>,
+}
+
+impl Security {
+    /// Returns the path of the Unix socket of the process with this number.
+    #[must_use]
+    pub fn socket_of(&self, member: u16) -> Option<Box<str>> {
+        self.socket_directory.as_ref().map(|directory| format!("{directory}/{member}").into())
+    }
 }

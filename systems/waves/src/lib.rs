@@ -34,5 +34,5 @@ mod tasks;
 pub mod topology;
 pub mod wave;
 
-pub use config::Config;
+pub use config::{Config, Security};
 pub use service::Waves;

@@ -17,6 +17,7 @@ mod processes;
 pub use config::{Key, MemberConfig};
 
 use crate::api::MemberMessage;
+use crate::config::Security;
 use crate::message::{COORDINATOR, Cx, Message, ReplyTo};
 use crate::service::Waves;
 use crate::topology::{NetworkChange, UnitId};
@@ -202,6 +203,13 @@ fn shard(member: u16, cx: &impl Context) -> ShardInfo {
 }
 
 impl MemberProcess {
+    /// Applies the settings for TLS and logins. Call it before the first event.
+    pub fn secure(&mut self, security: &Security) {
+        self.waves.secure(security);
+        self.processes.arguments = security.unit_arguments.clone();
+        self.connections.security = security.clone();
+    }
+
     /// Passes an event to the service, and delivers the messages that it sends.
     fn run<C: Cx>(&mut self, cx: &mut C, event: impl FnOnce(&mut Waves, &mut MemberContext<'_, C>)) {
         let mut deliveries = Deliveries::new();

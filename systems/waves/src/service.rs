@@ -9,7 +9,7 @@ mod waves;
 
 use crate::api::Api;
 use crate::api::live_events::{self, LiveEvents};
-use crate::config::Config;
+use crate::config::{Config, Security};
 use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, ReplyTo, send_to_unit};
 use crate::topology::partition::Placement;
 use crate::topology::{NetworkChange, NetworkState, UnitId};
@@ -146,6 +146,11 @@ impl Service for Waves {
 }
 
 impl Waves {
+    /// Applies the settings for TLS and logins. Call it before the first event.
+    pub fn secure(&mut self, security: &Security) {
+        self.api.secure(security);
+    }
+
     /// Sends the messages that an event has produced, and updates the timers.
     fn after_event(&mut self, cx: &mut impl Cx) {
         self.on_wave_events(cx);

@@ -74,7 +74,7 @@ const SYSTEM: Row = Row {
 /// system, although the row does not list them. The tests of `serve` use `sim` to replay transcripts against a real
 /// process.
 const SERVE: Row =
-    Row { name: "serve", may: &["machine", "manual", "wire", "reactor", "tls"], in_tests: &["sim"] };
+    Row { name: "serve", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] };
 
 /// Crates for sockets, rings and threads. Only the reactor may depend on them.
 const REACTOR_ONLY: &[&str] = &[

@@ -11,7 +11,7 @@ use super::key_owners::KeyOwners;
 use crate::config::Config;
 use crate::health::FailureCounts;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
-use machine::{Address, ConnId, Instant, Rng};
+use machine::{Address, ConnId, Instant, Rng, Tls};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -37,6 +37,7 @@ pub struct ReplicaView {
     /// The replica's name.
     pub name: Box<str>,
     pub(crate) address: Address,
+    pub(crate) tls: Option<Tls>,
     pub(crate) rotation: Rotation,
     /// The pool of idle connections, with the most recently used one last.
     pub(crate) idle: Vec<ConnId>,
@@ -136,7 +137,7 @@ impl CoreView {
         &mut self,
         instance: ReplicaInstance,
         name: &str,
-        address: Address,
+        (address, tls): (Address, Option<Tls>),
         is_warm: bool,
         now: Instant,
     ) {
@@ -152,6 +153,7 @@ impl CoreView {
             instance,
             name: name.into(),
             address,
+            tls,
             rotation: Rotation::In,
             idle: Vec::new(),
             queue: VecDeque::new(),

@@ -1,7 +1,8 @@
 //! Forwards control requests to the new process after a hot upgrade.
 //!
 //! Once the new process owns the replicas, this process sends its clients' control requests to the new admin port and
-//! relays the responses.
+//! relays the responses. If that port requires TLS, this process has no certificate with which to log in. It then
+//! redirects the client to the same URL and closes the connection, so that the client reaches the new process.
 
 use super::{ControlRequest, Requester, error_body};
 use crate::config::Config;
@@ -15,17 +16,29 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 const RESPONSE_MAX: usize = 1 << 20;
 
 /// The forwarded requests that are not answered yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Forwarding {
     by_conn: BTreeMap<ConnId, (Requester, WholeResponse)>,
+    admin_requires_tls: bool,
 }
 
 impl Forwarding {
+    pub(crate) fn new(admin_requires_tls: bool) -> Self {
+        Self { by_conn: BTreeMap::new(), admin_requires_tls }
+    }
+
     pub(crate) fn has(&self, conn: ConnId) -> bool {
         self.by_conn.contains_key(&conn)
     }
 
     pub(crate) fn send(&mut self, config: &Config, request: &ControlRequest, cx: &mut impl Context) {
+        if self.admin_requires_tls {
+            return request.requester.respond(
+                307,
+                error_body("The balancer has been upgraded: repeat the request"),
+                cx,
+            );
+        }
         let by = cx.now() + config.timeouts.connect;
         let conn = cx.dial(Dial { to: reachable(&config.admin), from: None, tls: None, by });
         let (method, path) = match request.action {
@@ -34,8 +47,12 @@ impl Forwarding {
             ControlAction::Remove => ("DELETE", "/rm"),
         };
         let kind = if request.is_json { "Content-Type: application/json\r\n" } else { "" };
+        let token = config
+            .tokens
+            .first()
+            .map_or_else(String::new, |token| format!("Authorization: Bearer {token}\r\n"));
         let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{kind}Content-Length: {}\r\nConnection: close\r\n\r\n",
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{token}{kind}Content-Length: {}\r\nConnection: close\r\n\r\n",
             request.body.len()
         );
         cx.write(conn, head.as_bytes());

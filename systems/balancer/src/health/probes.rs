@@ -149,7 +149,19 @@ impl Probes {
         by: Instant,
         cx: &mut impl Context,
     ) {
-        let conn = cx.dial(Dial { to: at.clone(), from: None, tls: None, by });
+        self.check_health_over(Dial { to: at, from: None, tls: None, by }, replica, check, cx);
+    }
+
+    /// Starts a health check on a connection with these parameters.
+    pub(crate) fn check_health_over(
+        &mut self,
+        dial: Dial,
+        replica: ReplicaInstance,
+        check: &HealthCheck,
+        cx: &mut impl Context,
+    ) {
+        let at = dial.to.clone();
+        let conn = cx.dial(dial);
         let kind = match check {
             HealthCheck::Connect => ProbeKind::Connect(at),
             HealthCheck::Http { path, host, statuses } => {
@@ -215,6 +227,12 @@ impl Probes {
         self.by_conn.remove(&conn);
         cx.close(conn);
         Some(ProbeResult::Health(replica, outcome))
+    }
+
+    /// Handles a health check whose TLS connection has failed. The runtime has logged the cause.
+    pub(crate) fn on_tls_failed(&mut self, conn: ConnId) -> Option<ProbeResult> {
+        let why = "failed the TLS handshake (the log has the cause; see --tls-ca, --tls-server-name and --tls-client-cert)";
+        Some(ProbeResult::Health(self.by_conn.remove(&conn)?.replica, Err(CheckFailure::Did(why.into()))))
     }
 
     /// Handles a connection that was closed or could not be established.

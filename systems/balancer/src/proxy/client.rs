@@ -65,6 +65,8 @@ pub(super) struct Client {
     pub(super) own_request: Option<OwnRequest>,
     /// The value of the `Allow` header, for a request to the balancer itself.
     pub(super) allowed_methods: &'static str,
+    /// The path of the last control request, for a redirect.
+    pub(super) control_path: &'static str,
     pub(super) key: Key,
     /// How the request's method affects the framing of the response.
     pub(super) asked: Asked,
@@ -120,6 +122,7 @@ impl Client {
             buffer: Vec::new(),
             own_request: None,
             allowed_methods: "",
+            control_path: "",
             key: Key::of_id(0),
             asked: Asked::Plain,
             version: Version::Http11,

@@ -6,8 +6,8 @@ use super::client::{ClientPort, OwnRequest, Phase};
 use super::{Proxy, ReceivedRequest};
 use crate::control;
 use crate::message::{Context, ControlAction};
-use machine::{ConnId, Input};
-use web::{MISDIRECTED, Tokens, is_local, is_of_another_site, is_own_host, misdirected};
+use machine::{ConnId, Input, Instant};
+use web::{Login, MISDIRECTED, is_local, is_of_another_site, is_own_host, misdirected};
 use wire::http::{Framing, Method, RequestHead};
 
 impl Proxy {
@@ -15,7 +15,6 @@ impl Proxy {
         if !is_own_host(head, &self.config.host_names) {
             return self.reject(conn, MISDIRECTED, &misdirected(head.host), cx);
         }
-        let is_authorized = self.is_authorized(conn, head);
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.allowed_methods = allowed_methods(head.path());
         let action = match (head.path(), head.method) {
@@ -32,17 +31,11 @@ impl Proxy {
         if is_change && is_of_another_site(head, &[]) {
             return self.reject(conn, 403, "Cross-site requests may not change the balancer", cx);
         }
-        if is_change && !is_authorized {
-            // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
-            let accepts_token = client.port == ClientPort::Admin && !self.config.tokens.is_empty();
-            let status = if accepts_token { 401 } else { 403 };
-            return self.reject(
-                conn,
-                status,
-                "This request must come from the balancer's machine or carry a valid token",
-                cx,
-            );
+        if let Some((status, message)) = self.check_access(conn, head, is_change, cx.now()) {
+            return self.reject(conn, status, message, cx);
         }
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.control_path = control_path(head.path()).unwrap_or_default();
         client.own_request = Some(match action {
             Some(action) => {
                 let is_json = control::is_json_type(head.fields.get("content-type"));
@@ -63,12 +56,35 @@ impl Proxy {
         self.finish_own_request(conn);
     }
 
-    /// Whether the client may make changes, which requires a local connection or a token.
-    fn is_authorized(&self, conn: ConnId, head: &RequestHead<'_>) -> bool {
-        let Some(client) = self.clients.get(conn) else { return false };
-        let tokens = Tokens::new(self.config.tokens.clone());
-        let has_token = !tokens.is_empty() && tokens.allow(head.fields.get("authorization"));
-        has_token || is_local(client.address.ip, &head.fields, &self.config.trusted_proxies)
+    /// Returns the status and message with which the request is refused, if it is. A change requires a local connection
+    /// or a token. If read-only tokens exist, every request but a health check requires a token, even a local one.
+    fn check_access(
+        &mut self,
+        conn: ConnId,
+        head: &RequestHead<'_>,
+        is_change: bool,
+        now: Instant,
+    ) -> Option<(u16, &'static str)> {
+        let client = self.clients.get(conn)?;
+        let trusted = &self.config.trusted_proxies;
+        let is_open = match self.tokens.has_readers() {
+            true => head.path() == "/healthz",
+            false => !is_change || is_local(client.address.ip, &head.fields, trusted),
+        };
+        if is_open {
+            return None;
+        }
+        let from = client.address.origin(&head.fields, trusted).parse().ok();
+        let login = self.logins.check(&self.tokens, head.fields.get("authorization"), from, now);
+        if login == Login::Anonymous && !self.tokens.has_readers() {
+            // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
+            let status = if client.port == ClientPort::Admin && !self.tokens.is_empty() { 401 } else { 403 };
+            return Some((
+                status,
+                "This request must come from the balancer's machine or carry a valid token",
+            ));
+        }
+        login.refusal(&self.tokens, !is_change)
     }
 
     pub(super) fn receive_own_body(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
@@ -106,7 +122,11 @@ impl Proxy {
 }
 
 pub(super) fn is_control_path(path: &str) -> bool {
-    matches!(path, "/rep" | "/add" | "/rm")
+    control_path(path).is_some()
+}
+
+fn control_path(path: &str) -> Option<&'static str> {
+    ["/rep", "/add", "/rm"].into_iter().find(|known| *known == path)
 }
 
 /// Returns the value of the `Allow` header for a path.

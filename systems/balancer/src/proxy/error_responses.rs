@@ -6,7 +6,7 @@ use super::client::Phase;
 use crate::control::{self, JSON};
 use crate::message::Context;
 use machine::ConnId;
-use web::{BASIC, page_headers};
+use web::{BASIC, Login, page_headers};
 use wire::http::{Asked, Framing, HeadWriter, Version};
 
 impl Proxy {
@@ -83,8 +83,10 @@ impl Proxy {
             writer.known(name, value);
         }
         match status {
+            307 => writer.known("Location", client.control_path),
             401 => writer.known("WWW-Authenticate", BASIC.1),
             405 => writer.known("Allow", client.allowed_methods),
+            429 => writer.known("Retry-After", Login::RETRY_AFTER),
             503 => writer.known("Retry-After", "1"),
             _ => {}
         }

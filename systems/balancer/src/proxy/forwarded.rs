@@ -21,6 +21,7 @@ pub(super) struct ClientAddress {
     pub(super) ip: Option<IpAddr>,
     /// Whether the client is a trusted proxy.
     pub(super) is_trusted: bool,
+    pub(super) is_tls: bool,
 }
 
 impl ClientAddress {
@@ -30,7 +31,7 @@ impl ClientAddress {
             Address::Unix(_) | Address::Name(..) => None,
         };
         let text = ip.map_or_else(|| "unknown".into(), |ip| ip.to_string().into());
-        let mut address = Self { text, ip, is_trusted: false };
+        let mut address = Self { text, ip, is_trusted: false, is_tls: false };
         address.set_trust(trusted);
         address
     }
@@ -192,7 +193,8 @@ pub(super) fn write(
     let value =
         |header: ProxyHeader| if received.has(header) { head.fields.get(header.name()) } else { None };
     let (proto_before, host_before) = (value(ProxyHeader::Proto), value(ProxyHeader::Host));
-    let proto = origin.value_of(proto_before, "proto").unwrap_or("http");
+    let proto =
+        origin.value_of(proto_before, "proto").unwrap_or(if client.is_tls { "https" } else { "http" });
     let host = origin.value_of(host_before, "host").unwrap_or(head.host.unwrap_or_default());
     let chain: String;
     let addresses = match origin.address {

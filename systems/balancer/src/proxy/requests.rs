@@ -23,7 +23,8 @@ impl Proxy {
         from: &Address,
         cx: &mut impl Context,
     ) {
-        let address = ClientAddress::new(from, &self.config.trusted_proxies);
+        let mut address = ClientAddress::new(from, &self.config.trusted_proxies);
+        address.is_tls = cx.is_tls(conn);
         let client = Client::new(port, address, self.config.limits, cx.now());
         self.clients.insert(conn, client);
         let span = if self.is_shutting_down { LINGER } else { self.config.timeouts.idle };
@@ -162,7 +163,8 @@ impl Proxy {
                     unreachable!("a chosen replica is known")
                 };
                 let by = cx.now() + self.config.timeouts.connect;
-                let to = cx.dial(Dial { to: replica.address.clone(), from: None, tls: None, by });
+                let to =
+                    cx.dial(Dial { to: replica.address.clone(), from: None, tls: replica.tls.clone(), by });
                 let upstream = Upstream::new(replica.instance, conn, cx.now());
                 self.upstreams.insert(to, upstream);
                 to

@@ -6,7 +6,7 @@ use crate::balancing::Rotation;
 use crate::config::response_limits;
 use crate::message::Context;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
-use machine::{ConnId, Instant};
+use machine::{ConnId, DisconnectReason, Instant};
 use std::time::Duration;
 use wire::http::{Body, ResponseReader, chunk, trailers};
 
@@ -91,13 +91,22 @@ impl Proxy {
         }
     }
 
-    pub(crate) fn on_upstream_close(&mut self, conn: ConnId, cx: &mut impl Context) {
+    pub(crate) fn on_upstream_close(
+        &mut self,
+        conn: ConnId,
+        reason: DisconnectReason,
+        cx: &mut impl Context,
+    ) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         if upstream.client.is_none() {
             return self.end_upstream(conn, cx);
         }
+        let message = match reason {
+            DisconnectReason::Untrusted => "The TLS connection to the replica failed",
+            _ if upstream.is_connected => "The replica closed the connection without a response",
+            _ => "The replica cannot be reached",
+        };
         if upstream.is_connected {
-            let message = "The replica closed the connection without a response";
             return self.fail_upstream(conn, message, cx);
         }
         let instance = upstream.replica;
@@ -106,7 +115,7 @@ impl Proxy {
         {
             self.failing.push(instance);
         }
-        self.fail_upstream(conn, "The replica cannot be reached", cx);
+        self.fail_upstream(conn, message, cx);
     }
 
     /// Records a response for passive health checking.

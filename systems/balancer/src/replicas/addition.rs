@@ -114,7 +114,10 @@ impl ReplicaRegistry {
 
     pub(super) fn send_join(&mut self, index: usize, is_warm: bool) {
         let replica = &self.replicas[index];
-        let address = replica.reached_at().map(|address| address.to_string()).unwrap_or_default();
+        let mut address = replica.reached_at().map(|address| address.to_string()).unwrap_or_default();
+        if let Some(tls) = self.tls_of(replica.instance) {
+            address = format!("{address} {}", tls.server_name);
+        }
         let change = ReplicaChange::Join { name: replica.name.to_string(), address, is_warm };
         self.actions.push(Action::SendChange(replica.instance, change));
     }

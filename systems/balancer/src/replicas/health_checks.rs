@@ -11,7 +11,7 @@ use crate::docker::StopMode;
 use crate::health::{CheckFailure, can_eject, ejection_time, start_interval};
 use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaInstance;
-use machine::Instant;
+use machine::{Address, Instant, Tls};
 
 impl ReplicaRegistry {
     /// Starts a health check that is due, or fails one that has timed out.
@@ -49,6 +49,23 @@ impl ReplicaRegistry {
             *host = written.map(|written| written.to_string().into());
         }
         check
+    }
+
+    /// Returns the TLS settings for a replica, or `None` for plain HTTP. The certificate must name the host as it was
+    /// configured, or `localhost` for a process, or the address of a container.
+    pub(crate) fn tls_of(&self, instance: ReplicaInstance) -> Option<Tls> {
+        self.has_tls.then(|| {
+            let replica = self.find(instance).map(|index| &self.replicas[index]);
+            let host = replica.and_then(|replica| {
+                replica.written.as_ref().or(replica.address.as_ref().filter(|_| !replica.is_at_localhost()))
+            });
+            let server_name = match host {
+                Some(Address::Name(name, _)) => name.clone(),
+                Some(Address::Ip(at)) => at.ip().to_string().into(),
+                Some(Address::Unix(_)) | None => "localhost".into(),
+            };
+            Tls { server_name }
+        })
     }
 
     pub(crate) fn on_checked(

@@ -3,6 +3,7 @@
 
 use super::options::{Action, Cli, Serve};
 use crate::logs::{self, Level};
+use crate::ports::{Ports, no_port};
 use crate::{options, values};
 use balancer::Config;
 use balancer::config::Driver;
@@ -43,9 +44,13 @@ fn read(file: &Path) -> Result<Serve, ExitError> {
 fn check(args: &Serve) -> Result<Config, ExitError> {
     let common = &args.common;
     args.check_guard()?;
-    let traffic = SocketAddr::new(common.listen, args.port);
+    let port = Ports::new(common).secure(&args.tls, args.tls_config()?, args.port.0)?.ok_or_else(no_port)?;
+    let traffic = SocketAddr::new(common.listen, port);
     let admin = SocketAddr::new(args.admin_listen, args.admin_port);
-    if traffic == admin && args.port > 0 {
+    if args.tls.tls_port == Some(args.admin_port) && args.admin_port > 0 {
+        return Err(ExitError::misuse(format!("--tls-port and --admin-port are both {}", args.admin_port)));
+    }
+    if traffic == admin && port > 0 {
         return Err(ExitError::misuse(format!("--port and --admin-port are both {traffic}")));
     }
     let config = args.settings(traffic, admin, reactor::core_count(&common.cores()))?.config;
@@ -118,7 +123,14 @@ fn summary(args: &Serve, config: &Config) -> String {
             format!("{} at {}", counted(addresses.len()), named.join(", "))
         }
     };
-    let clients = SocketAddr::new(args.common.listen, args.port);
-    let admin = SocketAddr::new(args.admin_listen, args.admin_port);
-    format!("{replicas}, clients at {clients}, admin page at {admin}")
+    let second_port =
+        args.tls.tls_port.filter(|port| args.port.0.is_some_and(|main| main == 0 || main != *port));
+    let (scheme, second) = match second_port {
+        Some(port) => ("", format!(" and https://{}", SocketAddr::new(args.common.listen, port))),
+        None => (if args.tls.has_tls() { "https://" } else { "" }, String::new()),
+    };
+    format!(
+        "{replicas}, clients at {scheme}{}{second}, admin page at {scheme}{}",
+        config.traffic, config.admin
+    )
 }

@@ -5,7 +5,10 @@ use super::option_values::{
     Statuses, delay, factor, head_size, header_count, health_host, interval, key, network, path, ports,
     signal, statuses, timeout,
 };
+use crate::login_options::LoginOptions;
 use crate::options::{self, Common};
+use crate::ports::MainPort;
+use crate::tls_options::{AcceptOptions, DialOptions};
 use crate::values::{self, one_of};
 use balancer::access_log::{AccessLogFormat, Sample};
 use balancer::balancing::Algorithm;
@@ -89,9 +92,9 @@ pub(super) struct BeReplica {
 pub(super) struct Serve {
     #[command(flatten)]
     pub(super) common: Common,
-    /// Port for client traffic; 0 picks a free port, shown in the READY line
-    #[arg(long, env = "RINGWISE_PORT", default_value_t = 5000)]
-    pub(super) port: u16,
+    /// Port for client traffic; 0 picks a free port, shown in the READY line, and `none` leaves only --tls-port
+    #[arg(long, env = "RINGWISE_PORT", default_value = "5000")]
+    pub(super) port: MainPort,
     /// Port for the status page, /explain, /distribution, /metrics and /healthz
     #[arg(long, env = "RINGWISE_ADMIN_PORT", default_value_t = 5001)]
     pub(super) admin_port: u16,
@@ -103,6 +106,15 @@ pub(super) struct Serve {
     /// as those that add or remove replicas. Proxied requests never need a token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub(super) auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) logins: LoginOptions,
+    #[command(flatten)]
+    pub(super) tls: AcceptOptions,
+    /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this
+    #[arg(long, env = "RINGWISE_REPLICA_TLS")]
+    pub(super) replica_tls: bool,
+    #[command(flatten)]
+    pub(super) dial: DialOptions,
     /// Trusted proxies in front of the balancer, each given as an address, a host name or a network (10.0.0.0/8). Forwarding
     /// headers (X-Forwarded-..., Forwarded, Via) from these proxies are passed to replicas. Forwarding headers from any other
     /// sender are replaced
@@ -163,7 +175,8 @@ pub(super) struct ReplicaOptions {
     /// Range of ports to assign to replicas
     #[arg(long, env = "RINGWISE_REPLICA_PORTS", default_value = "20000-29999", value_parser = ports)]
     pub(super) replica_ports: (u16, u16),
-    /// Address of an externally managed replica. If a host name resolves to several addresses, each one is a replica. Repeatable
+    /// Address of an externally managed replica, with the prefix `https://` for TLS. If a host name resolves to several
+    /// addresses, each one is a replica. Repeatable
     #[arg(long, env = "RINGWISE_REPLICA_ADDRESS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) replica_address: Vec<String>,
     /// Interval at which host names in --replica-address are resolved again; at least 10ms

@@ -5,18 +5,22 @@
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
-use crate::logs;
 use crate::options::{self, Common};
+use crate::ports::Ports;
+use crate::{logs, tls_options};
 use balancer::Settings;
 use balancer::config::Driver;
 use reactor::ExitError;
 use std::fmt::Debug;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use tls::Credentials;
 
 /// Reloads the configuration. It holds the values with which the program started, to compare them with the new ones.
 pub(super) struct Reloader {
     first: Serve,
     driver: Driver,
+    credentials: Option<Arc<Credentials>>,
     traffic: SocketAddr,
     admin: SocketAddr,
     cores: usize,
@@ -26,11 +30,19 @@ impl Reloader {
     pub(super) fn new(
         first: &Serve,
         settings: &Settings,
+        ports: &Ports,
         traffic: SocketAddr,
         admin: SocketAddr,
         cores: usize,
     ) -> Self {
-        Self { first: first.clone(), driver: settings.config.driver.clone(), traffic, admin, cores }
+        Self {
+            first: first.clone(),
+            driver: settings.config.driver.clone(),
+            credentials: ports.credentials(),
+            traffic,
+            admin,
+            cores,
+        }
     }
 
     /// Reads the configuration and returns the settings that can take effect.
@@ -51,6 +63,7 @@ impl Reloader {
             stop_signal: signal.stop_signal,
             ..first.replica.clone()
         };
+        args.check_tls_is_kept(first)?;
         let mut settings = args.settings(self.traffic, self.admin, self.cores)?;
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static {
@@ -64,8 +77,13 @@ impl Reloader {
             config.driver = self.driver.clone();
         }
         config.needs_restart = held_back;
-        // This step comes last, so that a reload that fails for another reason does not open or create a log file.
+        let tls_config = args.tls_config()?;
+        tls_options::load(tls_config.clone())?;
+        // These steps come after all checks, so that a failed reload neither creates a log file nor changes certificates.
         config.access_log = args.access_log()?;
+        if let Some(credentials) = &self.credentials {
+            credentials.replace(tls_config).map_err(ExitError::misuse)?;
+        }
         // Remember the current replica addresses. If a later reload asks for another driver, that change is not applied, and
         // these addresses must stay in use.
         first.replica.replica_address = args.replica.replica_address;
@@ -74,6 +92,14 @@ impl Reloader {
         }
         logs::say(logs::Level::Info, "the configuration was reloaded");
         Ok(settings)
+    }
+}
+
+/// Shows a port without `Some(..)` around it.
+fn or_none(port: &Option<u16>) -> &dyn Debug {
+    match port {
+        Some(number) => number,
+        None => &"none",
     }
 }
 
@@ -92,9 +118,15 @@ impl Serve {
         // needs a restart. The other drivers can change it at any time.
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
-        let values: [(&str, &dyn Debug, &dyn Debug); 19] = [
+        let values: [(&str, &dyn Debug, &dyn Debug); 21] = [
             ("listen", &old.listen, &new.listen),
-            ("port", &first.port, &self.port),
+            ("port", or_none(&first.port.0), or_none(&self.port.0)),
+            ("tls-port", or_none(&first.tls.tls_port), or_none(&self.tls.tls_port)),
+            (
+                "max-connections-per-address",
+                &first.tls.max_connections_per_address,
+                &self.tls.max_connections_per_address,
+            ),
             ("admin-listen", &first.admin_listen, &self.admin_listen),
             ("admin-port", &first.admin_port, &self.admin_port),
             ("cores", &cores[0], &cores[1]),

@@ -4,10 +4,11 @@ use super::access_log;
 use super::container_cleanup::LABEL;
 use super::option_values::{NEVER, words};
 use super::options::{DriverName, Serve};
+use super::tls::replica_address;
 use crate::logs::{self, Level};
 use crate::ports::{Guard, Ports};
 use crate::service_manager::SOCKET_VARIABLE;
-use crate::{auth, options, values};
+use crate::{auth, options};
 use balancer::access_log::{AccessLogConfig, LogSink};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::{self, HashPair};
@@ -112,7 +113,7 @@ impl Serve {
                 Ok(Driver::Process { command, ports: replica.replica_ports })
             }
             DriverName::Static => {
-                let addresses: Result<Vec<Address>, String> = self.addresses().map(values::address).collect();
+                let addresses: Result<Vec<Address>, String> = self.addresses().map(replica_address).collect();
                 match addresses.map_err(|why| misuse("--replica-address", &why))? {
                     addresses if addresses.is_empty() => {
                         Err(ExitError::misuse("--driver static needs --replica-address HOST:PORT"))
@@ -252,7 +253,12 @@ impl Serve {
         cores: usize,
     ) -> Result<Settings, ExitError> {
         let mut settings = Settings::from(self.config(traffic, admin, cores)?);
+        settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
+        settings.replica_tls = self.has_replica_tls()?;
         if self.has_own_replicas(&settings.config.driver) {
+            if settings.replica_tls {
+                return Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"));
+            }
             settings.restart_after = Some(DEMO_RESTART_AFTER);
         } else {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);

@@ -4,7 +4,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, RuntimeConfig};
 use serve::doctor::{self, Start};
 use serve::options::{self, Common};
-use serve::ports::{self, Guard, Ports};
+use serve::ports::{self, Guard, MainPort, Ports};
+use serve::waves_security::{SecurityOptions, UnitOptions, listen_privately};
 use serve::{auth, logs, values};
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use waves::topology::file;
 use waves::topology::generator::Family;
 use waves::topology::{Network, UNITS_MAX, UnitSpec, plain_units};
 use waves::wave::WaveLimits;
-use waves::{Config, Waves};
+use waves::{Config, Security, Waves};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -53,7 +54,7 @@ enum Action {
     Up(Box<Up>),
     /// Run one unit of `up --processes`, reading its configuration from standard input
     #[command(hide = true)]
-    Unit,
+    Unit(Box<UnitOptions>),
     /// Print a topology.json generated from a seed
     Generate(GraphOptions),
     /// Compare the balancing algorithms on the same graph and seed
@@ -104,9 +105,10 @@ enum Balancing {
 struct Up {
     #[command(flatten)]
     common: Common,
-    /// Port for the page and the HTTP interface; 0 picks free ports for everything, shown in the READY line
-    #[arg(long, env = "RINGWISE_PORT", default_value_t = 7999)]
-    port: u16,
+    /// Port for the page and the HTTP interface; 0 picks free ports for everything, shown in the READY line, and
+    /// `none` leaves only --tls-port
+    #[arg(long, env = "RINGWISE_PORT", default_value = "7999")]
+    port: MainPort,
     /// A second port for the page; 0 for none [default: 3000, or none with --port 0]
     #[arg(long, env = "RINGWISE_PAGE_PORT")]
     page_port: Option<u16>,
@@ -139,6 +141,8 @@ struct Up {
     /// in a browser's login prompt
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    security: SecurityOptions,
     /// Time that a unit waits for a neighbour's response before the wave continues without that neighbour
     #[arg(long, env = "RINGWISE_EDGE_TIMEOUT", default_value = "1s", value_parser = values::span)]
     edge_timeout: Duration,
@@ -165,7 +169,7 @@ struct Compare {
 fn main() -> ! {
     options::run("waves", |cli: Cli| match cli.what {
         Action::Up(args) => up(&args),
-        Action::Unit => unit(),
+        Action::Unit(args) => unit(&args),
         Action::Generate(graph) => network(&graph).map(|network| logs::print(&file::write(&network))),
         Action::Compare(args) => compare(&args),
         Action::Doctor => {
@@ -242,12 +246,13 @@ fn settings(args: &Up) -> Result<Settings, ExitError> {
 /// network then have the chosen ports, because a unit is identified by its port.
 fn bind_unit_ports(
     args: &Up,
+    main_port: u16,
     network: Network,
     (ports, guard): (&Ports, Guard),
 ) -> Result<(Network, Vec<SocketAddr>), ExitError> {
     let count = args.unit_ports.min(network.units().len());
     let at = |port| SocketAddr::new(args.common.listen, port);
-    if args.port != 0 {
+    if main_port != 0 {
         let bind = |unit: &UnitSpec| ports.bind("--listen", "unit", at(unit.port), guard);
         let found: Result<Vec<_>, _> = network.units()[..count].iter().map(bind).collect();
         return Ok((network, found?));
@@ -266,8 +271,9 @@ fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let tokens = auth::tokens(args.auth_file.as_deref())?;
-    let (ports, guard) = (Ports::new(common), Guard::Token(!tokens.is_empty()));
+    let (mut ports, guard) = (Ports::new(common), Guard::Token(!tokens.is_empty()));
     ports.check("--listen", common.listen, guard)?;
+    let (port, mut security) = args.security.apply(&mut ports, args.port.0, &tokens)?;
     let settings = settings(args)?;
     let (network, label) = load_network(args)?;
     if args.processes && network.units().len() > multiprocess::PROCESSES_MAX {
@@ -282,8 +288,10 @@ fn up(args: &Up) -> Result<(), ExitError> {
     let cores = if args.processes { 1 } else { reactor::core_count(&common.cores()) };
     doctor::before_start(cores, CLIENTS)?;
     let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
-    let at = bind("http", args.port)?;
-    let page_port = args.page_port.unwrap_or(if args.port == 0 { 0 } else { 3000 });
+    let at = bind("http", port)?;
+    let tls_at = ports.bind_tls(at, guard)?;
+    security.tls_port = tls_at.map(|at| at.port());
+    let page_port = args.page_port.unwrap_or(if port == 0 { 0 } else { 3000 });
     let mut http = vec![at];
     // Port 3000 is often taken by a development server. That is not fatal, because the main port serves the page too.
     let mut notice = None;
@@ -296,16 +304,22 @@ fn up(args: &Up) -> Result<(), ExitError> {
     // Unit processes bind their own ports, so in that mode the ports are only tested here and then released.
     let probe = Ports::new(common);
     let unit_ports = if args.processes { &probe } else { &ports };
-    let (network, units) = bind_unit_ports(args, network, (unit_ports, guard))?;
+    let (network, units) = bind_unit_ports(args, port, network, (unit_ports, guard))?;
     drop(probe);
     let listed = if units.is_empty() { "none".to_owned() } else { ports::listed(&units) };
-    let ready = format!("READY waves http={at} units={listed} pid={}", std::process::id());
+    let ready = format!(
+        "READY waves http={at} units={listed}{} pid={}",
+        ports::tls_field(tls_at),
+        std::process::id()
+    );
     // The notice follows READY, because scripts expect READY on the first line.
     let announce_ready = move || {
         logs::announce(&ready);
         notice.iter().for_each(|notice| logs::say(logs::Level::Info, notice));
     };
     let max_cpu = settings.max_cpu;
+    // The directory is removed when this function returns.
+    let _sockets = args.processes.then(|| args.security.prepare_units(&ports, &mut security)).transpose()?;
     let addresses = ports.into_addresses();
     let config = Config {
         tokens,
@@ -331,23 +345,25 @@ fn up(args: &Up) -> Result<(), ExitError> {
         label,
     };
     if let Some(supervisor) = supervisor {
-        return up_multiprocess(args, config, at, addresses, supervisor, announce_ready);
+        return up_multiprocess(args, config, security, at, addresses, supervisor, announce_ready);
     }
     let mut plan = common.runtime("waves", config, addresses);
     plan.on_ready = Box::new(announce_ready);
-    reactor::run::<Waves>(plan).map(drop)
+    reactor::run_with_setup::<Waves>(plan, move |waves| waves.secure(&security)).map(drop)
 }
 
 /// Runs the balancer process of a network in which each unit is a separate process.
 fn up_multiprocess(
     args: &Up,
     config: Config,
+    security: Security,
     balancer_at: SocketAddr,
     addresses: ListenAddresses,
     supervisor: ProcessSupervisor,
     announce_ready: impl FnOnce() + Send + 'static,
 ) -> Result<(), ExitError> {
     let common = &args.common;
+    listen_privately(&addresses, &security, 0, balancer_at)?;
     let units = config.units.clone();
     let member = MemberConfig {
         member: 0,
@@ -381,24 +397,26 @@ fn up_multiprocess(
             announce_ready();
         });
     });
-    reactor::run::<MemberProcess>(plan).map(drop)
+    reactor::run_with_setup::<MemberProcess>(plan, move |process| process.secure(&security)).map(drop)
 }
 
 /// Runs one unit, with the configuration that the balancer process writes to this process's standard input.
-fn unit() -> Result<(), ExitError> {
+fn unit(args: &UnitOptions) -> Result<(), ExitError> {
     let mut input = String::new();
     let _ = std::io::stdin().take(file::FILE_MAX as u64).read_to_string(&mut input);
     let member = MemberConfig::read(&input);
     let member =
         member.ok_or_else(|| ExitError::misuse("`waves unit` is started by `waves up --processes`"))?;
     doctor::before_start(1, 0)?;
-    let ports = Ports::of_child();
+    let mut ports = Ports::of_child();
+    let security = args.apply(&mut ports, &member.config.tokens)?;
     let number = usize::from(member.member) - 1;
     if let Some(at) = member.config.units.get(number) {
         ports.bind("--listen", "unit", *at, Guard::Token(!member.config.tokens.is_empty()))?;
+        listen_privately(&ports.clone().into_addresses(), &security, member.member, *at)?;
     }
     let mut plan = RuntimeConfig::new("waves", member);
     plan.listen = ports.into_addresses();
     plan.use_one_core(&[], number);
-    reactor::run::<MemberProcess>(plan).map(drop)
+    reactor::run_with_setup::<MemberProcess>(plan, move |process| process.secure(&security)).map(drop)
 }

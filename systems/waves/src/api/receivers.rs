@@ -5,7 +5,7 @@
 //! operator has listed. It also connects to its own machine, but only on behalf of a client on that machine.
 
 use core::time::Duration;
-use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng};
+use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng, Tls};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use wire::Outcome;
@@ -26,10 +26,11 @@ const ADDRESS_MAX: usize = 1024;
 /// The size limit for messages from a receiver. The limit is small because these messages are never read.
 const MESSAGE_MAX: usize = 1024;
 
-/// An address of the form `ws://HOST:PORT/PATH`.
+/// An address of the form `ws://HOST:PORT/PATH`, or `wss://HOST:PORT/PATH` for TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Receiver {
     to: Address,
+    tls: Option<Tls>,
     host: String,
     path: String,
 }
@@ -37,7 +38,7 @@ pub(super) struct Receiver {
 impl Receiver {
     /// Parses an address. Returns `None` if the text does not have this form.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let rest = text.strip_prefix("ws://")?;
+        let (scheme, rest) = text.split_once("://").filter(|(scheme, _)| ["ws", "wss"].contains(scheme))?;
         let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
         let (name, port) = host.rsplit_once(':')?;
         // The host and path are written into the handshake, so they must be printable ASCII.
@@ -48,7 +49,8 @@ impl Receiver {
             _ => name.trim_matches(['[', ']']).parse().ok(),
         };
         let to = ip.map_or_else(|| Address::Name(name.into(), port), |ip| Address::Ip((ip, port).into()));
-        Some(Self { to, host: host.into(), path: path.into() })
+        let tls = (scheme == "wss").then(|| Tls { server_name: name.into() });
+        Some(Self { to, tls, host: host.into(), path: path.into() })
     }
 
     pub(super) fn port(&self) -> u16 {
@@ -117,7 +119,7 @@ impl Deliveries {
             cx.abort(oldest);
         }
         let (by, until) = (cx.now() + DIAL_TIMEOUT, cx.now() + DELIVERY_TIMEOUT);
-        let conn = cx.dial(Dial { to: to.to.clone(), from: None, tls: None, by });
+        let conn = cx.dial(Dial { to: to.to.clone(), from: None, tls: to.tls.clone(), by });
         let nonce = u128::from(self.nonces.next_u64()) << 64 | u128::from(self.nonces.next_u64());
         let (head, accept) = request(&to.host, &to.path, nonce.to_le_bytes());
         cx.write(conn, head.as_bytes());

@@ -3,6 +3,7 @@
 //! Messages wait in a bounded queue until the connection is open. Messages in transit are lost if a connection ends,
 //! but that does not happen between live processes on one machine.
 
+use crate::config::Security;
 use crate::message::Cx;
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng};
@@ -64,11 +65,18 @@ pub(super) struct Connections {
     nonces: Rng,
     /// The bearer token, if the network requires one.
     token: Option<Box<str>>,
+    pub(super) security: Security,
 }
 
 impl Connections {
     pub(super) fn new(nonces: Rng, token: Option<Box<str>>) -> Self {
-        Self { by_member: BTreeMap::new(), members: BTreeMap::new(), nonces, token }
+        Self {
+            by_member: BTreeMap::new(),
+            members: BTreeMap::new(),
+            nonces,
+            token,
+            security: Security::default(),
+        }
     }
 
     pub(super) fn owns(&self, conn: ConnId) -> bool {
@@ -105,7 +113,8 @@ impl Connections {
     fn dial(&mut self, member: u16, cx: &mut impl Context) {
         let Some(connection) = self.by_member.get_mut(&member) else { return };
         connection.redial_at = None;
-        let (to, by) = (Address::Ip(connection.to), cx.now() + DIAL_TIMEOUT);
+        let to = self.security.socket_of(member).map_or(Address::Ip(connection.to), Address::Unix);
+        let by = cx.now() + DIAL_TIMEOUT;
         let conn = cx.dial(Dial { to, from: None, tls: None, by });
         let nonce = u128::from(self.nonces.next_u64()) << 64 | u128::from(self.nonces.next_u64());
         let (mut head, accept) = request(&connection.to.to_string(), "/ws", nonce.to_le_bytes());

@@ -4,9 +4,10 @@ use super::delivery::{Deliveries, Delivery};
 use super::packet::Packet;
 use crate::message::{Cx, Message};
 use machine::{
-    Address, Blob, ChildId, Command, ConnId, Context, CoreId, Dial, Instant, ListenerId, LogPosition, Now,
-    Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, User, Work,
+    Address, Blob, ChildId, Command, ConnId, Context, CoreId, Dial, Input, Instant, ListenerId, LogPosition,
+    Now, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
 };
+use std::net::SocketAddr;
 
 /// The context of one process, as if it were one core of many.
 pub(super) struct MemberContext<'a, C> {
@@ -71,6 +72,18 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         self.cx.user(conn)
     }
 
+    fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
+        self.cx.local_address(conn)
+    }
+
+    fn is_tls(&self, conn: ConnId) -> bool {
+        self.cx.is_tls(conn)
+    }
+
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
+        self.cx.tls_session(conn)
+    }
+
     fn snapshot_bytes_free(&self) -> usize {
         self.cx.snapshot_bytes_free()
     }
@@ -85,6 +98,8 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         abort(conn: ConnId);
         dial(dial: Dial) -> ConnId;
         listen(at: impl Into<Address>) -> ListenerId;
+        listen_tls(at: impl Into<Address>) -> ListenerId;
+        start_link_tls(conn: ConnId, role: TlsRole, input: &mut Input<'_>);
         set_timer_at(timer: TimerId, at: impl Into<Option<Instant>>);
         append_record(record: &[u8]) -> LogPosition;
         write_snapshot(part: &[u8]);

@@ -13,13 +13,15 @@ pub(super) struct Processes {
     pub(super) units: BTreeMap<ChildId, (UnitId, bool)>,
     /// The incomplete last line of each process's standard error.
     pub(super) logs: BTreeMap<ConnId, (UnitId, Vec<u8>)>,
+    /// The arguments that follow `unit`.
+    pub(super) arguments: Vec<Box<str>>,
 }
 
 impl Processes {
     pub(super) fn start(&mut self, unit: UnitId, program: &str, is_late: bool, cx: &mut impl Context) {
         let command = Command {
             program: program.into(),
-            args: vec!["unit".into()],
+            args: ["unit".into()].into_iter().chain(self.arguments.iter().cloned()).collect(),
             pipes: vec![PipeKind::Input, PipeKind::Error],
             ..Command::default()
         };

@@ -1,0 +1,133 @@
+//! The options of `waves` for TLS and logins, and how the processes of units inherit them.
+
+use crate::login_options::LoginOptions;
+use crate::ports::{Ports, no_port};
+use crate::temporary::TemporaryFolder;
+use crate::tls_options::{AcceptOptions, DialOptions};
+use clap::Args;
+use reactor::{ExitError, ListenAddresses};
+use std::net::SocketAddr;
+use tls::TlsVersions;
+use waves::Security;
+
+/// The options that `waves up` passes on to `waves unit`.
+#[derive(Args, Debug)]
+pub struct SecurityOptions {
+    #[command(flatten)]
+    logins: LoginOptions,
+    #[command(flatten)]
+    tls: AcceptOptions,
+    #[command(flatten)]
+    dial: DialOptions,
+}
+
+/// The options of `waves unit`.
+#[derive(Args, Debug)]
+pub struct UnitOptions {
+    #[command(flatten)]
+    security: SecurityOptions,
+    /// Whether the unit's port refuses plain connections
+    #[arg(long)]
+    requires_tls: bool,
+    /// Directory with the Unix sockets of the network's processes
+    #[arg(long, value_name = "DIR")]
+    socket_directory: Option<String>,
+}
+
+impl SecurityOptions {
+    /// Loads the certificates and the read-only tokens. Returns the number of the main port, and the service's settings.
+    ///
+    /// # Errors
+    /// Fails with exit status 2 if an option or a file is unusable.
+    pub fn apply(
+        &self,
+        ports: &mut Ports,
+        port: Option<u16>,
+        tokens: &[Box<str>],
+    ) -> Result<(u16, Security), ExitError> {
+        let mut config = self.tls.config()?;
+        config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
+        // Loading the operating system's authorities in each of 60 processes would slow down every plain start.
+        if self.tls.has_tls() || self.dial.is_given() {
+            config.dial = Some(self.dial.config()?);
+        }
+        let mut security = Security::default();
+        security.tokens = self.logins.tokens(tokens)?;
+        Ok((ports.secure(&self.tls, config, port)?.ok_or_else(no_port)?, security))
+    }
+
+    /// Sets the arguments of the units' processes. If the rules for clients could refuse those processes, it also creates
+    /// the directory for their Unix sockets, which the caller must keep.
+    ///
+    /// # Errors
+    /// Fails with exit status 3 if the directory cannot be created.
+    pub fn prepare_units(
+        &self,
+        ports: &Ports,
+        security: &mut Security,
+    ) -> Result<Option<TemporaryFolder>, ExitError> {
+        let is_restricted =
+            self.tls.has_tls() || self.tls.max_connections_per_address > 0 || !security.tokens.is_empty();
+        let folder = is_restricted.then(|| TemporaryFolder::new("ringwise-waves-", 0o700)).transpose()?;
+        security.socket_directory = folder.as_ref().map(|folder| folder.path().to_string_lossy().into());
+        let mut words = self.tls_arguments();
+        words.extend(security.socket_directory.iter().map(|path| format!("--socket-directory={path}")));
+        words.extend(security.tls_port.map(|port| format!("--tls-port={port}")));
+        words.extend(ports.requires_tls().then(|| "--requires-tls".to_owned()));
+        security.unit_arguments = words.into_iter().map(Into::into).chain(self.logins.arguments()).collect();
+        Ok(folder)
+    }
+
+    fn tls_arguments(&self) -> Vec<String> {
+        let Self { tls, dial, .. } = self;
+        let mut words = vec![
+            format!("--max-tls-handshakes={}", tls.max_tls_handshakes),
+            format!("--max-connections-per-address={}", tls.max_connections_per_address),
+        ];
+        for (option, files) in [
+            ("cert", tls.tls_cert.as_slice()),
+            ("key", tls.tls_key.as_slice()),
+            ("client-ca", tls.tls_client_ca.as_slice()),
+            ("ca", dial.tls_ca.as_slice()),
+            ("client-cert", dial.tls_client_cert.as_slice()),
+            ("client-key", dial.tls_client_key.as_slice()),
+        ] {
+            words.extend(files.iter().map(|file| format!("--tls-{option}={}", file.display())));
+        }
+        words.extend(dial.tls_server_name.iter().map(|name| format!("--tls-server-name={name}")));
+        words.extend(tls.tls_auth_clients.map(|when| format!("--tls-auth-clients={when:?}")));
+        match tls.tls_protocols {
+            TlsVersions::Tls12 => words.push("--tls-protocols=1.2".into()),
+            TlsVersions::Tls13 => words.push("--tls-protocols=1.3".into()),
+            _ => {}
+        }
+        words
+    }
+}
+
+impl UnitOptions {
+    /// Like [`SecurityOptions::apply`], in the process of a unit.
+    ///
+    /// # Errors
+    /// Fails with exit status 2 if a file has become unusable.
+    pub fn apply(&self, ports: &mut Ports, tokens: &[Box<str>]) -> Result<Security, ExitError> {
+        // A unit does not bind the main port. Only whether a plain main port exists decides the policy of its own port.
+        let (_, mut security) = self.security.apply(ports, (!self.requires_tls).then_some(0), tokens)?;
+        security.tls_port = self.security.tls.tls_port;
+        security.socket_directory = self.socket_directory.as_deref().map(Into::into);
+        Ok(security)
+    }
+}
+
+/// Adds the Unix socket of process `member`, if it has one, to its listener at `at`.
+///
+/// # Errors
+/// Fails with exit status 4 if the socket cannot be created.
+pub fn listen_privately(
+    addresses: &ListenAddresses,
+    security: &Security,
+    member: u16,
+    at: SocketAddr,
+) -> Result<(), ExitError> {
+    security.socket_of(member).map_or(Ok(()), |path| addresses.reserve_unix(&path, None, at))
+}
