@@ -17,7 +17,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 pub(crate) struct Listeners {
-    addresses: ListenAddresses,
+    pub(crate) addresses: ListenAddresses,
     all: Vec<Listener>,
     /// Listeners that stopped accepting because descriptors or memory ran out.
     stalled: Vec<u32>,

@@ -75,7 +75,7 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn dial_for_service(&mut self, dial: Dial) -> ConnId {
         let id = self.insert(Connection::new(None, Kind::Socket, Owner::Service, State::Connecting));
-        if let Some(tls) = &dial.tls {
+        if let Some(tls) = dial.tls.or_else(|| self.listeners.addresses.default_tls(&dial.to)) {
             let handshake = Handshake {
                 opened: Some(Opened::Dialled),
                 dial_deadline: Some(dial.by),

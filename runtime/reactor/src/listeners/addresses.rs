@@ -33,6 +33,9 @@ pub struct ListenAddresses {
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
     /// This field is not in `RuntimeConfig`, because released programs may list all the fields of that struct.
     tls: Arc<OnceLock<Arc<dyn Provider>>>,
+    /// A host name at which a service may listen, and the IP address that it stands for.
+    own_name: Option<(Box<str>, std::net::IpAddr)>,
+    encrypts_dials: bool,
 }
 
 /// One core's sockets for an address that cores share.
@@ -134,6 +137,32 @@ impl ListenAddresses {
     #[doc(hidden)]
     pub fn set_tls(&self, provider: Arc<dyn Provider>) {
         assert!(self.tls.set(provider).is_ok(), "TLS is configured only once");
+    }
+
+    /// Makes every TCP connection that the service dials use TLS, with the dialled host as the default server name.
+    #[doc(hidden)]
+    pub fn encrypt_dials(&mut self) {
+        self.encrypts_dials = true;
+    }
+
+    /// Returns the TLS settings for a dial that has none of its own.
+    pub(crate) fn default_tls(&self, to: &Address) -> Option<machine::Tls> {
+        let server_name = match to {
+            Address::Ip(at) if self.encrypts_dials => at.ip().to_string().into(),
+            Address::Name(host, _) if self.encrypts_dials => host.clone(),
+            Address::Ip(_) | Address::Name(..) | Address::Unix(_) => return None,
+        };
+        Some(machine::Tls { server_name })
+    }
+
+    /// Lets the service listen at `ip` under the host name that it announces to clients.
+    #[doc(hidden)]
+    pub fn set_own_name(&mut self, host: &str, ip: std::net::IpAddr) {
+        self.own_name = Some((host.into(), ip));
+    }
+
+    pub(super) fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr> {
+        self.own_name.as_ref().filter(|(name, _)| **name == *host).map(|(_, ip)| SocketAddr::new(*ip, port))
     }
 
     pub(crate) fn tls(&self) -> Option<Arc<dyn Provider>> {
