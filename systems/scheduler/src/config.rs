@@ -26,12 +26,12 @@ pub struct Member {
     pub http: Address,
 }
 
-/// The port of an address; 0 for a unix socket.
+/// Returns the port of an address. A node's Unix socket is named after the node's port; any other socket yields 0.
 pub(crate) fn port(address: &Address) -> u16 {
     match address {
         Address::Ip(at) => at.port(),
         Address::Name(_, port) => *port,
-        Address::Unix(_) => 0,
+        Address::Unix(path) => path.rsplit('/').next().and_then(|name| name.parse().ok()).unwrap_or(0),
     }
 }
 

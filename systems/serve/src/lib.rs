@@ -24,6 +24,8 @@ pub mod login_options;
 pub mod logs;
 pub mod options;
 pub mod ports;
+#[cfg(any(feature = "faas", feature = "scheduler"))]
+mod private_keys;
 mod released;
 #[cfg(feature = "scheduler")]
 pub mod scheduler;

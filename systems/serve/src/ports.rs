@@ -138,6 +138,21 @@ impl Ports {
         Ok(at)
     }
 
+    /// Like [`bind_tls`](Self::bind_tls), but `main` accepts TLS too. Other nodes know only that port, and redirect TLS
+    /// clients to it.
+    #[cfg(feature = "scheduler")]
+    pub(crate) fn bind_tls_of_node(
+        &self,
+        main: SocketAddr,
+        guard: Guard,
+    ) -> Result<Option<SocketAddr>, ExitError> {
+        let at = self.bind_tls(main, guard)?;
+        let mut policy = self.policy.clone();
+        policy.second_port = at.filter(|at| *at != main);
+        self.addresses.set_policy(main, policy);
+        Ok(at)
+    }
+
     /// Refuses an address that other machines can reach, unless `guard` is enabled or `--insecure-open` was given.
     /// `option` is the option that set the address, for the error message.
     ///

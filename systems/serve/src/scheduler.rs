@@ -12,6 +12,7 @@ mod up;
 
 use crate::doctor::{self, Start};
 use crate::ports::Guard;
+use crate::tls_options::AcceptOptions;
 use crate::{options, values};
 use clap::{Args, Parser, Subcommand};
 use scheduler::CrashPoint;
@@ -25,7 +26,7 @@ const CLIENTS: usize = 1000;
 const WORKERS: u16 = 3;
 
 /// The default port of the client page.
-const CLIENT_PORT: u16 = 3001;
+const CLIENT_PORT: &str = "3001";
 
 #[derive(Parser)]
 #[command(
@@ -102,6 +103,8 @@ struct Work {
     /// Run jobs as the node's user, without isolation, even with --auth-file. Jobs can then read the token file
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
+    #[command(flatten)]
+    tls: AcceptOptions,
 }
 
 fn point(text: &str) -> Result<CrashPoint, String> {

@@ -84,7 +84,8 @@ impl Api {
             return self.server.refuse(request.id, 503, "this node does not know the job's worker", cx);
         };
         let query = request.head.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let location = format!("http://{}{}{query}", worker.http, request.head.path());
+        let scheme = if cx.is_tls(request.id.conn()) { "https" } else { "http" };
+        let location = format!("{scheme}://{}{}{query}", worker.http, request.head.path());
         let why = format!("{} runs this job and has its output", worker.name);
         let body = json!({"error": why, "address": worker.http.to_string()}).to_string();
         let response = Response::json(307, body.as_bytes());

@@ -4,7 +4,7 @@
 
 use super::response_parser::{NotHttp, ResponseParser};
 use core::time::Duration;
-use machine::{Address, ConnId, Context, Dial, Input, Instant};
+use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Instant};
 use std::collections::{BTreeMap, VecDeque};
 use wire::http::{Fields, Framing, HeadWriter, Method, Version};
 
@@ -94,8 +94,13 @@ struct Exchange<P> {
     asked_at: Instant,
     tried: usize,
     response: ResponseParser,
-    /// The media type and body of the last 503 response.
+    /// The media type and body of the last 503 response or TLS failure.
     refusal: Option<(String, Vec<u8>)>,
+}
+
+/// Returns the media type and body of an error response.
+fn json_error(why: &str) -> (String, Vec<u8>) {
+    (web::JSON.to_owned(), serde_json::json!({ "error": why }).to_string().into_bytes())
 }
 
 pub(super) struct HttpClient<P> {
@@ -151,8 +156,7 @@ impl<P> HttpClient<P> {
 
     fn give_up(&mut self, exchange: Exchange<P>, why: &str) {
         let Exchange { request, node, refusal, .. } = exchange;
-        let reason = || serde_json::json!({ "error": why }).to_string().into_bytes();
-        let (media, body) = refusal.unwrap_or_else(|| (web::JSON.to_owned(), reason()));
+        let (media, body) = refusal.unwrap_or_else(|| json_error(why));
         let (purpose, fields) = (request.purpose, Vec::new());
         self.responses.push_back(NodeResponse { purpose, status: 503, media, fields, body, node });
     }
@@ -233,14 +237,20 @@ impl<P> HttpClient<P> {
         let is_own = self.owns(conn);
         if is_own {
             cx.abort(conn);
-            self.on_close(conn, cx);
+            self.on_close(conn, DisconnectReason::Closed, cx);
         }
         is_own
     }
 
     /// Handles a closed or failed connection. Returns whether `conn` was a connection to a node.
-    pub(super) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
-        let Some(exchange) = self.exchanges.get(&conn) else { return false };
+    pub(super) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
+        let Some(exchange) = self.exchanges.get_mut(&conn) else { return false };
+        if reason == DisconnectReason::Untrusted {
+            let node = &self.nodes[exchange.node];
+            exchange.refusal = Some(json_error(&format!(
+                "TLS with {node} failed; the log of `scheduler client` has the reason"
+            )));
+        }
         if exchange.response.ends_with_connection() {
             self.finish(conn, cx);
         } else if let Some(exchange) = self.exchanges.remove(&conn) {

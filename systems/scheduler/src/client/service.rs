@@ -327,7 +327,7 @@ impl Service for ClientPage {
         if self.supervisor.on_close(conn) {
             return self.fail_with_node();
         }
-        if !self.http_client.on_close(conn, cx) {
+        if !self.http_client.on_close(conn, reason, cx) {
             self.log_page.on_close(conn);
             self.server.on_close(conn, reason, cx);
         }

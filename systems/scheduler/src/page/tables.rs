@@ -162,11 +162,11 @@ pub(super) fn node_rows(all: &[Value], has_buttons: bool) -> String {
         };
         let _ = write!(
             html,
-            "<tr><td>{id}</td><td><a href=\"http://{address}/\">{address}</a></td>\
+            "<tr><td>{id}</td><td><a href=\"//{address}/\">{address}</a></td>\
              <td><span class=\"role {role}\">{role}</span></td><td><span class=\"state {state}\">{state}</span></td>\
              <td class=\"number\">{}</td><td class=\"number\">{} %</td><td class=\"number\">{} %</td>\
              <td class=\"number\">{}</td><td class=\"number\">{}</td>\
-             <td><a href=\"http://{address}/logging\">log</a> {stop}</td></tr>",
+             <td><a href=\"//{address}/logging\">log</a> {stop}</td></tr>",
             number("pid"),
             number("cpu"),
             number("memory"),

@@ -3,6 +3,7 @@
 //! `1=10.0.0.1:3002/13002`.
 
 use crate::values;
+use machine::Address;
 use reactor::ExitError;
 use scheduler::{Member, NodeKind};
 use std::net::SocketAddr;
@@ -16,6 +17,8 @@ pub(super) struct ClusterNode {
     pub(super) id: u16,
     pub(super) kind: NodeKind,
     pub(super) http: SocketAddr,
+    /// The host name in the entry, unless the entry has an IP address.
+    pub(super) host: Option<Box<str>>,
     pub(super) link: SocketAddr,
     /// Alternatives to `link`, one for each further IP address that the host name resolves to. The node may be listening on any
     /// of them, because it resolves its own name and may get the addresses in a different order.
@@ -31,8 +34,8 @@ pub(super) fn parse_node(text: &str) -> Result<ClusterNode, String> {
     };
     let (id, rest) = text.split_once('=').ok_or_else(wrong)?;
     let mut parts = rest.split('/');
-    let all =
-        values::sockets(parts.next().ok_or_else(wrong)?).map_err(|why| format!("{}: {why}", wrong()))?;
+    let address = parts.next().ok_or_else(wrong)?;
+    let all = values::sockets(address).map_err(|why| format!("{}: {why}", wrong()))?;
     let http = all[0];
     let (mut kind, mut link) = (NodeKind::Server, None);
     for part in parts {
@@ -44,7 +47,16 @@ pub(super) fn parse_node(text: &str) -> Result<ClusterNode, String> {
     let link = link.or_else(|| http.port().checked_add(LINK_OFFSET)).ok_or_else(wrong)?;
     let id = id.trim().parse().ok().filter(|id| *id > 0 && *id < u16::MAX).ok_or_else(wrong)?;
     let other_links = all[1..].iter().map(|at| SocketAddr::new(at.ip(), link)).collect();
-    Ok(ClusterNode { id, kind, http, link: SocketAddr::new(http.ip(), link), other_links })
+    let host = if let Address::Name(host, _) = values::address(address)? { Some(host) } else { None };
+    Ok(ClusterNode { id, kind, http, host, link: SocketAddr::new(http.ip(), link), other_links })
+}
+
+/// Returns the `HOST:PORT` of an address that may be written as a URL, and whether its scheme is `https`.
+pub(super) fn split_url(text: &str) -> (String, bool) {
+    let is_https = text.starts_with("https://");
+    let address = text.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
+    let has_port = address.contains(':') && !address.ends_with(']');
+    (if is_https && !has_port { format!("{address}:443") } else { address.to_owned() }, is_https)
 }
 
 impl ClusterNode {
@@ -67,12 +79,13 @@ impl ClusterNode {
         std::iter::once(&self.link).chain(&self.other_links).map(|at| (machine::NodeId(self.id), *at))
     }
 
-    pub(super) fn member(&self) -> Member {
+    /// Returns the member, which is announced to clients under `host` if one is given.
+    pub(super) fn member(&self, host: Option<&str>) -> Member {
         Member {
             node: machine::NodeId(self.id),
             name: self.name().into(),
             kind: self.kind,
-            http: self.http.into(),
+            http: host.map_or(self.http.into(), |host| Address::Name(host.into(), self.http.port())),
         }
     }
 }

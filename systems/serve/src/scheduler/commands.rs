@@ -8,16 +8,22 @@ mod submit;
 pub(super) use lists::{List, Nodes, list, nodes};
 pub(super) use submit::{Submit, submit};
 
+use super::cluster::split_url;
+use crate::connect::Stream;
 use crate::http::{self, escaped};
 use crate::logs::print;
+use crate::tls_options::DialOptions;
 use clap::Args;
 use data_encoding::BASE64;
 use reactor::ExitError;
 use serde_json::{Value, json};
+use std::cell::OnceCell;
 use std::io::{BufReader, ErrorKind, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+use tls::Credentials;
 
 /// The timeout for connecting and reading. It must be longer than the time that a node waits for a majority.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,12 +37,16 @@ const SILENT_POLLS: u32 = 20;
 /// Options for connecting to a cluster.
 #[derive(Args)]
 pub(super) struct Server {
-    /// Address of a node or of the client page
+    /// Address of a node or of the client page. For TLS, use https://HOST:PORT or any --tls option
     #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
     server: String,
     /// File of tokens; the client authenticates with the first token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    dial: DialOptions,
+    #[arg(skip)]
+    credentials: OnceCell<Arc<Credentials>>,
 }
 
 #[derive(Args)]
@@ -74,6 +84,26 @@ pub(super) struct Logs {
 }
 
 impl Server {
+    /// Returns the certificates if connections use TLS. They are loaded for the first request.
+    fn credentials(&self) -> Result<Option<&Credentials>, ExitError> {
+        if self.credentials.get().is_none() && (self.dial.is_given() || split_url(&self.server).1) {
+            let _ = self.credentials.set(self.dial.credentials()?);
+        }
+        Ok(self.credentials.get().map(Arc::as_ref))
+    }
+
+    /// Returns the address to dial for a node that the cluster has announced. If the node is on the host of `--server`, the
+    /// address keeps that host's name, because the certificate may not list the IP address.
+    fn node_address(&self, announced: &str) -> String {
+        let (server, _) = split_url(&self.server);
+        let is_same_host = |at: &SocketAddr| {
+            at.ip().is_unspecified()
+                || server.to_socket_addrs().is_ok_and(|mut all| all.any(|own| own.ip() == at.ip()))
+        };
+        let local = announced.parse().ok().filter(|at| self.credentials.get().is_some() && is_same_host(at));
+        local.map_or_else(|| announced.to_owned(), |at| format!("{}:{}", host_of(&server), at.port()))
+    }
+
     /// Sends a request to `at`. Returns the status and a reader for the body.
     fn ask(
         &self,
@@ -81,8 +111,14 @@ impl Server {
         request: &str,
         headers: &str,
         body: &str,
-    ) -> Result<(u16, BufReader<TcpStream>), ExitError> {
+    ) -> Result<(u16, BufReader<Stream>), ExitError> {
+        let credentials = self.credentials()?;
         let wrong = |error: std::io::Error| {
+            if credentials.is_some() && error.kind() == ErrorKind::InvalidData {
+                return ExitError::misuse(format!(
+                    "{at}: {error}; check --server, --tls-ca and --tls-client-cert"
+                ));
+            }
             ExitError::machine(format!(
                 "{at}: {error}; is a scheduler running at that address? Try: scheduler up, or --server ADDR:PORT"
             ))
@@ -90,6 +126,7 @@ impl Server {
         let stream =
             at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, TIMEOUT)).map_err(wrong)?;
         stream.set_read_timeout(Some(TIMEOUT)).map_err(wrong)?;
+        let stream = Stream::new(stream, host_of(at), credentials).map_err(wrong)?;
         let mut head = format!("{request} HTTP/1.0\r\nHost: {at}\r\n{headers}");
         if let Some(path) = &self.auth_file {
             head += &format!("Authorization: Bearer {}\r\n", crate::auth::first_credentials(path)?.token);
@@ -103,12 +140,12 @@ impl Server {
         request: &str,
         headers: &str,
         body: &str,
-    ) -> Result<(String, u16, BufReader<TcpStream>), ExitError> {
-        let mut at = self.server.trim_start_matches("http://").trim_end_matches('/').to_owned();
+    ) -> Result<(String, u16, BufReader<Stream>), ExitError> {
+        let (mut at, _) = split_url(&self.server);
         let (mut status, mut answer) = self.ask(&at, request, headers, body)?;
         if status == 307 {
             let named = read_json(&at, 200, answer)?;
-            named["address"].as_str().unwrap_or_default().clone_into(&mut at);
+            at = self.node_address(named["address"].as_str().unwrap_or_default());
             (status, answer) = self.ask(&at, request, headers, body)?;
         }
         Ok((at, status, answer))
@@ -125,7 +162,11 @@ impl Server {
     }
 }
 
-fn read_json(at: &str, status: u16, mut answer: BufReader<TcpStream>) -> Result<Value, ExitError> {
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+fn read_json(at: &str, status: u16, mut answer: BufReader<Stream>) -> Result<Value, ExitError> {
     let mut text = Vec::new();
     answer.read_to_end(&mut text).map_err(|error| ExitError::machine(format!("{at}: {error}")))?;
     // A body that is not JSON is a plain-text error message.
@@ -163,7 +204,8 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
                 reason_to_report(&job, &mut polls_waiting).into_iter().for_each(follow::note);
             }
             Err(why) if why.sentence.starts_with("404") => return Err(why),
-            Err(why) if failures > 100 => return Err(unreachable_error(id, why)),
+            // Status 2 means that an option or a certificate is wrong, so a retry cannot succeed.
+            Err(why) if failures > 100 || why.status == 2 => return Err(unreachable_error(id, why)),
             Err(_) => failures += 1,
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -323,6 +365,7 @@ pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
         .find(|node| node["id"].as_str().is_some_and(|id| id.starts_with("log")))
         .and_then(|node| node["address"].as_str())
         .ok_or_else(|| ExitError { status: 1, sentence: "this cluster has no event log".to_owned() })?;
+    let log = &args.server.node_address(log);
     let (status, mut answer) = args.server.ask(log, "GET /logging?follow=1", "", "")?;
     if status != 200 {
         return read_json(log, status, answer).map(drop);
@@ -331,7 +374,7 @@ pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
     // The server sends the existing log immediately and then keeps the connection open. Without `--follow`, a short pause is
     // therefore treated as the end of the log.
     let timeout = (!args.follow).then_some(Duration::from_millis(500));
-    answer.get_ref().set_read_timeout(timeout).map_err(wrong)?;
+    answer.get_ref().socket().set_read_timeout(timeout).map_err(wrong)?;
     match std::io::copy(&mut answer, &mut std::io::stdout()) {
         // A broken pipe only means that the reader has exited.
         Err(error) if args.follow && error.kind() != ErrorKind::BrokenPipe => Err(wrong(error)),

@@ -5,7 +5,7 @@ pub(super) mod isolation;
 use super::cluster::{self, ClusterNode};
 use super::{CLIENTS, Work, load_monitor};
 use crate::options::{self, Common};
-use crate::ports::{Guard, Ports};
+use crate::ports::{Guard, Ports, tls_field};
 use crate::temporary::TemporaryFolder;
 use crate::{auth, doctor, logs};
 use clap::Args;
@@ -43,9 +43,19 @@ pub(super) struct NodeOptions {
     /// Directory to hide from jobs, in addition to the tokens, the key and the data
     #[arg(long, hide = true, value_name = "DIR")]
     pub(super) hide: Vec<PathBuf>,
+    /// Unix socket through which the client page of `scheduler up` reaches this node
+    #[arg(long, hide = true, value_name = "PATH")]
+    page_socket: Option<String>,
 }
 
 impl NodeOptions {
+    /// Returns the host name for a node in redirects and links. With TLS, clients need the name in the node's certificate.
+    /// The nodes of `scheduler up` share the first `--host-name`.
+    fn announced_host<'a>(&'a self, node: &'a ClusterNode) -> Option<&'a str> {
+        let shared = self.page_socket.as_ref().and(self.common.host_names.first());
+        node.host.as_ref().or(shared).filter(|_| self.work.tls.has_tls()).map(|host| &**host)
+    }
+
     /// Refuses `--auth-file` without `--key-file`. Anyone who can pose as a node can run programs on all other nodes,
     /// so client tokens alone would protect nothing.
     fn refuse_open_links(&self) -> Result<(), ExitError> {
@@ -92,7 +102,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
             me.id
         )));
     }
-    let ports = Ports::new(common);
+    let mut ports = Ports::new(common);
     let (guard, link_guard) = (args.work.guard(), Guard::Key(args.key_file.is_some()));
     ports.check("--cluster", me.http.ip(), guard)?;
     ports.check("--cluster", me.link.ip(), link_guard)?;
@@ -102,21 +112,34 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
     };
+    let tls = args.work.tls.config()?;
+    ports.secure(&args.work.tls, tls.clone(), Some(me.http.port()))?;
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
     let isolation =
-        if kind == NodeKind::Log { Isolation::default() } else { isolation::of_node(args, data)? };
+        if kind == NodeKind::Log { Isolation::default() } else { isolation::of_node(args, data, &tls)? };
     let supervisor = ProcessSupervisor::fork_with_isolation(1, isolation)?;
     let http = ports.bind("--cluster", "http", me.http, guard)?;
+    // The TLS port of `scheduler up` belongs to its client page.
+    let tls = if args.page_socket.is_some() { None } else { ports.bind_tls_of_node(http, guard)? };
     let link = ports.bind("--cluster", "link", me.link, link_guard)?;
     if let Some(token) = &args.crash_token {
         let _ = CRASH_TOKEN.set(token.clone());
     }
     // Each job gets a subdirectory. A job may run as another user, who must be able to traverse this directory.
     let folder = TemporaryFolder::new("ringwise-jobs-", 0o711)?;
-    let config = Config { tokens, allow_other_users: common.insecure_open, ..config(args, folder.path())? };
+    let mut config =
+        Config { tokens, allow_other_users: common.insecure_open, ..config(args, folder.path())? };
     let others = args.cluster.iter().filter(|node| node.id != me.id);
-    let mut plan = common.runtime("scheduler", config, ports.into_addresses());
+    let mut addresses = ports.into_addresses();
+    if let Some(path) = &args.page_socket {
+        addresses.reserve_unix(path, Some(0o600), http)?;
+    }
+    if let Some(host) = args.announced_host(me) {
+        addresses.set_own_name(host, http.ip());
+        config.host_names.push(host.into());
+    }
+    let mut plan = common.runtime("scheduler", config, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
@@ -130,14 +153,20 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     });
     plan.limits.buffers = 1024;
     plan.stall_threshold = Duration::from_millis(100);
-    let ready = format!("READY scheduler {}={http} link={link} pid={}", me.name(), std::process::id());
+    let ready = format!(
+        "READY scheduler {}={http} link={link}{} pid={}",
+        me.name(),
+        tls_field(tls),
+        std::process::id()
+    );
     plan.on_ready = Box::new(move || logs::announce(&ready));
     reactor::run::<Scheduler>(plan).map(drop)
 }
 
 fn config(args: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {
     let work = &args.work;
-    let mut config = Config::new(args.cluster.iter().map(ClusterNode::member).collect());
+    let mut config =
+        Config::new(args.cluster.iter().map(|node| node.member(args.announced_host(node))).collect());
     let servers = args.cluster.iter().filter(|node| node.kind == NodeKind::Server);
     config.first_leader = servers.map(|node| node.id).min().map(machine::NodeId);
     config.resources = resources(work, 1);

@@ -4,14 +4,18 @@
 //! briefly to check that it is free, and releases it for a node to bind. Free ports are chosen below the kernel's ephemeral
 //! range, so that no outgoing connection takes the port of a node that is restarting.
 
+mod node_access;
+
 use super::cluster::ClusterNode;
 use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
 use crate::free_ports::{self, LASTING};
 use crate::options::{self, Common};
-use crate::ports::{self, Guard, Ports as Bound};
+use crate::ports::{self, Guard, MainPort, Ports as Bound, no_port, tls_field};
 use crate::temporary::TemporaryFolder;
+use crate::tls_options::{AcceptOptions, DialOptions};
 use crate::{auth, doctor, logs, values};
 use clap::Args;
+use node_access::NodeAccess;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
 use scheduler::{ClientPage, ClientPageConfig, NodeKind};
@@ -30,9 +34,9 @@ pub(super) struct Up {
     /// Number of workers. One additional node starts as the leader. Later, any worker can be elected leader
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
-    /// Port for the client page; 0 picks free ports for everything, shown in the READY line
-    #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
-    port: u16,
+    /// Port for the client page; 0 picks free ports for everything, shown in the READY line; none leaves only --tls-port
+    #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
+    port: MainPort,
     /// Port of the initial leader. The first worker uses this port plus 2, and further workers use consecutive ports
     /// [default: 3002]
     #[arg(long, env = "RINGWISE_NODE_PORT", value_name = "PORT")]
@@ -58,15 +62,33 @@ pub(super) struct Up {
 pub(super) struct ClientOptions {
     #[command(flatten)]
     common: Common,
-    /// Port for the page; 0 picks a free port, shown in the READY line
-    #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
-    port: u16,
-    /// The HTTP addresses of the nodes, which are tried in turn
+    /// Port for the page; 0 picks a free port, shown in the READY line; none leaves only --tls-port
+    #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
+    port: MainPort,
+    /// The HTTP addresses of the nodes, which are tried in turn. If one begins with https://, all are dialled with TLS
     #[arg(long, env = "RINGWISE_NODES", value_delimiter = ',', value_name = "HOST:PORT", value_parser = node_address, default_values = ["127.0.0.1:3002", "127.0.0.1:3004", "127.0.0.1:3005", "127.0.0.1:3006"])]
-    nodes: Vec<machine::Address>,
+    nodes: Vec<NodeAddress>,
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: AcceptOptions,
+    #[command(flatten)]
+    dial: DialOptions,
+}
+
+/// One entry of `--nodes`.
+#[derive(Clone)]
+struct NodeAddress {
+    at: machine::Address,
+    is_https: bool,
+}
+
+impl Up {
+    /// Returns whether all ports are chosen automatically.
+    fn picks_ports(&self) -> bool {
+        self.port.0.or(self.work.tls.tls_port) == Some(0)
+    }
 }
 
 fn resources(text: &str) -> Result<(f64, u64), String> {
@@ -121,13 +143,13 @@ struct DataDirectory {
 
 impl DataDirectory {
     fn of(args: &Up) -> Result<Self, ExitError> {
-        let (dir, temporary) = match (&args.common.data, args.port) {
+        let (dir, temporary) = match (&args.common.data, args.picks_ports()) {
             (Some(dir), _) => (dir.clone(), None),
-            (None, 0) => {
+            (None, true) => {
                 let folder = TemporaryFolder::new("ringwise-scheduler-", 0o700)?;
                 (folder.path().to_owned(), Some(folder))
             }
-            (None, _) => {
+            (None, false) => {
                 let state = options::usual_data(&format!("scheduler-{}", args.workers));
                 let state = state.ok_or_else(|| {
                     ExitError::misuse("there is no home directory for the jobs: set --data DIR")
@@ -170,21 +192,29 @@ impl DataDirectory {
 
 /// Reads a node's address. A host name must resolve at startup, but is kept as a name, so that each connection attempt can try
 /// all of the host's addresses.
-fn node_address(text: &str) -> Result<machine::Address, String> {
-    values::socket(text).and(values::address(text))
+fn node_address(text: &str) -> Result<NodeAddress, String> {
+    let (address, is_https) = super::cluster::split_url(text);
+    values::socket(&address).and(values::address(&address)).map(|at| NodeAddress { at, is_https })
 }
 
 /// Assigns IDs and ports to the initial leader, the workers and the event log.
 fn nodes(args: &Up, ports: &mut Ports) -> Result<Vec<ClusterNode>, ExitError> {
-    let fixed = |port: Option<u16>, default: u16| port.or((args.port != 0).then_some(default));
+    let fixed = |port: Option<u16>, default: u16| port.or((!args.picks_ports()).then_some(default));
     let first = fixed(args.node_port, 3002);
     let workers = (0..args.workers).map(|worker| first.map(|first| first.saturating_add(2 + worker)));
     let wanted = std::iter::once(first).chain(workers).chain([fixed(args.log_port, 3003)]);
     let http = wanted.map(|port| ports.fixed_or_free(port)).collect::<Result<Vec<_>, _>>()?;
     let node = |(id, http): (u16, SocketAddr)| {
         let kind = if id == args.workers + 2 { NodeKind::Log } else { NodeKind::Server };
-        let default = http.port().checked_add(10_000).filter(|_| args.port != 0);
-        ports.fixed_or_free(default).map(|link| ClusterNode { id, kind, http, link, other_links: Vec::new() })
+        let default = http.port().checked_add(10_000).filter(|_| !args.picks_ports());
+        ports.fixed_or_free(default).map(|link| ClusterNode {
+            id,
+            kind,
+            http,
+            host: None,
+            link,
+            other_links: Vec::new(),
+        })
     };
     (1..).zip(http).map(node).collect()
 }
@@ -248,11 +278,13 @@ fn node_spec(
 pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let (bound, guard) = (Bound::new(common), args.work.guard());
+    let (mut bound, guard) = (Bound::new(common), args.work.guard());
     // Check that the `--listen` address is permitted before searching for free ports, because the search binds ports on that
     // address.
     bound.check("--listen", common.listen, guard)?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
+    let tls = &args.work.tls;
+    let port = bound.secure(tls, tls.config()?, args.port.0)?.ok_or_else(no_port)?;
     if tokens.is_empty() {
         super::node::isolation::warn_of_root();
     }
@@ -260,18 +292,22 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     // The supervisor must be forked before any file is opened or any thread is started.
     let supervisor = ProcessSupervisor::fork(1)?;
     let mut ports = Ports::new(common.listen);
-    let wanted = if args.port == 0 { ports.free()? } else { SocketAddr::new(common.listen, args.port) };
+    let wanted = if port == 0 { ports.free()? } else { SocketAddr::new(common.listen, port) };
     let client = bound.bind("--listen", "client", wanted, guard)?;
+    let tls_field = tls_field(bound.bind_tls(client, guard)?);
+    let access = NodeAccess::new(tls, bound.requires_tls())?;
     let all = nodes(args, &mut ports)?;
     let directory = DataDirectory::of(args)?;
     directory.check_members(&all)?;
     let key = directory.key()?;
     let mut config = ClientPageConfig::new(
         client.into(),
-        all.iter().map(|node| (node.name().into(), node.http.into())).collect(),
+        all.iter().map(|node| (node.name().into(), access.address(node))).collect(),
     );
     for node in &all {
-        config.local_nodes.push(node_spec(args, node, &all, &directory, &key)?);
+        let mut spec = node_spec(args, node, &all, &directory, &key)?;
+        spec.command.args.extend(access.arguments(node));
+        config.local_nodes.push(spec);
     }
     config.restart_after = (!args.no_restart).then_some(args.restart_after);
     config.tokens = tokens;
@@ -281,7 +317,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         all.iter().filter(|node| node.kind == NodeKind::Server).map(|node| node.http).collect();
     let log = all.iter().find(|node| node.kind == NodeKind::Log).map_or(client, |node| node.http);
     let line = format!(
-        "READY scheduler client={client} log={log} nodes={} pid={}",
+        "READY scheduler client={client} log={log} nodes={}{tls_field} pid={}",
         ports::listed(&servers),
         std::process::id()
     );
@@ -297,16 +333,25 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     }
     let tokens = auth::tokens(args.auth_file.as_deref())?;
     doctor::before_start(1, CLIENTS)?;
-    let bound = Bound::new(common);
-    let at = SocketAddr::new(common.listen, args.port);
-    let at = bound.bind("--listen", "client", at, Guard::Token(!tokens.is_empty()))?;
-    let nodes = args.nodes.iter().map(|at| (at.to_string().into(), at.clone())).collect();
+    let dials_tls = args.dial.is_given() || args.nodes.iter().any(|node| node.is_https);
+    let mut tls = args.tls.config()?;
+    tls.dial = dials_tls.then(|| args.dial.config()).transpose()?;
+    let mut bound = Bound::new(common);
+    let port = bound.secure(&args.tls, tls, args.port.0)?.ok_or_else(no_port)?;
+    let guard = Guard::Token(!tokens.is_empty());
+    let at = bound.bind("--listen", "client", SocketAddr::new(common.listen, port), guard)?;
+    let tls_field = tls_field(bound.bind_tls(at, guard)?);
+    let nodes = args.nodes.iter().map(|node| (node.at.to_string().into(), node.at.clone())).collect();
     let mut config = ClientPageConfig::new(at.into(), nodes);
     config.tokens = tokens;
     config.allow_other_users = common.insecure_open;
     config.host_names = common.host_names();
-    let _ = READY.set(format!("READY scheduler client={at} pid={}", std::process::id()));
-    serve(common, config, bound.into_addresses(), None)
+    let _ = READY.set(format!("READY scheduler client={at}{tls_field} pid={}", std::process::id()));
+    let mut addresses = bound.into_addresses();
+    if dials_tls {
+        addresses.encrypt_dials();
+    }
+    serve(common, config, addresses, None)
 }
 
 fn serve(

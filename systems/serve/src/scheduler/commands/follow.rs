@@ -78,6 +78,8 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }
+            // The certificate of the job's worker was refused, or the worker refused ours.
+            Err(why) if why.status == 2 => return Err(unreachable_error(id, why)),
             // A node that is shutting down stops responding while its jobs finish, so the request for output fails. Such a
             // request does not count towards `FAILURES_MAX` as long as the other nodes report the job as assigned or running.
             Err(why) => match server.get(&job_path) {

@@ -1,17 +1,22 @@
-//! Isolates jobs from their node's files: the tokens, the cluster key and the data of other jobs.
+//! Isolates jobs from their node's files: the tokens, the cluster key, TLS keys and the data of other jobs.
 
 use super::NodeOptions;
 use crate::logs::{self, Level};
-use crate::user_namespaces;
+use crate::{private_keys, user_namespaces};
 use reactor::ExitError;
 use reactor::doctor::Finding;
 use reactor::supervisor::Isolation;
 use std::path::Path;
+use tls::TlsConfig;
 
 /// Returns the isolation for this node's jobs. With `--auth-file`, other people submit jobs, so isolation is required unless
 /// `--allow-unrestricted` is set. Without `--auth-file`, jobs are the operator's own and run with the operator's
 /// permissions.
-pub(in crate::scheduler) fn of_node(args: &NodeOptions, data: &Path) -> Result<Isolation, ExitError> {
+pub(in crate::scheduler) fn of_node(
+    args: &NodeOptions,
+    data: &Path,
+    tls: &TlsConfig,
+) -> Result<Isolation, ExitError> {
     let work = &args.work;
     let Some(tokens) = work.auth_file.as_ref().filter(|_| !work.allow_unrestricted) else {
         // If `--hide` is set, `scheduler up` started this node and has already logged the warning once for all its nodes.
@@ -24,10 +29,11 @@ pub(in crate::scheduler) fn of_node(args: &NodeOptions, data: &Path) -> Result<I
         .map_err(|error| ExitError::unreadable(format!("{}: {error}", data.display())))?;
     let mut hidden = vec![tokens.clone(), data.to_owned()];
     hidden.extend(args.key_file.iter().chain(&args.hide).cloned());
+    hidden.extend(private_keys::paths_to_hide(tls));
     Isolation::new(&hidden).and_then(Isolation::tried).map_err(|error| {
         ExitError::machine(user_namespaces::explained(format!(
-            "jobs could read the tokens ({error}): make the token file private (chmod 600) and start the node as root, or \
-             add --allow-unrestricted"
+            "jobs could read the tokens ({error}): make the token file private (chmod 600), as well as any keys, and \
+             start the node as root, or add --allow-unrestricted"
         )))
     })
 }

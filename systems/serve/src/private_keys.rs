@@ -1,0 +1,67 @@
+//! Chooses the paths that a sandbox must hide, so that jobs and functions cannot read TLS keys.
+//!
+//! A sandbox hides a file by mounting over it. A renewal renames a new file into place or changes a symbolic link, and
+//! the mount does not cover the new file. A mount over the key's directory does, so that directory is hidden too, unless
+//! it has other files that programs may need.
+
+use crate::logs::{self, Level};
+use reactor::supervisor::Isolation;
+use std::fs::{self, DirEntry};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use tls::TlsConfig;
+
+/// The extensions of the files that a directory of certificates may have.
+const EXTENSIONS: &[&str] = &["cer", "cert", "crt", "csr", "key", "pem", "srl"];
+
+/// The permission bits for other users.
+const OTHERS_MODE_BITS: u32 = 0o007;
+
+/// Returns the absolute paths to hide, and logs a warning for each key that a renewal would expose. Files without a key
+/// are not listed, because programs may need the same authorities.
+pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
+    let has_users = Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users());
+    let named: Vec<PathBuf> = config.paths().into_iter().flat_map(std::path::absolute).collect();
+    let mut hidden = Vec::new();
+    for key in named.iter().filter(|path| has_private_key(path)) {
+        if hidden.contains(key) {
+            continue;
+        }
+        hidden.push(key.clone());
+        // File permissions stop other users without any mount, which a container may forbid.
+        if has_users && key.metadata().is_ok_and(|file| file.mode() & OTHERS_MODE_BITS == 0) {
+            continue;
+        }
+        let target = key.canonicalize().unwrap_or_else(|_| key.clone());
+        let parents = [target.parent(), key.parent()].into_iter().flatten().flat_map(Path::canonicalize);
+        let mut folders: Vec<PathBuf> = parents.filter(|folder| has_only_certificates(folder)).collect();
+        folders.dedup();
+        if !folders.iter().any(|folder| target.starts_with(folder)) {
+            let warning = format!(
+                "running programs could read {} after a renewal replaces it: move it to a directory that has only \
+                 certificates and keys",
+                target.display()
+            );
+            logs::say(Level::Warn, &warning);
+        }
+        hidden.extend(folders);
+    }
+    hidden
+}
+
+fn has_private_key(path: &Path) -> bool {
+    fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("PRIVATE KEY"))
+}
+
+fn has_only_certificates(folder: &Path) -> bool {
+    let belongs = |entry: DirEntry| {
+        let name = entry.file_name().to_string_lossy().to_lowercase();
+        let is_pem = name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension));
+        // certbot adds a README, and Kubernetes keeps the versions of a secret in directories such as `..data`.
+        is_pem || name == "readme" || name.starts_with("..")
+    };
+    // The working directories of sandboxed programs will be created in the temporary directory.
+    let is_temporary = std::env::temp_dir().canonicalize().is_ok_and(|temporary| temporary == folder);
+    !is_temporary
+        && fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(belongs)))
+}

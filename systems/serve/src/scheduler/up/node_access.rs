@@ -1,0 +1,67 @@
+//! Applies the TLS options of `scheduler up` to its nodes, and keeps the nodes reachable for the client page.
+//!
+//! The page may have no certificate that the nodes accept, and their certificate need not name a local address. The page
+//! therefore connects through Unix sockets in a private directory, which is hidden from jobs.
+
+use crate::scheduler::cluster::ClusterNode;
+use crate::temporary::TemporaryFolder;
+use crate::tls_options::AcceptOptions;
+use clap::ValueEnum as _;
+use machine::Address;
+use reactor::ExitError;
+use std::path::PathBuf;
+use tls::TlsVersions;
+
+pub(super) struct NodeAccess {
+    /// The directory of the sockets, or `None` if the page can use the nodes' TCP ports.
+    sockets: Option<TemporaryFolder>,
+    /// The arguments that all nodes get.
+    shared: Vec<String>,
+}
+
+impl NodeAccess {
+    pub(super) fn new(options: &AcceptOptions, requires_tls: bool) -> Result<Self, ExitError> {
+        if !options.has_tls() && options.max_connections_per_address == 0 {
+            return Ok(Self { sockets: None, shared: Vec::new() });
+        }
+        let sockets = TemporaryFolder::new("ringwise-nodes-", 0o700)?;
+        let mut shared = vec![
+            format!("--hide={}", sockets.path().display()),
+            format!("--max-tls-handshakes={}", options.max_tls_handshakes),
+            format!("--max-connections-per-address={}", options.max_connections_per_address),
+        ];
+        let files: [(&str, &[PathBuf]); 3] = [
+            ("cert", &options.tls_cert),
+            ("key", &options.tls_key),
+            ("client-ca", options.tls_client_ca.as_slice()),
+        ];
+        for (name, paths) in files {
+            // Symbolic links are not resolved, because a renewal changes their targets.
+            let paths = paths.iter().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
+            shared.extend(paths.map(|path| format!("--tls-{name}={}", path.display())));
+        }
+        let auth_clients = options.tls_auth_clients.and_then(|when| when.to_possible_value());
+        shared.extend(auth_clients.map(|when| format!("--tls-auth-clients={}", when.get_name())));
+        shared.extend((options.tls_protocols == TlsVersions::Tls12).then(|| "--tls-protocols=1.2".into()));
+        shared.extend((options.tls_protocols == TlsVersions::Tls13).then(|| "--tls-protocols=1.3".into()));
+        // With --page-socket, this option opens no port. It only lets the node's HTTP port accept plain clients too.
+        shared.extend((options.has_tls() && !requires_tls).then(|| "--tls-port=0".into()));
+        Ok(Self { sockets: Some(sockets), shared })
+    }
+
+    /// Returns the address at which the page reaches a node.
+    pub(super) fn address(&self, node: &ClusterNode) -> Address {
+        self.socket(node).map_or(node.http.into(), |path| Address::Unix(path.into()))
+    }
+
+    /// Returns the arguments to add to a node's command line.
+    pub(super) fn arguments(&self, node: &ClusterNode) -> impl Iterator<Item = Box<str>> {
+        let socket = self.socket(node).map(|path| format!("--page-socket={path}"));
+        self.shared.iter().cloned().chain(socket).map(Into::into)
+    }
+
+    /// A socket is named after its node's port, which the page shows in its log.
+    fn socket(&self, node: &ClusterNode) -> Option<String> {
+        self.sockets.as_ref().map(|folder| format!("{}/{}", folder.path().display(), node.http.port()))
+    }
+}
