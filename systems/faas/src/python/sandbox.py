@@ -61,7 +61,7 @@ class Sandbox:
             )
         if self.config["token"] and "no-secrets" not in self.restrictions:
             why = f"functions could read the tokens ({found['no-secrets']}): make the token file private (chmod 600)"
-            return why + " and start the worker as root, or add --allow-unrestricted"
+            return why + ", as well as any TLS key, and start the worker as root, or add --allow-unrestricted"
         return None
 
     def open_closed(self, closed: str, can_hide: bool) -> str | None:

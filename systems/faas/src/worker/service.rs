@@ -93,7 +93,11 @@ impl Service for Worker {
         self.after_event(cx);
     }
 
-    fn on_close(&mut self, conn: ConnId, _: DisconnectReason, cx: &mut impl Context<Message = ()>) {
+    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = ()>) {
+        if reason == DisconnectReason::Untrusted && self.pool.service.conn() == Some(conn) {
+            self.lose_service("TLS with the service failed", cx);
+            return self.after_event(cx);
+        }
         self.on_read_closed(conn, cx);
     }
 

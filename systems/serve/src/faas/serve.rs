@@ -4,8 +4,10 @@ use crate::auth;
 use crate::doctor;
 use crate::logs::{self, Level};
 use crate::options::{self, Common};
-use crate::ports::{Guard, Ports};
+use crate::ports::{Guard, MainPort, Ports, no_port, tls_field};
+use crate::private_keys;
 use crate::temporary::TemporaryFolder;
+use crate::tls_options::AcceptOptions;
 use crate::values::{self, one_of};
 use clap::Args;
 use faas::config::{
@@ -22,9 +24,9 @@ use std::time::Duration;
 pub struct Serve {
     #[command(flatten)]
     common: Common,
-    /// Port for clients; 0 picks a free port, shown in the READY line
-    #[arg(long, env = "RINGWISE_PORT", default_value_t = 8000)]
-    port: u16,
+    /// Port for clients; 0 picks a free port, shown in the READY line; none leaves only --tls-port
+    #[arg(long, env = "RINGWISE_PORT", default_value = "8000")]
+    port: MainPort,
     /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and
     /// tasks wait until a `faas worker` connects. That worker requests tasks in pull mode, and is sent tasks in push mode
     #[arg(long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
@@ -42,6 +44,8 @@ pub struct Serve {
     /// File of tokens, one per line. Clients (Authorization: Bearer TOKEN) and workers must send one of them
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: AcceptOptions,
     #[command(flatten)]
     compatibility: CompatibilityOptions,
     #[command(flatten)]
@@ -233,8 +237,9 @@ impl Serve {
         for (name, values) in named {
             args.extend(values.iter().flat_map(|value| [name.into(), value.as_str().into()]));
         }
-        // Functions must not read other clients' data or connect to the service's sockets.
-        let hidden = [Some(folder), data].into_iter().flatten();
+        // Functions must not read other clients' data or TLS keys, or connect to the service's sockets.
+        let keys = private_keys::paths_to_hide(&self.tls.config()?);
+        let hidden = [Some(folder), data].into_iter().flatten().chain(keys.iter().map(PathBuf::as_path));
         args.extend(hidden.map(|path| format!("--hide-whole={}", path.display()).into()));
         args.extend(self.auth_file.iter().map(|file| format!("--auth-file={}", file.display()).into()));
         for folder in &self.mount {
@@ -267,7 +272,7 @@ impl Serve {
 pub fn serve(cli: &Serve) -> Result<(), ExitError> {
     let common = &cli.common;
     logs::want(common.log_level, common.log_format);
-    let (ports, guard) = (Ports::new(common), Guard::Token(cli.auth_file.is_some()));
+    let (mut ports, guard) = (Ports::new(common), Guard::Token(cli.auth_file.is_some()));
     ports.check("--listen", common.listen, guard)?;
     let tokens = auth::tokens(cli.auth_file.as_deref())?;
     if cli.limits.body_max < 1024 || cli.limits.body_max > 2 * dispatch::PAYLOAD_MAX {
@@ -276,6 +281,7 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
             2 * dispatch::PAYLOAD_MAX
         )));
     }
+    let port = ports.secure(&cli.tls, cli.tls.config()?, cli.port.0)?.ok_or_else(no_port)?;
     let count = reactor::core_count(&common.cores());
     let data = cli.data()?;
     // Fork before any thread is started. The supervisor owns the workers and stops them when this process exits.
@@ -285,7 +291,8 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
     };
     doctor::before_start(count, super::CLIENTS)?;
     let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
-    let http = bind("http", cli.port)?;
+    let http = bind("http", port)?;
+    let tls = tls_field(ports.bind_tls(http, guard)?);
     let (at, dispatch, sockets) = match cli.mode {
         Mode::Local => {
             let folder = TemporaryFolder::new("ringwise-faas-", 0o700)?;
@@ -293,7 +300,7 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
             (format!("unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
         }
         Mode::Pull | Mode::Push => {
-            let port = cli.dispatch_port.unwrap_or(if cli.port == 0 { 0 } else { 5555 });
+            let port = cli.dispatch_port.unwrap_or(if port == 0 { 0 } else { 5555 });
             let at = bind("dispatch", port)?;
             (at.to_string(), Workers::External(at.into()), None)
         }
@@ -318,7 +325,7 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
     // `--data-max`.
     plan.limits.output_max = cli.limits.data_max.saturating_add(64 * 1024 * 1024).max(256 * 1024 * 1024);
     plan.on_ready = Box::new(move || {
-        let ready = format!("READY faas http={http} dispatch={at} pid={}", std::process::id());
+        let ready = format!("READY faas http={http} dispatch={at}{tls} pid={}", std::process::id());
         logs::ready(&ready);
     });
     reactor::run::<Faas>(plan)?;

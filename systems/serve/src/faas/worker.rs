@@ -4,7 +4,9 @@ mod files;
 
 use crate::doctor;
 use crate::logs::{self, Level};
+use crate::private_keys;
 use crate::temporary::TemporaryFolder;
+use crate::tls_options::{self, DialOptions};
 use crate::values::{self, Cores};
 use clap::{ArgGroup, Args};
 use faas::dispatch::WorkerMode;
@@ -19,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use tls::TlsConfig;
 
 /// The maximum number of slots per worker. Each slot takes two processes and a connection.
 const SLOTS_MAX: i64 = 1024;
@@ -36,9 +39,11 @@ pub struct Worker {
     /// Number of concurrent tasks, each in its own process
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=SLOTS_MAX))]
     slots: u16,
-    /// Address of the service: tcp://HOST:PORT or unix:PATH
-    #[arg(default_value = "tcp://127.0.0.1:5555", value_parser = address)]
-    service: Address,
+    /// Address of the service: tcp://HOST:PORT, tls://HOST:PORT or unix:PATH. Any --tls option turns tcp:// into tls://
+    #[arg(default_value = "tcp://127.0.0.1:5555", value_parser = service)]
+    service: ServiceAddress,
+    #[command(flatten)]
+    dial: DialOptions,
     #[command(flatten)]
     pub(super) python: Python,
     #[command(flatten)]
@@ -129,7 +134,20 @@ struct SandboxLimits {
     slot_users: u32,
 }
 
-/// Parses the address of the service.
+#[derive(Clone)]
+struct ServiceAddress {
+    at: Address,
+    is_tls: bool,
+}
+
+fn service(text: &str) -> Result<ServiceAddress, String> {
+    match text.strip_prefix("tls://") {
+        Some(rest) => values::address(rest).map(|at| ServiceAddress { at, is_tls: true }),
+        None => address(text).map(|at| ServiceAddress { at, is_tls: false }),
+    }
+}
+
+/// Parses an address without TLS.
 fn address(text: &str) -> Result<Address, String> {
     if let Some(path) = text.strip_prefix("unix:") {
         let path = path.strip_prefix("//").unwrap_or(path);
@@ -140,7 +158,7 @@ fn address(text: &str) -> Result<Address, String> {
         };
     }
     values::address(text.strip_prefix("tcp://").unwrap_or(text))
-        .map_err(|_| format!("{text:?} is neither tcp://HOST:PORT nor unix:PATH"))
+        .map_err(|_| format!("{text:?} is neither tcp://HOST:PORT nor unix:PATH nor tls://HOST:PORT"))
 }
 
 impl Worker {
@@ -155,16 +173,18 @@ impl Worker {
             whole.display().to_string().into()
         };
         let sandbox = &self.sandbox;
+        let keys = self.tls()?.as_ref().map(private_keys::paths_to_hide).unwrap_or_default();
         let hidden = self
             .auth_file
             .iter()
             .chain(&sandbox.hide)
             .chain(&sandbox.hide_whole)
+            .chain(&keys)
             .map(|path| absolute_path(path.display().to_string()));
         Ok(Config {
             mode: if self.push { WorkerMode::Push } else { WorkerMode::Pull },
             slots: self.slots,
-            service: self.service.clone(),
+            service: self.service.at.clone(),
             token: self.token()?,
             python: self.python.python.as_str().into(),
             preload: self.python.preload.iter().map(text).collect(),
@@ -187,6 +207,13 @@ impl Worker {
             pid: std::process::id(),
             log_line: |line| logs::say(Level::Info, line),
         })
+    }
+
+    /// Returns the TLS settings for the connection to the service, or `None` for a plain connection.
+    fn tls(&self) -> Result<Option<TlsConfig>, ExitError> {
+        let mut config = TlsConfig::default();
+        config.dial = Some(self.dial.config()?);
+        Ok((self.service.is_tls || self.dial.is_given()).then_some(config))
     }
 
     fn token(&self) -> Result<Box<str>, ExitError> {
@@ -226,6 +253,10 @@ fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<()
     let (slots, service) = (config.slots, config.service.clone());
     let mode = if config.mode == WorkerMode::Push { "push" } else { "pull" };
     let mut plan = RuntimeConfig::new("worker", config);
+    if let Some(tls) = cli.tls()? {
+        plan.listen.set_tls(tls_options::load(tls)?);
+        plan.listen.encrypt_dials();
+    }
     match &cli.cores {
         Some(cores) => plan.use_one_core(&cores.0, 0),
         // Use the process ID to spread the workers of one machine over its cores.

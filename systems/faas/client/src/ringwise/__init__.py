@@ -10,7 +10,7 @@
 
 from ._version import __version__
 from .client import Client
-from .errors import NoServiceError, PicklingError, RemoteError, RemoteTraceback, ServiceError, TokenError
+from .errors import NoServiceError, PicklingError, RemoteError, RemoteTraceback, ServiceError, TlsError, TokenError
 from .function import Function
 from .futures import TaskFuture
 
@@ -23,6 +23,7 @@ __all__ = [
     "RemoteTraceback",
     "ServiceError",
     "TaskFuture",
+    "TlsError",
     "TokenError",
     "__version__",
 ]

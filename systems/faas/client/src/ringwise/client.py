@@ -25,10 +25,11 @@ from .progress import Progress
 from .registration import Functions, Prepared
 from .states import States
 from .tasks import Call, Cancellations, Results, Submissions
+from .tls import TlsSettings
 
 T = TypeVar("T")
 
-URL = "http://127.0.0.1:8000"
+URL = "127.0.0.1:8000"
 
 # How long cancellation waits for the service to confirm.
 CANCEL_FLUSH_SECONDS_MAX = 3.0
@@ -43,10 +44,26 @@ class Client(concurrent.futures.Executor, Owner):
 
     The arguments default to the environment variables RINGWISE_URL and RINGWISE_TOKEN. The client does not connect
     until its first call, so a module can create one whether or not a service is running.
+
+    For an https:// URL, `tls_ca` is a PEM file or directory of the authorities to trust instead of the system's.
+    `tls_client_cert` and `tls_client_key` are the PEM files of a client certificate. `tls_server_name` is the name to
+    verify instead of the URL's host. They default to RINGWISE_TLS_CA and so on. An unusable file raises TlsError.
     """
 
-    def __init__(self, url: str | None = None, token: str | None = None) -> None:
-        self._service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
+    def __init__(
+        self,
+        url: str | None = None,
+        token: str | None = None,
+        *,
+        tls_ca: str | os.PathLike[str] | None = None,
+        tls_client_cert: str | os.PathLike[str] | None = None,
+        tls_client_key: str | os.PathLike[str] | None = None,
+        tls_server_name: str | None = None,
+    ) -> None:
+        tls = TlsSettings(tls_ca, tls_client_cert, tls_client_key, tls_server_name)
+        self._service = Service(
+            url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"), tls
+        )
         self.url = self._service.url
         self._start()
 

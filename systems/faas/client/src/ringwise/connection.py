@@ -10,13 +10,15 @@ import http.client
 import json
 import logging
 import math
+import ssl
 import time
 import urllib.parse
 from collections.abc import Callable
 from typing import Any
 
 from ._version import __version__
-from .errors import NoServiceError, ServiceError, TokenError
+from .errors import NoServiceError, ServiceError, TlsError, TokenError
+from .tls import TlsConnection, TlsSettings, permanent_failure
 
 LOG = logging.getLogger("ringwise")
 
@@ -36,13 +38,18 @@ UNAVAILABLE = {502, 503, 504}
 
 
 class Service:
-    """The service's address and token."""
+    """The service's address, token and TLS settings."""
 
-    def __init__(self, url: str, token: str | None) -> None:
-        parts = urllib.parse.urlsplit(url if "://" in url else f"http://{url}")
+    def __init__(self, url: str, token: str | None, tls: TlsSettings | None = None) -> None:
+        given = tls or TlsSettings()
+        self.tls = given.with_environment()
+        scheme = "https" if any(self.tls) else "http"
+        parts = urllib.parse.urlsplit(url if "://" in url else f"{scheme}://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError(f"{url!r} is not a service URL such as http://127.0.0.1:8000")
-        self.is_encrypted = parts.scheme == "https"
+        if any(given) and parts.scheme == "http":
+            raise ValueError(f"the tls_* arguments need an https:// URL, not {url!r}")
+        self.context = self.tls.context() if parts.scheme == "https" else None
         self.host, self.port = parts.hostname, parts.port
         self.prefix = parts.path.rstrip("/")
         self.url = urllib.parse.urlunsplit((parts.scheme, parts.netloc, self.prefix, "", ""))
@@ -52,8 +59,9 @@ class Service:
 
     def connect(self) -> http.client.HTTPConnection:
         """Returns a new HTTP connection. Its socket is opened by the first request."""
-        kind = http.client.HTTPSConnection if self.is_encrypted else http.client.HTTPConnection
-        return kind(self.host, self.port, timeout=AWAY_SECONDS_MAX)
+        if self.context:
+            return TlsConnection(self.host, self.port, self.context, self.tls.server_name)
+        return http.client.HTTPConnection(self.host, self.port, timeout=AWAY_SECONDS_MAX)
 
 
 class Connection:
@@ -99,7 +107,7 @@ class Connection:
 
         Raises NoServiceError once the service has been unreachable, silent or `UNAVAILABLE` for `away_max`. If
         `reconnects` is false, NoServiceError is raised at the first network error. Raises ServiceError instead of
-        retrying if `is_wanted()` returns false.
+        retrying if `is_wanted()` returns false. Raises TlsError at once if the TLS settings are wrong.
         """
         away_max = AWAY_SECONDS_MAX if away_max is None else away_max
         answer_min = ANSWER_SECONDS_MIN if answer_min is None else answer_min
@@ -113,6 +121,8 @@ class Connection:
                 status, answer = self._once(method, path, body, headers, timeout)
             except (OSError, http.client.HTTPException) as error:
                 self.close()
+                if why := permanent_failure(error):
+                    raise TlsError(f"TLS with the service at {self.service.url} failed: {why}") from None
                 if not reconnects or time.monotonic() >= give_up_at:
                     raise self._no_service(error) from None
             else:
@@ -121,6 +131,8 @@ class Connection:
                     if now >= give_up_at:
                         why = f"status {status}: {sentence(status, answer)}"
                         raise NoServiceError(f"the faas service at {self.service.url} is unavailable ({why})")
+                elif status == 400 and answer.startswith(b"This port requires TLS"):
+                    raise TlsError(f"the service at {self.service.url} requires TLS: use an https:// URL")
                 elif status == 429 and now - began_at < room_max:
                     give_up_at = now + away_max
                 else:
@@ -145,10 +157,10 @@ class Connection:
             self.http.sock.settimeout(self.http.timeout)
         try:
             self.http.request(method, self.service.prefix + path, body, headers)
-        except (BrokenPipeError, ConnectionResetError):
-            if not body:
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+            if not body and not isinstance(self.http.sock, ssl.SSLSocket):
                 raise
-            # The server may reject a large body without reading it all. Its response is still readable.
+            # The server may reject a large body or a client certificate early. Its response is still readable.
         response = self.http.getresponse()
         answer = response.read()
         self.used_at = time.monotonic()

@@ -11,6 +11,10 @@ class NoServiceError(ServiceError, ConnectionError):
     """No service responds at the given address."""
 
 
+class TlsError(NoServiceError):
+    """A certificate is unusable or was refused, or only one side uses TLS. The request is not retried."""
+
+
 class TokenError(ServiceError, PermissionError):
     """The service requires a token, or rejected the one that was given."""
 
