@@ -128,6 +128,12 @@ impl fmt::Debug for ConnId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerId(pub u32);
 
+impl ListenerId {
+    /// The listener of a connection that another core has passed on with `Context::move_connection`.
+    #[doc(hidden)]
+    pub const MOVED: Self = Self(u32::MAX);
+}
+
 /// Identifies a timer of this core. The service chooses the number, and the runtime passes it back unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerId(pub u64);

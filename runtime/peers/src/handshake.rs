@@ -6,6 +6,7 @@ use machine::Input;
 use wire::Outcome;
 use wire::cluster_auth::{Challenge, End, Key, PROOF};
 use wire::link::{self, Hello, Refusal};
+use wire::link_tls::LinkTls;
 
 /// The purpose of a link. The dialler announces it in the `core` field of its hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +45,11 @@ impl Handshake {
         self.end == End::Acceptor && self.theirs.is_some()
     }
 
+    /// Whether this is the accepting end, and it has consumed no input.
+    pub(crate) fn awaits_hello_of_dialler(&self) -> bool {
+        self.end == End::Acceptor && self.theirs.is_none()
+    }
+
     /// Returns the purpose that the dialler has announced.
     pub(crate) fn purpose(&self) -> Purpose {
         let dialler = if self.end == End::Dialler { Some(self.ours) } else { self.theirs };
@@ -54,15 +60,16 @@ impl Handshake {
         }
     }
 
-    /// Consumes the other end's part of the handshake, and appends the answer to `output`. Returns the agreed version once the handshake is
-    /// complete. An error is a sentence for the operator.
+    /// Consumes the other end's part of the handshake, and appends the answer to `output`. Once the handshake is complete, returns the
+    /// agreed version and whether TLS follows. An error is a sentence for the operator.
     pub(crate) fn read(
         &mut self,
         key: &Key,
         versions: &RangeInclusive<u16>,
+        tls: LinkTls,
         input: &mut Input<'_>,
         output: &mut Vec<u8>,
-    ) -> Result<Option<u16>, String> {
+    ) -> Result<Option<(u16, bool)>, String> {
         let ours = self.ours;
         if self.theirs.is_none() {
             // A newer node is accepted here, because that node decides whether it still supports our version.
@@ -97,9 +104,10 @@ impl Handshake {
                 versions.start()
             ));
         }
+        let uses_tls = tls.negotiate(&theirs)?;
         if self.end == End::Dialler {
             output.extend_from_slice(&key.proof(End::Dialler, &ours, &theirs));
         }
-        Ok(Some(ours.version.min(theirs.version)))
+        Ok(Some((ours.version.min(theirs.version), uses_tls)))
     }
 }

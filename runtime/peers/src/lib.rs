@@ -6,7 +6,7 @@
 //! `Context::writable_bytes` and `Service::on_writable`. A link does not identify the other node, so a service usually sends its identity
 //! in the first message.
 //!
-//! Messages are neither encrypted nor protected against changes on the network path.
+//! A link uses the mutual TLS of the cluster if both ends have enabled it with [`Peers::set_tls`].
 
 #![forbid(unsafe_code)]
 
@@ -15,10 +15,11 @@ mod handshake;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use handshake::{Handshake, Purpose};
-use machine::{Address, ConnId, Context, Dial, Input};
+use machine::{Address, ConnId, Context, Dial, Input, TlsRole};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use wire::cluster_auth::{End, Key};
+use wire::link_tls::LinkTls;
 
 /// The interval at which the service must call [`Peers::tick`].
 pub const TICK: Duration = Duration::from_millis(100);
@@ -42,7 +43,8 @@ const HANDSHAKES_MAX: usize = 256;
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// The handshake is complete, and the link carries messages from now on.
+    /// The handshake is complete, and the link carries messages from now on. With TLS, messages wait until the other node's
+    /// certificate has been verified, and the connection ends if that fails.
     Up {
         /// The newest protocol version that both nodes support.
         version: u16,
@@ -64,6 +66,7 @@ pub struct Peers {
     system: &'static str,
     versions: RangeInclusive<u16>,
     key: Key,
+    tls: LinkTls,
     /// A hash state that has absorbed the secret. Each challenge is the hash of the secret and the number of the handshake.
     challenges: Sha256,
     handshakes: u64,
@@ -88,6 +91,7 @@ struct Link {
     purpose: Purpose,
     /// `None` once the link is up.
     handshake: Option<Box<Handshake>>,
+    is_encrypted: bool,
     silent_ticks: u32,
     idle_ticks: u32,
 }
@@ -102,6 +106,7 @@ impl Peers {
             system,
             versions,
             key,
+            tls: LinkTls::Off,
             challenges,
             handshakes: 0,
             stall_frame: None,
@@ -116,6 +121,27 @@ impl Peers {
     #[must_use]
     pub fn with_stall_message(self, message: &[u8]) -> Self {
         Self { stall_frame: Some([&(message.len() as u32).to_be_bytes(), message].concat().into()), ..self }
+    }
+
+    /// Sets the mode of new links, which is `Off` at first. TLS must not be turned on or off once there are links. `Auto` acts like
+    /// `Optional`, because only the service knows the members.
+    pub fn set_tls(&mut self, mode: LinkTls) {
+        self.tls = mode;
+    }
+
+    /// Returns whether a link uses TLS.
+    #[must_use]
+    pub fn is_encrypted(&self, link: ConnId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.is_encrypted)
+    }
+
+    /// Gives an accepted connection back to the service, if none of its input has been consumed. Returns its source address. This lets
+    /// another protocol share the link port.
+    pub fn release(&mut self, conn: ConnId) -> Option<Address> {
+        if !self.links.get(&conn)?.handshake.as_ref()?.awaits_hello_of_dialler() {
+            return None;
+        }
+        self.links.remove(&conn).map(|link| link.address)
     }
 
     /// Restarts the silence timeout of a link. Call it when the other node is known to be running.
@@ -177,11 +203,16 @@ impl Peers {
         let link = self.links.get_mut(&conn)?;
         let why = if let Some(handshake) = &mut link.handshake {
             let mut output = Vec::new();
-            let result = handshake.read(&self.key, &self.versions, input, &mut output);
+            let result = handshake.read(&self.key, &self.versions, self.tls, input, &mut output);
             cx.write(conn, &output);
             match result {
-                Ok(version) => {
-                    let version = version?;
+                Ok(agreed) => {
+                    let (version, uses_tls) = agreed?;
+                    link.is_encrypted = uses_tls;
+                    if uses_tls {
+                        let role = if link.end == End::Dialler { TlsRole::Client } else { TlsRole::Server };
+                        cx.start_link_tls(conn, role, input);
+                    }
                     (link.purpose, link.handshake) = (handshake.purpose(), None);
                     self.targets
                         .get_mut(&(link.address.clone(), link.purpose))
@@ -283,6 +314,7 @@ impl Peers {
     fn add(&mut self, conn: ConnId, (address, purpose): (Address, Purpose), end: End, cx: &mut impl Context) {
         self.handshakes += 1;
         let challenge = self.challenges.clone().chain_update(self.handshakes.to_le_bytes()).finalize().into();
+        let challenge = self.tls.mark(challenge);
         let mut output = Vec::new();
         let handshake =
             Handshake::begin(end, purpose, self.system, *self.versions.end(), challenge, &mut output);
@@ -294,6 +326,7 @@ impl Peers {
                 end,
                 purpose,
                 handshake: Some(Box::new(handshake)),
+                is_encrypted: false,
                 silent_ticks: 0,
                 idle_ticks: 0,
             },

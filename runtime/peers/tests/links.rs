@@ -7,6 +7,7 @@ use peers::{Event, Peers, TICK};
 use sim::{Faults, Simulation};
 use std::net::SocketAddr;
 use wire::cluster_auth::Key;
+use wire::link_tls::LinkTls;
 
 const DIALLER: NodeId = NodeId(0);
 const ACCEPTOR: NodeId = NodeId(1);
@@ -19,9 +20,11 @@ struct Config {
     versions: RangeInclusive<u16>,
     /// The host to which the dialler keeps a link.
     host: &'static str,
+    tls: LinkTls,
 }
 
-const USUAL: Config = Config { key: "the key of the cluster", versions: 1..=1, host: "node1" };
+const USUAL: Config =
+    Config { key: "the key of the cluster", versions: 1..=1, host: "node1", tls: LinkTls::Off };
 
 /// Sends its number on each new link, and records all events.
 struct Node {
@@ -41,6 +44,7 @@ impl Service for Node {
         let key = Key::new(config.key.as_bytes()).expect("the key is long enough");
         let mut node =
             Self { peers: Peers::new("test", config.versions.clone(), key, &secret), events: Vec::new() };
+        node.peers.set_tls(config.tls);
         node.on_reload(config, cx);
         node
     }
@@ -62,7 +66,10 @@ impl Service for Node {
             self.events.push(match event {
                 Event::Up { version } => {
                     self.peers.send(conn, &[b"from ", cx.shard().node.0.to_string().as_bytes()], cx);
-                    format!("version {version}")
+                    format!(
+                        "version {version}{}",
+                        if self.peers.is_encrypted(conn) { " with TLS" } else { "" }
+                    )
                 }
                 Event::Message(message) => String::from_utf8_lossy(message).into_owned(),
                 Event::Refused { why, .. } => why,
@@ -135,6 +142,33 @@ fn the_newer_node_refuses_a_version_that_it_no_longer_speaks() {
         check(dialler, acceptor, |sim| {
             assert!(!events(sim, newer).is_empty());
             assert!(events(sim, newer).iter().all(|event| event.ends_with("upgrade the other node")));
+        });
+    }
+}
+
+#[test]
+fn a_link_uses_tls_if_both_nodes_offer_it() {
+    use LinkTls::{Auto, Off, Optional, Required};
+    for (dialler, acceptor, expected) in [
+        (Auto, Required, "version 1 with TLS"),
+        (Required, Optional, "version 1 with TLS"),
+        (Off, Auto, "version 1"),
+        (Optional, Off, "version 1"),
+    ] {
+        check(&Config { tls: dialler, ..USUAL }, &Config { tls: acceptor, ..USUAL }, |sim| {
+            assert_eq!(events(sim, DIALLER), [expected, "from 1"]);
+            assert_eq!(events(sim, ACCEPTOR), [expected, "from 0"]);
+        });
+    }
+}
+
+#[test]
+fn a_node_that_requires_tls_refuses_plain_links() {
+    let strict = Config { tls: LinkTls::Required, ..USUAL };
+    for (dialler, acceptor, refuser) in [(&USUAL, &strict, ACCEPTOR), (&strict, &USUAL, DIALLER)] {
+        check(dialler, acceptor, |sim| {
+            assert!(!events(sim, refuser).is_empty());
+            assert!(events(sim, refuser).iter().all(|event| event.contains("does not offer TLS")));
         });
     }
 }

@@ -10,6 +10,7 @@
 //! to detect this ([`link_order`]).
 
 mod connect;
+mod encryption;
 mod handshake;
 mod link_order;
 mod liveness;
@@ -22,6 +23,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use wire::cluster_auth::Key;
 use wire::link::Hello;
+use wire::link_tls::MemberSupport;
 
 /// The minimum interval between identical warnings about the same node.
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -51,6 +53,7 @@ pub(crate) struct Links {
     pub(crate) order: LinkOrder,
     /// Whether the timer for [`liveness`] is set.
     is_watched: bool,
+    tls_support: MemberSupport,
 }
 
 struct DialledLink {
@@ -80,7 +83,7 @@ struct Handshake {
     ours: Hello<'static>,
     /// The link's number, if this core dialled it.
     number: Option<u64>,
-    /// The peer's hello and link number, kept until its proof of the key arrives.
+    /// The peer's hello and link number, kept until its proof of the key arrives, or until the TLS handshake ends.
     theirs: Option<(Hello<'static>, Option<u64>)>,
 }
 
@@ -89,6 +92,8 @@ impl Links {
         let nodes = config.as_ref().map_or(&[][..], |config| &config.nodes);
         let mut addresses = BTreeMap::<NodeId, Vec<SocketAddr>>::new();
         nodes.iter().for_each(|(node, at)| addresses.entry(*node).or_default().push(*at));
+        let mut tls_support = MemberSupport::default();
+        tls_support.set_members(addresses.keys().map(|node| node.0));
         let dialled = addresses.into_iter().map(|(node, addresses)| DialledLink {
             node,
             addresses,
@@ -109,6 +114,7 @@ impl Links {
             warnings: BTreeMap::new(),
             order: LinkOrder::default(),
             is_watched: false,
+            tls_support,
         }
     }
 

@@ -24,9 +24,10 @@ use connection::{Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
-use machine::{ConnId, Instant, Progress, ShardInfo, Slab, User};
+use machine::{Address, ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, BorrowedFd};
 pub(crate) use tls_handshakes::Handshakes;
 
@@ -43,6 +44,8 @@ pub(crate) struct Connections {
     pub(crate) dirty: Vec<ConnId>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
+    /// Dead connections whose socket goes to another core instead of being closed, each with its peer's address.
+    moving: BTreeMap<ConnId, (CoreId, Address)>,
     /// The time at which the current batch of sends was started. The batch's results are collected in `send_results`.
     flushed_at: Instant,
     send_results: Vec<(Tag, i32)>,
@@ -105,11 +108,22 @@ impl Connections {
         tls.handshake.is_none().then_some(&*tls.stream)
     }
 
-    /// Returns the socket of a plain connection that is established and has no unsent output.
+    /// Returns the socket of a connection that is established and has no unsent output.
     pub(crate) fn flushed_socket(&self, id: ConnId) -> Option<BorrowedFd<'_>> {
         let conn = self.table.get(id.0)?;
-        self.socket(id)
-            .filter(|_| matches!(conn.state, State::Open) && conn.tls.is_none() && conn.unsent_bytes() == 0)
+        self.socket(id).filter(|_| {
+            matches!(conn.state, State::Open) && !conn.is_handshaking() && conn.unsent_bytes() == 0
+        })
+    }
+
+    /// Returns `bytes` as they must be written to the socket, for a caller that writes there itself. With TLS, the results
+    /// must be written in order, and the connection can send nothing else.
+    pub(crate) fn encode_for_socket(&mut self, id: ConnId, bytes: &[u8]) -> Option<Vec<u8>> {
+        let Some(tls) = &mut self.usable(id)?.tls else { return Some(bytes.to_vec()) };
+        let mut records = Vec::new();
+        tls.stream.encrypt(bytes, &mut records).ok()?;
+        records.shrink_to_fit();
+        Some(records)
     }
 
     pub(crate) fn unsent_bytes(&self, id: ConnId) -> usize {

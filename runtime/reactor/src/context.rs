@@ -178,6 +178,10 @@ impl<M: Message> Context for CoreContext<M> {
         input.consume(input.bytes().len());
     }
 
+    fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
+        self.begin_move(conn, from, to)
+    }
+
     fn sent_bytes(&self) -> u64 {
         self.counters.bytes_out
     }

@@ -3,13 +3,16 @@
 //! A core starts a watchdog thread when its service first registers a heartbeat. The core publishes the start time of
 //! each turn that delivers an event. The watchdog parks whenever it finds the core between turns, so it never wakes
 //! in an idle process. It writes to duplicates of the sockets, so it cannot write to a descriptor that has been reused.
+//!
+//! Only the core has the TLS state of a connection, and a TLS record cannot be sent twice. The core therefore prepares
+//! enough heartbeats for the longest stall, and replaces the used ones when the turn ends.
 
 use crate::connections::Connections;
 use crate::timers::clock;
 use crate::unpin::unpin_this_thread;
 use machine::{ConnId, Instant};
 use socket2::Socket;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -21,6 +24,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Heartbeats stop after this long, so that the peers eventually replace a core that hangs.
 const STALL_MAX: Duration = Duration::from_secs(30);
+/// The number of heartbeats that are prepared for each connection.
+const SUPPLY: usize = (STALL_MAX.as_millis() / INTERVAL.as_millis()) as usize;
 /// The value of `Shared::busy_since` between turns.
 const IDLE: u64 = 0;
 
@@ -40,14 +45,15 @@ struct Shared {
     busy_since: AtomicU64,
     is_parked: AtomicBool,
     has_core_ended: AtomicBool,
+    needs_refill: AtomicBool,
     heartbeats: Mutex<BTreeMap<ConnId, Heartbeat>>,
 }
 
 struct Heartbeat {
     socket: Socket,
     bytes: Box<[u8]>,
-    /// The number of bytes that a partial write has already sent.
-    sent: usize,
+    /// The next heartbeats, ready for the socket. A partial write leaves the rest of the first one.
+    supply: VecDeque<Vec<u8>>,
 }
 
 impl StallHeartbeats {
@@ -89,7 +95,7 @@ impl StallHeartbeats {
 
     /// Marks the core as idle, passes new heartbeats to the watchdog, and removes those of connections that have ended.
     #[inline]
-    pub(crate) fn end_turn(&mut self, connections: &Connections) {
+    pub(crate) fn end_turn(&mut self, connections: &mut Connections) {
         if self.watchdog.is_none() && self.registered.is_empty() {
             return;
         }
@@ -98,6 +104,13 @@ impl StallHeartbeats {
         }
         if let Err(error) = self.update(connections) {
             (self.warn)(&format!("cannot send heartbeats during long events: {error}"));
+        }
+        if self.shared.needs_refill.load(SeqCst) {
+            self.shared.needs_refill.store(false, SeqCst);
+            self.shared
+                .heartbeats()
+                .iter_mut()
+                .for_each(|(conn, heartbeat)| heartbeat.refill(*conn, connections));
         }
         self.must_announce = !self.registered.is_empty();
     }
@@ -113,8 +126,10 @@ impl StallHeartbeats {
         for (conn, waiting) in self.registered.iter_mut().filter(|(_, waiting)| waiting.is_some()) {
             let Some(socket) = connections.flushed_socket(*conn) else { continue };
             let Some(bytes) = waiting.take() else { continue };
-            let heartbeat = Heartbeat { socket: socket.try_clone_to_owned()?.into(), bytes, sent: 0 };
+            let heartbeat =
+                Heartbeat { socket: socket.try_clone_to_owned()?.into(), bytes, supply: VecDeque::new() };
             self.shared.heartbeats().insert(*conn, heartbeat);
+            self.shared.needs_refill.store(true, SeqCst);
             if self.watchdog.is_none() {
                 let shared = self.shared.clone();
                 let spawned = thread::Builder::new().name("watchdog".into()).spawn(move || shared.watch())?;
@@ -155,6 +170,7 @@ impl Shared {
             };
             if (INTERVAL..STALL_MAX).contains(&busy_for) {
                 self.heartbeats().values_mut().for_each(Heartbeat::send);
+                self.needs_refill.store(true, SeqCst);
             }
             thread::sleep(INTERVAL.checked_sub(busy_for).unwrap_or(INTERVAL));
         }
@@ -162,11 +178,19 @@ impl Shared {
 }
 
 impl Heartbeat {
+    fn refill(&mut self, conn: ConnId, connections: &mut Connections) {
+        let missing = self.supply.len()..SUPPLY;
+        self.supply.extend(missing.map_while(|_| connections.encode_for_socket(conn, &self.bytes)));
+    }
+
     /// Errors are ignored: a full socket needs no heartbeat, and the core notices a broken one itself.
     fn send(&mut self) {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        if let Ok(count) = self.socket.send_with_flags(&self.bytes[self.sent..], flags) {
-            self.sent = (self.sent + count) % self.bytes.len();
+        let Some(next) = self.supply.front_mut() else { return };
+        let count = self.socket.send_with_flags(next, flags).unwrap_or(0);
+        next.drain(..count);
+        if next.is_empty() {
+            self.supply.pop_front();
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use machine::{Metrics, TlsRole, TlsSession};
 use std::fmt::Debug;
+pub use wire::link_tls::LinkTls;
 
 /// The purpose of a TLS connection, which determines the certificates that it presents and trusts.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +23,9 @@ pub trait Provider: Debug + Send + Sync {
 
     /// Returns whether there is a certificate for [`Purpose::Accept`].
     fn can_accept(&self) -> bool;
+
+    /// Returns whether links between nodes use TLS. The mode is `Off` if there is no certificate for [`Purpose::Link`].
+    fn link_tls(&self) -> LinkTls;
 
     /// Returns the maximum number of accepted connections, on all cores together, whose handshake is incomplete.
     fn handshakes_max(&self) -> usize;

@@ -112,7 +112,7 @@ impl<S: Service> Core<S> {
         if busy {
             self.cx.stall_detector.end_step(Step::Flush);
         }
-        self.cx.stall_heartbeats.end_turn(&self.cx.connections);
+        self.cx.stall_heartbeats.end_turn(&mut self.cx.connections);
         self.report();
         busy
     }

@@ -1,6 +1,7 @@
 //! The TLS settings of a process.
 
 use reactor::ClusterKey;
+use reactor::tls::LinkTls;
 use std::path::{Path, PathBuf};
 
 /// The TLS settings of a process. All files are in PEM format, and are reloaded on SIGHUP or when they change.
@@ -27,6 +28,8 @@ pub struct TlsConfig {
     pub dial: Option<DialConfig>,
     /// The certificates of links between nodes.
     pub links: Option<LinkConfig>,
+    /// Whether plain links are accepted as well. It has no effect without `links`.
+    pub link_tls: LinkTls,
 }
 
 /// The files of a certificate and its private key. Both may be the same file.
@@ -123,6 +126,7 @@ impl Default for TlsConfig {
             handshakes_max: 10_000,
             dial: Some(DialConfig::default()),
             links: None,
+            link_tls: LinkTls::Auto,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::errors::describe;
 use crate::loaded::Loaded;
 use crate::stream;
 use machine::{Metrics, TlsRole};
-use reactor::tls::{Provider, Purpose, Stream};
+use reactor::tls::{LinkTls, Provider, Purpose, Stream};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::io::{self, Read, Write};
@@ -131,6 +131,11 @@ impl Provider for Credentials {
 
     fn can_accept(&self) -> bool {
         self.loaded().accept.is_some()
+    }
+
+    fn link_tls(&self) -> LinkTls {
+        let loaded = self.loaded();
+        if loaded.links.is_some() { loaded.config.link_tls } else { LinkTls::Off }
     }
 
     fn handshakes_max(&self) -> usize {

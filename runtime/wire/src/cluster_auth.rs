@@ -2,8 +2,8 @@
 //! and then sends a proof, which is an HMAC (RFC 2104) over both hellos.
 //!
 //! A proof covers both challenges, both nodes and cores, the system, the version and the sender's role. A proof
-//! therefore cannot be replayed on another link or reflected back to its sender. Later traffic is neither encrypted nor
-//! authenticated, so an attacker on the network path can read and modify it.
+//! therefore cannot be replayed on another link or reflected back to its sender. Later traffic is protected only if
+//! the link then switches to [TLS](crate::link_tls).
 //!
 //! The dialler sends its hello, the acceptor replies with its hello and proof, and the dialler sends its proof.
 //! Messages follow after that.

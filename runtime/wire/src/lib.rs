@@ -17,6 +17,8 @@ pub mod frame;
 #[cfg(feature = "protocols")]
 pub mod http;
 pub mod link;
+#[doc(hidden)]
+pub mod link_tls;
 mod memory_amount;
 mod outcome;
 mod released;

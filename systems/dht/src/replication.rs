@@ -175,6 +175,11 @@ impl Replica {
         self.links.peers.accept(conn, from, cx);
     }
 
+    /// Gives up a new connection on the link port, and returns its source address. Returns `None` if it has already sent a hello.
+    pub(crate) fn release(&mut self, conn: ConnId) -> Option<Address> {
+        self.links.peers.release(conn)
+    }
+
     pub(crate) fn owns(&self, conn: ConnId) -> bool {
         self.links.peers.owns(conn)
     }

@@ -5,6 +5,7 @@ mod acknowledgements;
 mod blocking;
 mod deliveries;
 mod dispatch;
+mod encrypted_pipes;
 mod exports;
 mod framed;
 mod health;
@@ -45,6 +46,7 @@ use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
 use access::Access;
+use encrypted_pipes::{OpeningPipes, UPGRADE};
 use exports::Exports;
 use invalidations::InvalidationDelivery;
 use machine::{
@@ -56,6 +58,7 @@ use queries::PendingQuery;
 use scripts::ScriptBatch;
 use shutdown::Shutdown;
 use snapshots::SnapshotRequests;
+use std::net::SocketAddr;
 use web::HttpEvent;
 
 /// One core's share of the hash table and of its clients.
@@ -66,6 +69,7 @@ pub struct Dht {
     settings: Settings,
     replication: Option<Replication>,
     access: Access,
+    opening_pipes: OpeningPipes,
     tls: TlsSetup,
     /// The sources of Sentinel's events for plain clients and for TLS clients, which get different addresses.
     announcer: Announcer,
@@ -116,6 +120,7 @@ impl Service for Dht {
             settings: Settings::default(),
             replication: None,
             access: Access::default(),
+            opening_pipes: OpeningPipes::default(),
             tls: TlsSetup::default(),
             announcer: Announcer::default(),
             tls_announcer: Announcer::default(),
@@ -183,6 +188,9 @@ impl Service for Dht {
         if let Some(replica) = self.engine.replica.as_mut().filter(|_| listener == self.listeners.links) {
             return replica.accept(conn, from, cx);
         }
+        if listener == Some(ListenerId::MOVED) {
+            return self.encrypt_pipe(conn, from, cx);
+        }
         let (port, at) = if listener == self.listeners.framed_text {
             (Port::FramedText, self.config.frame)
         } else if listener == self.listeners.core {
@@ -190,13 +198,7 @@ impl Service for Dht {
         } else {
             (Port::Resp, self.config.resp)
         };
-        // A wildcard listener has several addresses, so use the one that the client connected to.
-        let at = cx.local_address(conn).or(at);
-        if self.clients.on_open(conn, from, port, at, cx) {
-            self.engine.stats.counters.accepted += 1;
-        } else {
-            self.engine.stats.counters.rejected += 1;
-        }
+        self.open_session(conn, from, port, at, cx);
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
@@ -377,11 +379,29 @@ impl Service for Dht {
 
     fn metrics(&self, into: &mut Metrics) {
         metrics::write(&self.engine.stats.since_start(self.core_stats()), into);
+        self.engine.replica.iter().for_each(|replica| replica.write_metrics(into));
         self.metrics_server.metrics(into);
     }
 }
 
 impl Dht {
+    fn open_session(
+        &mut self,
+        conn: ConnId,
+        from: Address,
+        port: Port,
+        at: Option<SocketAddr>,
+        cx: &mut impl DhtContext,
+    ) {
+        // A wildcard listener has several addresses, so use the one that the client connected to.
+        let at = cx.local_address(conn).or(at);
+        if self.clients.on_open(conn, from, port, at, cx) {
+            self.engine.stats.counters.accepted += 1;
+        } else {
+            self.engine.stats.counters.rejected += 1;
+        }
+    }
+
     fn on_sequencer_message(&mut self, message: FromSequencer, cx: &mut impl DhtContext) {
         match message {
             FromSequencer::Durable(batch) => {
@@ -437,6 +457,9 @@ impl Dht {
         if let Some(session) = self.clients.take_by_link(conn) {
             return self.end_link(session, None, cx);
         }
+        if self.opening_pipes.sources.remove(&conn).is_some() {
+            return cx.abort(conn);
+        }
         match self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
             Some(replica) => replica.close_link(conn, cx),
             None => self.on_node_closed(conn, cx),
@@ -449,7 +472,19 @@ impl Dht {
             return self.on_link_bytes(session, input, cx);
         }
         if let Some(replica) = self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
+            if input.bytes() == UPGRADE
+                && let Some(from) = replica.release(conn)
+            {
+                input.consume(UPGRADE.len());
+                return self.assign_pipe(conn, from, cx);
+            }
             return replica.on_bytes(conn, input, cx);
+        }
+        if self.opening_pipes.sources.contains_key(&conn) {
+            if self.admit_pipe(conn, input, cx) && !input.bytes().is_empty() {
+                self.on_bytes(conn, input, cx);
+            }
+            return;
         }
         while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
             self.engine.advance_time(cx.wall_time());

@@ -20,6 +20,8 @@ mod free_ports;
 pub mod http;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
 mod key_file;
+#[cfg(any(feature = "dht", feature = "scheduler"))]
+mod link_options;
 pub mod login_options;
 pub mod logs;
 pub mod options;

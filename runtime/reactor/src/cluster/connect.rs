@@ -88,6 +88,7 @@ impl<M: Message> CoreContext<M> {
         self.runtime_timers.set(RuntimeTimer::Connection(id), None);
         let link = &mut self.links.dialled[index];
         (link.is_up, link.failures, link.silent_checks) = (true, 0, 0);
+        self.links.tls_support.record(link.node.0, self.connections.tls_stream(id).is_some());
         self.links.warnings.remove(&Some(link.node));
         self.report_link(index, LinkEvent::Up { version: u32::from(version) });
     }

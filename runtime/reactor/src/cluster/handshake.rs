@@ -5,7 +5,7 @@
 use super::{Handshake, Role};
 use crate::context::CoreContext;
 use crate::timers::RuntimeTimer;
-use machine::{ConnId, CoreId, DisconnectReason, Message, NodeId, Peer, User};
+use machine::{ConnId, CoreId, DisconnectReason, Message, NodeId, Peer, TlsRole, User};
 use std::fmt::Display;
 use wire::Outcome;
 use wire::cluster_auth::{CHALLENGE, End, PROOF};
@@ -19,7 +19,7 @@ impl<M: Message> CoreContext<M> {
             // fills it completely.
             let filled = unsafe { libc::getrandom(challenge.as_mut_ptr().cast(), CHALLENGE, 0) };
             assert_eq!(filled, CHALLENGE as isize, "the challenge must be completely random");
-            challenge
+            self.link_tls().mark(challenge)
         });
         let (node, core) = (self.shard.node.0, self.shard.core.0);
         let system = self.links.system;
@@ -28,7 +28,8 @@ impl<M: Message> CoreContext<M> {
     }
 
     /// Handles the dialling side. It reads the acceptor's hello. If the cluster has a key, it then verifies the
-    /// acceptor's proof and sends our proof. The link is then up. Returns the number of bytes consumed.
+    /// acceptor's proof and sends our proof. The link is then up, unless TLS follows. Returns the number of bytes
+    /// consumed.
     pub(super) fn read_acceptor(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Dialled(index, handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (index, ours) = (*index, handshake.ours);
@@ -62,6 +63,12 @@ impl<M: Message> CoreContext<M> {
             let proof = key.proof(End::Dialler, &ours, &theirs);
             self.queue_bytes(id, &proof);
         }
+        if self.link_tls().negotiate(&theirs).map_err(|why| self.refuse(Some(node), why))? {
+            let handshake = Handshake { ours, number: None, theirs: Some((theirs, None)) };
+            self.links.roles.insert(id, Role::Dialled(index, handshake));
+            self.upgrade_link(id, TlsRole::Client, &bytes[consumed..]);
+            return Ok(bytes.len());
+        }
         self.link_is_up(id, index, theirs.version);
         Ok(consumed)
     }
@@ -76,7 +83,12 @@ impl<M: Message> CoreContext<M> {
             if !self.links.key().is_some_and(|key| key.is_proved(End::Dialler, &theirs, &ours, proof)) {
                 return Err(self.refuse(None, Refusal::OtherKey));
             }
+            let uses_tls = self.link_tls().negotiate(&theirs).map_err(|why| self.refuse(None, why))?;
             self.link_is_accepted(id, &theirs, number);
+            if uses_tls {
+                self.upgrade_link(id, TlsRole::Server, &bytes[PROOF..]);
+                return Ok(bytes.len());
+            }
             return Ok(PROOF);
         }
         let (theirs, number, used) = match link::read_numbered_hello(bytes, &ours) {
@@ -112,7 +124,10 @@ impl<M: Message> CoreContext<M> {
         }
         self.send_hello(id);
         match self.links.key() {
-            None => self.link_is_accepted(id, &theirs, number),
+            None => {
+                self.link_tls().negotiate(&theirs).map_err(|why| self.refuse(None, why))?;
+                self.link_is_accepted(id, &theirs, number);
+            }
             Some(key) => {
                 let proof = key.proof(End::Acceptor, &theirs, &ours);
                 self.queue_bytes(id, &proof);

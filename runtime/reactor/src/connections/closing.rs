@@ -12,9 +12,10 @@ use super::socket::shut_down_write;
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
+use crate::lifecycle::commands::CoreCommand;
 use crate::timers::RuntimeTimer;
 use machine::closing::Next;
-use machine::{Closing, ConnId, DisconnectReason, Ending};
+use machine::{Address, Closing, ConnId, CoreId, DisconnectReason, Ending};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -125,6 +126,17 @@ impl<M> CoreContext<M> {
         }
     }
 
+    /// Ends a plain connection on this core. The other core gets the socket only when the kernel has completed all requests,
+    /// because a receive of this core could otherwise take its input.
+    pub(crate) fn begin_move(&mut self, id: ConnId, from: &Address, to: CoreId) -> bool {
+        let is_movable = self.connections.usable(id).is_some_and(|conn| conn.tls.is_none());
+        if is_movable {
+            self.connections.moving.insert(id, (to, from.clone()));
+            self.end(id, Ending::Delivered);
+        }
+        is_movable
+    }
+
     pub(crate) fn kill(&mut self, id: ConnId) {
         self.end(id, Ending::GivenUp);
     }
@@ -170,7 +182,10 @@ impl<M> CoreContext<M> {
         let is_free =
             self.connections.table.get(id.0).is_some_and(|conn| conn.is_dead() && !conn.has_requests());
         if is_free {
-            self.connections.table.remove(id.0);
+            let fd = self.connections.table.remove(id.0).and_then(|conn| conn.fd);
+            if let Some(((core, from), fd)) = self.connections.moving.remove(&id).zip(fd) {
+                self.channels.handles().command(core, CoreCommand::Moved(from, fd));
+            }
             self.publish_connection_count();
         }
     }

@@ -5,7 +5,7 @@ use super::connection::{Connection, Owner, ReadHalf};
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::context::{CoreContext, PendingEvent};
 use crate::timers::{RuntimeTimer, clock};
-use crate::tls::{Provider, Purpose, Status};
+use crate::tls::{LinkTls, Provider, Purpose, Status};
 use crate::turn::Core;
 use machine::{ConnId, DisconnectReason, Instant, Metrics, Opened, Service, TlsRole};
 use socket2::SockRef;
@@ -57,6 +57,10 @@ impl Handshakes {
 
     pub(crate) fn can_accept(&self) -> bool {
         self.provider.as_ref().is_some_and(|provider| provider.can_accept())
+    }
+
+    pub(crate) fn link_tls(&self) -> LinkTls {
+        self.provider.as_ref().map_or(LinkTls::Off, |provider| provider.link_tls())
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -297,8 +301,9 @@ impl<S: Service> Core<S> {
     pub(crate) fn deliver_handshake_done(&mut self, id: ConnId, opened: Option<Opened>) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         conn.is_opening = false;
-        if conn.owner == Owner::Listener {
-            conn.owner = Owner::Service;
+        match conn.owner {
+            Owner::Listener | Owner::Service => conn.owner = Owner::Service,
+            Owner::Cluster => self.cx.link_is_encrypted(id),
         }
         if let Some(opened) = opened {
             self.service.on_open(id, opened, &mut self.cx);

@@ -103,6 +103,7 @@ impl<S: Service> Core<S> {
             CoreCommand::Resolved(requester, found) => cx.resolved(requester, found),
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(at, fd),
+            CoreCommand::Moved(from, fd) => cx.add_moved(from, fd),
         }
     }
 

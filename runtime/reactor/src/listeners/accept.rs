@@ -183,6 +183,14 @@ impl<M> CoreContext<M> {
         }
     }
 
+    /// Registers a connection that the service of another core has moved here. It is dropped if the service has finished.
+    pub(crate) fn add_moved(&mut self, from: Address, fd: OwnedFd) {
+        if !self.lifecycle.is_finished() {
+            let opened = Opened::Accepted { listener: ListenerId::MOVED, from, identity: None };
+            self.add_client(fd, opened, TlsMode::Off, None);
+        }
+    }
+
     /// Registers a connection that was accepted just before listening stopped. It is dropped if the service has
     /// finished.
     fn add_late(&mut self, index: u32, fd: OwnedFd) {

@@ -10,6 +10,7 @@ impl<M> CoreContext<M> {
         let Counters { turns, completions, sleeps, idle_sleeps, idle_nanos, .. } = self.counters;
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
         let idle = idle_nanos / 1000;
+        self.write_link_metrics(into);
         self.stall_detector.write_metrics(into);
         self.handshakes.write_metrics(self.shard.core.0 == 0, into);
         if self.shard.core.0 == 0 {

@@ -43,13 +43,15 @@ pub(crate) struct Pipe {
     kept_bytes: VecDeque<u8>,
 }
 
-/// A connection to the client port of the leader.
+/// A connection to the leader. It goes to the link port if it is encrypted, and otherwise to the client port.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) conn: ConnId,
     /// The term of the leader.
     pub(crate) term: u64,
     pub(crate) phase: Phase,
+    /// The token and the preamble, while they wait for the switch to TLS.
+    pub(crate) after_upgrade: Option<Vec<u8>>,
     pub(crate) counter: ReplyCounter,
     /// Reading is paused until the client has accepted the replies so far.
     pub(crate) is_paused: bool,

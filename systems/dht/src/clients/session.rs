@@ -64,6 +64,7 @@ pub(crate) struct Session {
     /// On a follower, the requests that have been forwarded to the leader.
     pub(crate) pipe: Option<Box<Pipe>>,
     pub(crate) origin: Origin,
+    pub(crate) is_encrypted_pipe: bool,
     /// The client has sent READONLY.
     pub(crate) accepts_stale_reads: bool,
     /// The client has sent SENTINEL.
@@ -196,6 +197,7 @@ impl Session {
             unserved_since: None,
             pipe: None,
             origin: Origin::Direct,
+            is_encrypted_pipe: false,
             accepts_stale_reads: false,
             is_sentinel_client: false,
             is_node: false,

@@ -5,6 +5,7 @@ use core::time::Duration;
 use machine::Address;
 use std::net::SocketAddr;
 use wire::cluster_auth::Key;
+use wire::link_tls::LinkTls;
 
 /// The settings of replication. They need a data directory and [`Durability::Sync`](super::Durability::Sync), and cannot change while the
 /// service runs.
@@ -17,6 +18,8 @@ pub struct Replication {
     pub secret: [u8; 32],
     /// The address on which this node accepts links from other nodes.
     pub links: SocketAddr,
+    /// Whether links and forwarded requests use mutual TLS. The default is `Off`, because the runtime needs certificates for the other modes.
+    pub link_tls: LinkTls,
     /// The host name or IP address at which other nodes and clients reach this node. With `None`, it is the address of `links`. If that is
     /// a wildcard, the node uses the local address of its first link.
     pub host: Option<Box<str>>,
@@ -45,6 +48,7 @@ impl Replication {
             key,
             secret,
             links,
+            link_tls: LinkTls::Off,
             host: None,
             tls_address: TlsAddress::default(),
             join: Vec::new(),

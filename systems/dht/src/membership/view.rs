@@ -22,6 +22,8 @@ pub struct View {
     pub transfers: u64,
     /// This node is receiving a snapshot, or has yet to receive its first one.
     pub lacks_data: bool,
+    /// This node refuses plain links and plain pipes.
+    pub requires_tls: bool,
     /// The index of the last log entry that this node knows to be committed.
     pub committed: u64,
     /// All members, including this node.
@@ -38,6 +40,8 @@ pub struct MemberView {
     pub standing: Standing,
     /// Whether this node has a link to the member, or is the member.
     pub is_reachable: bool,
+    /// The member or this node is known not to offer TLS.
+    pub is_plain: bool,
     pub is_disk_full: bool,
     /// The member's checksum differed from this node's in the last comparison.
     pub has_different_data: bool,

@@ -179,6 +179,9 @@ impl Replica {
             let is_dialled = self.links.peers.address(*conn).is_some_and(|(_, is_dialled)| is_dialled);
             link.is_preferred = link.node.is_some_and(|node| is_dialled == (*me < node));
         }
+        let members = self.newest_member_list().members.iter().map(|member| member.node);
+        let others = members.filter(|node| node != me).collect();
+        self.links.update_tls(others, self.config.link_tls);
     }
 
     pub(super) fn on_link_up(&mut self, conn: ConnId, cx: &mut impl DhtContext) {

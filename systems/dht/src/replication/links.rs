@@ -6,9 +6,10 @@ use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
 use crate::protocol::archive;
 use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};
-use machine::ConnId;
+use machine::{ConnId, Metrics};
 use peers::Peers;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use wire::link_tls::{LinkTls, MemberSupport};
 
 #[derive(Debug)]
 pub(super) struct Links {
@@ -17,6 +18,7 @@ pub(super) struct Links {
     pub(super) endpoint: Endpoint,
     /// The links that are up.
     pub(super) up: BTreeMap<ConnId, Link>,
+    pub(super) tls_support: MemberSupport,
 }
 
 #[derive(Debug, Default)]
@@ -44,9 +46,12 @@ impl Links {
             None => ip.to_string(),
         };
         let busy = [&[BUSY][..], &process_id(replication).to_le_bytes()].concat();
+        let mut peers = Peers::new("dht", VERSIONS, replication.key.clone(), &replication.secret)
+            .with_stall_message(&busy);
+        peers.set_tls(replication.link_tls);
         Self {
-            peers: Peers::new("dht", VERSIONS, replication.key.clone(), &replication.secret)
-                .with_stall_message(&busy),
+            peers,
+            tls_support: MemberSupport::default(),
             endpoint: Endpoint {
                 host,
                 port: config.resp.map_or(0, |at| at.port()),
@@ -54,6 +59,24 @@ impl Links {
             },
             up: BTreeMap::new(),
         }
+    }
+
+    /// Records which of the other members use TLS, and applies the resulting mode to new links.
+    pub(super) fn update_tls(&mut self, others: Vec<u16>, mode: LinkTls) {
+        self.tls_support.set_members(others.into_iter());
+        for (conn, node) in self.up.iter().filter_map(|(conn, link)| Some((*conn, link.node?))) {
+            self.tls_support.record(node, self.peers.is_encrypted(conn));
+        }
+        self.peers.set_tls(self.tls_support.effective(mode));
+    }
+
+    pub(super) fn write_metrics(&self, into: &mut Metrics) {
+        let count = |is_encrypted: bool| {
+            let links = self.up.iter().filter(|(conn, _)| self.peers.is_encrypted(**conn) == is_encrypted);
+            links.filter_map(|(_, link)| link.node).collect::<BTreeSet<_>>().len() as i64
+        };
+        into.gauge("dht_links_encrypted", "other members whose links use mutual TLS", count(true));
+        into.gauge("dht_links_plain", "other members whose links are not encrypted", count(false));
     }
 
     /// Returns the link over which messages are sent to a member.

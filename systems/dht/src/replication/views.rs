@@ -4,7 +4,8 @@ use super::Replica;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::message::{DhtContext, FromSequencer, Message};
 use crate::stats::core_stats::CoreStats;
-use machine::NodeId;
+use machine::{Metrics, NodeId};
+use wire::link_tls::LinkTls;
 
 impl Replica {
     pub(crate) fn view(&self) -> View {
@@ -40,6 +41,8 @@ impl Replica {
                 has_different_data: self.checks.different.contains(&member.node),
                 snapshot_bytes: self.transferred_bytes(member.node),
                 different_options: status.map(|status| self.different_options(status)).unwrap_or_default(),
+                is_plain: self.config.link_tls == LinkTls::Off
+                    || self.links.tls_support.is_plain(member.node),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.is_disk_full
@@ -60,6 +63,7 @@ impl Replica {
             leader: self.group.leader().filter(|_| !self.has_ended).map(|node| node.0),
             elections: self.elections,
             transfers: self.transfers_begun,
+            requires_tls: self.links.tls_support.effective(self.config.link_tls) == LinkTls::Required,
             lacks_data: !self.has_data(),
             committed: self.group.committed(),
             members: members.collect(),
@@ -73,6 +77,10 @@ impl Replica {
             cx.send_to_all_cores(Message::FromSequencer(FromSequencer::View(Box::new(view.clone()))));
             self.published = view;
         }
+    }
+
+    pub(crate) fn write_metrics(&self, into: &mut Metrics) {
+        self.links.write_metrics(into);
     }
 
     pub(crate) fn report(&self, stats: &mut CoreStats) {

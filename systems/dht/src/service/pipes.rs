@@ -4,6 +4,7 @@
 //! is sent before the leader has accepted the [preamble](super::preamble), so a link that fails to open can always be tried again.
 
 use super::Dht;
+use super::encrypted_pipes::UPGRADE;
 use super::preamble::ACCEPTED;
 use crate::clients::pipe::{Link, Phase, Pipe};
 use crate::clients::session::Session;
@@ -11,7 +12,7 @@ use crate::commands::needs::Change;
 use crate::message::DhtContext;
 use crate::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::blob::BLOB_MIN;
-use machine::{ConnId, Dial, Input, Piece};
+use machine::{ConnId, Dial, Input, Piece, TlsRole};
 
 impl Dht {
     /// Dials the leader, unless none is known or the session has a link. This node may itself be the leader, if it has requests to repeat.
@@ -23,11 +24,15 @@ impl Dht {
             return;
         }
         pipe.has_new_settings = false;
-        let to = leader.endpoint.client_address();
+        let to =
+            if leader.is_plain { leader.endpoint.client_address() } else { leader.endpoint.link_address() };
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
-        cx.write(conn, &self.access.token.preamble(view.node, session));
+        let preamble = self.access.token.preamble(view.node, session);
+        cx.write(conn, if leader.is_plain { &preamble } else { UPGRADE });
+        let after_upgrade = (!leader.is_plain).then(|| [self.access.token.bytes(), &preamble].concat());
         let counter = ReplyCounter::new(session.is_framed());
-        let link = Link { conn, term: view.term, phase: Phase::Opening, counter, is_paused: false };
+        let link =
+            Link { conn, term: view.term, phase: Phase::Opening, after_upgrade, counter, is_paused: false };
         self.clients.link(session, link);
     }
 
@@ -86,6 +91,16 @@ impl Dht {
     ) {
         let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
         let link = pipe.link.as_mut().expect("the session was found by its link");
+        if !input.bytes().is_empty()
+            && let Some(opening) = link.after_upgrade.take()
+        {
+            if input.bytes() != UPGRADE {
+                return self.end_link(session, None, cx);
+            }
+            input.consume(UPGRADE.len());
+            cx.start_link_tls(link.conn, TlsRole::Client, input);
+            cx.write(link.conn, &opening);
+        }
         let was_opening = link.phase == Phase::Opening;
         if was_opening {
             if !input.bytes().starts_with(ACCEPTED) {

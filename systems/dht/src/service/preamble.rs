@@ -1,4 +1,4 @@
-//! The hidden command `DHT.PIPE`. A follower sends it to the leader's client port, so that the leader treats the connection as that of one
+//! The hidden command `DHT.PIPE`. A follower sends it to the leader, so that the leader treats the connection as that of one
 //! of the follower's clients.
 //!
 //! `DHT.PIPE token member address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
@@ -34,6 +34,10 @@ impl Token {
         // Links between nodes never use the system name `dht-pipe`, so their handshakes never reveal a token.
         let hello = Hello { system: "dht-pipe", version: 1, node: 0, core: 0, challenge: Some(challenge) };
         Self(key.proof(End::Dialler, &hello, &hello))
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
     }
 
     /// Returns the request that describes a session of the node `member`.
@@ -77,11 +81,20 @@ impl core::fmt::Debug for Token {
 }
 
 impl Dht {
+    pub(super) fn accepts_token(&self, token: &[u8]) -> bool {
+        self.view().is_leader() && is_same(&self.access.token.0, token)
+    }
+
     /// Executes the hidden command on the leader. `words` follow its name.
     pub(super) fn accept_preamble(&mut self, session: &mut Session, words: &[&[u8]]) -> Result {
         let (token, settings) = words.split_first().ok_or(REFUSED)?;
-        if !self.view().is_leader() || !is_same(&self.access.token.0, token) {
+        if !self.accepts_token(token) {
             return Err(REFUSED);
+        }
+        // The token may have been recorded earlier in this term, while a follower still used plain pipes.
+        if self.view().requires_tls && !session.is_encrypted_pipe {
+            session.is_closing = true;
+            return Err("ERR this node accepts only encrypted pipes".into());
         }
         if settings.is_empty() {
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);

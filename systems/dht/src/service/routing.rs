@@ -21,9 +21,8 @@ const NO_MAJORITY: Error = Error::new(
 const TOO_STALE: Error = Error::new(
     "CLUSTERDOWN this node's data may be too stale for a READONLY client, and it has not executed the command",
 );
-const NO_PIPE: Error = Error::new(
-    "CLUSTERDOWN this node cannot connect to the leader's client port, and has not executed the command",
-);
+const NO_PIPE: Error =
+    Error::new("CLUSTERDOWN this node cannot connect to the leader, and has not executed the command");
 const LISTENS_TO_EVENTS: Error = Error::new(
     "ERR this connection has subscribed to Sentinel's events on a follower: use another connection for this command",
 );

@@ -1,6 +1,7 @@
 //! The options that make `dht serve` a node of a replicated cluster.
 
 use super::listeners::link_port_of;
+use crate::link_options::LinkOptions;
 use crate::logs::{self, Level};
 use crate::{key_file, options, values};
 use clap::Args;
@@ -50,6 +51,8 @@ pub(super) struct ReplicationOptions {
     /// Name under which Sentinel clients find the cluster. It must be the same on all nodes
     #[arg(long, env = "RINGWISE_SENTINEL_NAME", default_value = "mymaster", value_name = "NAME", value_parser = sentinel_name)]
     sentinel_name: Box<str>,
+    #[command(flatten)]
+    pub(super) links: LinkOptions,
 }
 
 impl ReplicationOptions {
@@ -119,6 +122,7 @@ impl ReplicationOptions {
             .map_err(|error| ExitError::machine(format!("cannot read random bytes: {error}")))?;
         let mut config = Replication::new(key, secret, links);
         config.host = self.advertise.clone();
+        config.link_tls = self.links.mode();
         config.join = self.join.clone();
         config.election_timeout = self.election_timeout;
         config.tail_bytes = self.replication_backlog;

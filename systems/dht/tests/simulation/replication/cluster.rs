@@ -10,6 +10,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use wire::cluster_auth::Key;
+use wire::link_tls::LinkTls;
 
 pub(super) const MS: Duration = Duration::from_millis(1);
 /// The interval at which the operator and the clients look at the cluster.
@@ -158,6 +159,12 @@ impl<'a> Cluster<'a> {
         let key = Key::new(b"the key of the cluster").expect("the key is long enough");
         let mut replication = Replication::new(key, secret, ([0, 0, 0, 0], LINK_PORT).into());
         replication.host = self.uses_names.then(|| format!("node{}", host.0).into());
+        // With odd seeds, a node may gain or lose TLS at each start, as in an upgrade or a rollback.
+        replication.link_tls = match (self.sim.seed() % 2, secret[0] % 2) {
+            (0, _) => LinkTls::Auto,
+            (_, 0) => LinkTls::Optional,
+            (_, _) => LinkTls::Off,
+        };
         replication.tail_bytes = self.tail_bytes;
         replication.check_interval = 1500 * MS;
         replication.inform = Some(log);

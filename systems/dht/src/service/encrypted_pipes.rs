@@ -1,0 +1,66 @@
+//! Opens a [pipe](crate::clients::pipe) with the mutual TLS of the cluster. Such a pipe goes to the leader's link port, so the
+//! certificates and limits of the client ports do not apply to it.
+//!
+//! The follower sends [`UPGRADE`] instead of a hello. Only core 0 listens on the link port, so it moves each pipe to the next core in
+//! turn. That core answers with `UPGRADE`, and both ends start TLS. The follower then sends its token, and the connection becomes a
+//! session that begins with the [preamble](super::preamble).
+
+use super::Dht;
+use crate::clients::Port;
+use crate::message::DhtContext;
+use machine::{Address, ConnId, CoreId, Input, TlsRole};
+use std::collections::BTreeMap;
+use wire::cluster_auth::PROOF;
+
+/// No hello, TLS record or text protocol begins with this byte.
+pub(super) const UPGRADE: &[u8] = &[0xF5];
+/// The maximum number of pipes on a core that have not sent their token. Further pipes are closed, and their followers retry.
+const OPENING_MAX: usize = 1024;
+
+/// The accepted pipes that are not sessions yet.
+#[derive(Debug, Default)]
+pub(super) struct OpeningPipes {
+    pub(super) sources: BTreeMap<ConnId, Address>,
+    last_core: u16,
+}
+
+impl Dht {
+    /// Passes a pipe from the link port to the core that will serve it.
+    pub(super) fn assign_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
+        self.opening_pipes.last_core = (self.opening_pipes.last_core + 1) % self.shard.cores;
+        let core = CoreId(self.opening_pipes.last_core);
+        if core == self.shard.core || !cx.move_connection(conn, &from, core) {
+            self.encrypt_pipe(conn, from, cx);
+        }
+    }
+
+    pub(super) fn encrypt_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
+        if self.opening_pipes.sources.len() >= OPENING_MAX {
+            return cx.abort(conn);
+        }
+        self.opening_pipes.sources.insert(conn, from);
+        cx.write(conn, UPGRADE);
+        cx.start_link_tls(conn, TlsRole::Server, &mut Input::lent(&[], cx.now(), None));
+    }
+
+    /// Reads the token of an opening pipe. Returns whether the pipe has become a session.
+    pub(super) fn admit_pipe(
+        &mut self,
+        conn: ConnId,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) -> bool {
+        let Some(token) = input.bytes().get(..PROOF) else { return false };
+        let Some(from) = self.opening_pipes.sources.remove(&conn) else { return false };
+        input.consume(PROOF);
+        if !self.accepts_token(token) || !self.shutdown.is_running() {
+            cx.abort(conn);
+            return false;
+        }
+        self.open_session(conn, from, Port::Resp, self.config.resp, cx);
+        let Some(mut session) = self.clients.take(conn) else { return false };
+        session.is_encrypted_pipe = true;
+        self.clients.release(session, cx);
+        true
+    }
+}
