@@ -1,0 +1,155 @@
+"""Tests the mutual TLS between replicated nodes.
+
+    replicated_tls.py DHT [OLDER_DHT]
+
+Without a release that has no TLS, `--tls-links off` takes its place.
+"""
+
+import contextlib
+import re
+import signal
+import subprocess
+import sys
+import urllib.request
+
+import redis
+from _certificates import Authority
+from _ports import own_host
+from _relay import Relay
+from _replicas import FIRST_THREE, PORT, WAIT_SECONDS_MAX, Cluster, ask, until
+from _resp import Closed, Wire
+from _server import run
+
+LINK_PORT = PORT + 10_000
+METRICS_PORT = PORT + 1
+NEW = [sys.argv[1], "serve"]
+OLD = [sys.argv[2], "serve"] if sys.argv[2:] else [*NEW, "--tls-links", "off"]
+PIPE_UPGRADE = b"\xf5"
+
+
+class Relayed(Cluster):
+    """Each node advertises the address of a relay, which therefore carries all links and pipes."""
+
+    def __init__(self, rewrite=bytes):
+        super().__init__(sys.argv[1])
+        self.relay = Relay(rewrite)
+        self.advertised = {}
+
+    def launch(self, node, *command):
+        """Starts or restarts a node."""
+        if node in self.processes:
+            assert self.kill(node, signal.SIGTERM) == 0
+        else:
+            self.addresses[node] = (own_host(), PORT)
+            self.advertised[node] = own_host()
+            for port in (PORT, LINK_PORT):
+                self.relay.forward((self.advertised[node], port), (self.addresses[node][0], port))
+        options = ["--listen", self.addresses[node][0], "--port", PORT, "--metrics-port", METRICS_PORT]
+        options += ["--advertise", self.advertised[node], "--data", self.data(node), "--key-file", self.key]
+        self.spawn(node, [*command, *options, "--join", f"{self.advertised[1]}:{PORT}"])
+
+    def await_links(self, node, **expected):
+        def counts():
+            with urllib.request.urlopen(f"http://{self.addresses[node][0]}:{METRICS_PORT}/metrics") as page:
+                found = re.findall(r"^ringwise_dht_links_(\w+)\S* (\d+)", page.read().decode(), re.MULTILINE)
+            return {kind: int(count) for kind, count in found}
+
+        until(lambda: counts() == expected, f"the links of node {node} to be {expected}")
+
+    def await_log(self, node, text):
+        until(lambda: text in self.log(node).read_text(), f"node {node} to log {text!r}")
+
+    def reveals(self, text):
+        """Writes and reads a long value through every node, and returns whether the relay saw it."""
+        self.settle()
+        value = text.encode() * 5000
+        for at in self.addresses.values():
+            until(lambda at=at: ask(at, "SET", "key", value) == b"OK" and ask(at, "GET", "key") == value, "a write")
+        return self.relay.has_seen(text)
+
+
+def own_authority(authority, pair):
+    return ["--tls-cluster-ca", authority.cert, "--tls-cluster-cert", pair.cert, "--tls-cluster-key", pair.key]
+
+
+def test_a_cluster_is_upgraded_node_by_node_and_then_refuses_plain_links():
+    with Relayed() as cluster:
+        for node in FIRST_THREE:
+            cluster.launch(node, *OLD)
+        assert cluster.reveals("before the upgrade")
+        assert cluster.relay.has_seen("DHT.PIPE")
+        for node in FIRST_THREE:
+            cluster.launch(node, *NEW)
+            cluster.await_links(1, encrypted=node - 1, plain=3 - node)
+            assert cluster.reveals(f"{node} nodes are upgraded") == (node < 3)
+        cluster.await_links(2, encrypted=2, plain=0)
+        cluster.launch(3, *OLD)
+        for node in (1, 2):
+            cluster.await_log(node, "accepts only encrypted links")
+            cluster.await_links(node, encrypted=1, plain=0)
+        for node in (1, 2):
+            cluster.launch(node, *NEW, "--tls-links", "optional")
+        cluster.await_links(1, encrypted=1, plain=1)
+        assert cluster.reveals("after the rollback")
+
+
+def test_a_changed_offer_fails_the_proof():
+    with Relayed(lambda data: data.replace(b"RWLK+TLS", b"RWLK-TLS")) as cluster:
+        cluster.launch(1, *NEW)
+        cluster.await_log(1, "different cluster key")
+
+
+def test_pipes_work_with_client_certificates_and_other_certificates_get_no_link():
+    nodes, clients = Authority("Nodes"), Authority("Clients")
+    server, user = nodes.issue("node"), clients.issue("user")
+    options = [*server.server_options(), "--tls-client-ca", clients.cert, "--tls-cluster-ca", nodes.cert]
+    tls = {"ssl_ca_certs": nodes.cert, "ssl_certfile": user.cert, "ssl_keyfile": user.key, "ssl_check_hostname": False}
+
+    def write(client):
+        with contextlib.suppress(redis.RedisError):
+            return client.set("key", "a secret value")
+
+    with Relayed() as cluster:
+        for node in (1, 2):
+            cluster.launch(node, *NEW, *options, "--tls-links", "required", "--max-connections-per-address", 3)
+        # The leader's own clients reach the limit of the address from which the pipes come.
+        connected = [redis.Redis(*cluster.addresses[node], ssl=True, **tls) for node in (1, 1, 1, 2, 2, 2)]
+        for client in connected:
+            until(lambda client=client: write(client), "a write")
+        assert not cluster.relay.has_seen("a secret value")
+        assert not cluster.relay.has_seen("DHT.PIPE")
+
+        cluster.launch(3, *NEW, *own_authority(nodes, user))
+        cluster.await_log(3, "a TLS connection")
+        assert until(lambda: cluster.status(3), "the status")["members"] == []
+
+        # Even a node's certificate does not turn the link port into a port for clients.
+        context = nodes.context(server)
+        with Wire((cluster.addresses[1][0], LINK_PORT)) as wire:
+            wire.send(PIPE_UPGRADE)
+            assert wire.socket.recv(1) == PIPE_UPGRADE
+            wire.socket = context.wrap_socket(wire.socket, server_hostname="localhost")
+            wire.send(bytes(32) + b"PING\r\n")
+            with contextlib.suppress(Closed, OSError):
+                raise AssertionError(wire.reply())
+
+
+def test_contradictory_options_are_refused():
+    authority = Authority()
+    pair = authority.issue("node")
+    keyed = ["--key-file", authority.folder / "key", "--data", authority.folder / "data"]
+    with_tls = [*keyed, *pair.server_options()]
+    for options, expected in [
+        (["--tls-links", "required"], "needs a cluster key"),
+        ([*keyed, "--tls-cluster-ca", authority.cert], "needs this node's certificate"),
+        ([*keyed, "--tls-cluster-cert", pair.cert], "needs --tls-cluster-ca"),
+        ([*with_tls, "--tls-client-ca", authority.cert, "--tls-cluster-ca", authority.cert], "separate authority"),
+        ([*with_tls, "--tls-links", "off"], "needs a plain port"),
+    ]:
+        command = [*NEW, "--port", "0", *options]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
+        assert result.returncode == 2, result
+        assert expected in result.stderr, result
+
+
+run(sys.modules[__name__])
