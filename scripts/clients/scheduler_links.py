@@ -46,7 +46,7 @@ class Nodes(Processes):
         return requests.request(method, f"http://{self.hosts[1]}:{PORT}{path}", timeout=WAIT_SECONDS_MAX, **more)
 
     def await_links(self, encrypted, plain):
-        pattern = re.compile(r"^ringwise_reactor_links_(\w+)\S* (\d+)", re.MULTILINE)
+        pattern = re.compile(r"^reactor_links_(\w+)\S* (\d+)", re.MULTILINE)
         expected = {"encrypted": str(encrypted), "plain": str(plain)}
         until(lambda: dict(pattern.findall(self.request("GET", "/metrics").text)) == expected, f"links: {expected}")
 

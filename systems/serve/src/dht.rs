@@ -238,10 +238,12 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
     let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
     let mut tls_config = args.ports.tls.config()?;
+    args.replication.links.add_to(&mut tls_config, key.as_ref())?;
     if !nodes.is_empty() {
         tls_config.dial = args.tls.dial_config(&args.ports.tls)?;
     }
     let main = args.ports.secure(&mut ports, tls_config, this.as_ref())?;
+    args.replication.check_ports(&ports)?;
     let mut listeners = match picked.as_mut().zip(main) {
         Some((picked, main)) => args.ports.bind_replicated(
             &ports,

@@ -75,8 +75,8 @@ impl Links {
             let links = self.up.iter().filter(|(conn, _)| self.peers.is_encrypted(**conn) == is_encrypted);
             links.filter_map(|(_, link)| link.node).collect::<BTreeSet<_>>().len() as i64
         };
-        into.gauge("dht_links_encrypted", "other members whose links use mutual TLS", count(true));
-        into.gauge("dht_links_plain", "other members whose links are not encrypted", count(false));
+        into.gauge("ringwise_dht_links_encrypted", "other members whose links use mutual TLS", count(true));
+        into.gauge("ringwise_dht_links_plain", "other members whose links are not encrypted", count(false));
     }
 
     /// Returns the link over which messages are sent to a member.

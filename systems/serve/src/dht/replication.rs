@@ -3,6 +3,7 @@
 use super::listeners::link_port_of;
 use crate::link_options::LinkOptions;
 use crate::logs::{self, Level};
+use crate::ports::Ports;
 use crate::{key_file, options, values};
 use clap::Args;
 use dht::Replication;
@@ -14,6 +15,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use wire::cluster_auth::Key;
+use wire::link_tls::LinkTls;
 
 /// The accepted values of `--election-timeout`. With a shorter timeout, ordinary scheduling delays would cause elections.
 const ELECTION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
@@ -62,6 +64,16 @@ impl ReplicationOptions {
 
     pub(super) fn joins(&self) -> bool {
         !self.join.is_empty()
+    }
+
+    /// Refuses ports on which the followers could not reach this node.
+    pub(super) fn check_ports(&self, ports: &Ports) -> Result<(), ExitError> {
+        if self.is_enabled() && self.links.mode() == LinkTls::Off && ports.requires_tls() {
+            return Err(ExitError::misuse(
+                "--tls-links off needs a plain port for the requests that followers forward: set both --port and --tls-port",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the cluster's key, or `None` if the node is not replicated.
