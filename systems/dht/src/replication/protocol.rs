@@ -71,11 +71,11 @@ pub(super) struct Status {
     pub(super) member_list: MemberList,
     /// The sender has no cluster and no data, and wants to become a member.
     pub(super) is_joining: bool,
-    /// The highest member number in the last status that the sender has received on this link. It proves that the sender was still running
-    /// after that member had been admitted.
-    pub(super) last_node_seen: u16,
     /// The sender has dialled this link because its member list has a member at the receiver's address.
     pub(super) expects_member: bool,
+    /// The highest member number in the last status that the sender has received on this link. It proves that the sender was still running
+    /// after that member had been admitted. Older nodes have padding in place of this field, and so send 0.
+    pub(super) last_node_seen: u16,
     /// If the sender has accepted this link, the IP address from which it came.
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
