@@ -129,7 +129,7 @@ def test_pipes_work_with_client_certificates_and_other_certificates_get_no_link(
             wire.send(PIPE_UPGRADE)
             assert wire.socket.recv(1) == PIPE_UPGRADE
             wire.socket = context.wrap_socket(wire.socket, server_hostname="localhost")
-            wire.send(bytes(32) + b"PING\r\n")
+            wire.send(bytes(33) + b"PING\r\n")
             with contextlib.suppress(Closed, OSError):
                 raise AssertionError(wire.reply())
 

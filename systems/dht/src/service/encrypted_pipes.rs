@@ -2,8 +2,8 @@
 //! certificates and limits of the client ports do not apply to it.
 //!
 //! The follower sends [`UPGRADE`] instead of a hello. Only core 0 listens on the link port, so it moves each pipe to the next core in
-//! turn. That core answers with `UPGRADE`, and both ends start TLS. The follower then sends its token, and the connection becomes a
-//! session that begins with the [preamble](super::preamble).
+//! turn. That core answers with `UPGRADE`, and both ends start TLS. The follower then sends its token, and a byte that is 1 if its client
+//! uses TLS. The connection becomes a session that begins with the [preamble](super::preamble).
 
 use super::Dht;
 use crate::clients::Port;
@@ -50,9 +50,9 @@ impl Dht {
         input: &mut Input<'_>,
         cx: &mut impl DhtContext,
     ) -> bool {
-        let Some(token) = input.bytes().get(..PROOF) else { return false };
+        let Some([token @ .., is_client_tls]) = input.bytes().get(..=PROOF) else { return false };
         let Some(from) = self.opening_pipes.sources.remove(&conn) else { return false };
-        input.consume(PROOF);
+        input.consume(PROOF + 1);
         if !self.accepts_token(token) || !self.shutdown.is_running() {
             cx.abort(conn);
             return false;
@@ -60,6 +60,7 @@ impl Dht {
         self.open_session(conn, from, Port::Resp, self.config.resp, cx);
         let Some(mut session) = self.clients.take(conn) else { return false };
         session.is_encrypted_pipe = true;
+        session.info.is_tls = *is_client_tls == 1;
         self.clients.release(session, cx);
         true
     }

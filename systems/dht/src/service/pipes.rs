@@ -29,7 +29,8 @@ impl Dht {
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
         let preamble = self.access.token.preamble(view.node, session);
         cx.write(conn, if leader.is_plain { &preamble } else { UPGRADE });
-        let after_upgrade = (!leader.is_plain).then(|| [self.access.token.bytes(), &preamble].concat());
+        let after_upgrade = (!leader.is_plain)
+            .then(|| [self.access.token.bytes(), &[u8::from(session.info.is_tls)], &preamble].concat());
         let counter = ReplyCounter::new(session.is_framed());
         let link =
             Link { conn, term: view.term, phase: Phase::Opening, after_upgrade, counter, is_paused: false };
