@@ -47,7 +47,7 @@ impl LinkOptions {
     }
 
     /// Returns the file with the private key of `--tls-cluster-cert`.
-    pub(crate) fn private_key(&self) -> Option<&PathBuf> {
+    fn private_key(&self) -> Option<&PathBuf> {
         self.tls_cluster_key.as_ref().or(self.tls_cluster_cert.as_ref())
     }
 

@@ -4,6 +4,7 @@ pub(super) mod isolation;
 
 use super::cluster::{self, ClusterNode};
 use super::{CLIENTS, Work, load_monitor};
+use crate::link_options::LinkOptions;
 use crate::options::{self, Common};
 use crate::ports::{Guard, Ports, tls_field};
 use crate::temporary::TemporaryFolder;
@@ -34,6 +35,8 @@ pub(super) struct NodeOptions {
     /// File with the secret key by which the nodes of a cluster authenticate each other
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
+    #[command(flatten)]
+    links: LinkOptions,
     #[command(flatten)]
     pub(super) work: Work,
     /// Marker file for --crash. The first node that reaches the crash point creates the file, and the other nodes then do not
@@ -112,7 +115,8 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
     };
-    let tls = args.work.tls.config()?;
+    let mut tls = args.work.tls.config()?;
+    args.links.add_to(&mut tls, key.as_ref())?;
     ports.secure(&args.work.tls, tls.clone(), Some(me.http.port()))?;
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
