@@ -17,6 +17,9 @@ pub mod child_processes {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/http.md")]
 pub mod http {}
+#[cfg(feature = "tls")]
+#[doc = include_str!("../guide/tls.md")]
+pub mod tls {}
 #[doc = include_str!("../guide/simulation.md")]
 pub mod simulation {}
 #[doc = include_str!("../guide/deploying.md")]

@@ -42,7 +42,7 @@ pub use machine::{
     ConnId, Context, CoreId, Dial, DisconnectReason, EventTiming, Identity, Input, Instant, Limit, LinkEvent,
     ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened, Parcel, Peer, Piece, PipeKind,
     Progress, Recovered, Replies, ReplyQueue, Rng, Seed, Service, ShardInfo, Signal, Slab, StorageEvent,
-    Ticket, TimerId, Timers, Tls, User, WallTime, Work,
+    Ticket, TimerId, Timers, Tls, TlsSession, User, WallTime, Work,
 };
 #[doc(inline)]
 pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};
@@ -52,6 +52,9 @@ pub use rkyv;
 pub use runtime::{Runtime, run};
 #[doc(inline)]
 pub use sim;
+#[cfg(feature = "tls")]
+#[doc(inline)]
+pub use tls::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
 #[cfg(feature = "http")]
 #[doc(inline)]
 pub use web as http;

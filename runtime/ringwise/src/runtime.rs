@@ -14,7 +14,7 @@ use std::time::Duration;
 ///
 /// On a fatal error, the program prints a message and exits with one of these statuses:
 ///
-/// - 2: a configured CPU is not available to this process.
+/// - 2: a configured CPU is not available to this process, or a TLS certificate is unusable.
 /// - 3: a resource such as a free port is unavailable, or the service [fails](crate::Context::fail).
 /// - 4: the address for metrics cannot be bound.
 /// - 5: the stored data cannot be read.
@@ -36,6 +36,8 @@ pub struct Runtime<C> {
     settings: RuntimeConfig<C>,
     metrics: Option<SocketAddr>,
     has_children: bool,
+    #[cfg(feature = "tls")]
+    tls: Option<tls::TlsConfig>,
 }
 
 impl<C: Clone + Send> Runtime<C> {
@@ -45,7 +47,13 @@ impl<C: Clone + Send> Runtime<C> {
         let mut settings = RuntimeConfig::new("", config);
         settings.must_complete = true;
         settings.warn = |message| log::warn!("{message}");
-        Self { settings, metrics: None, has_children: false }
+        Self {
+            settings,
+            metrics: None,
+            has_children: false,
+            #[cfg(feature = "tls")]
+            tls: None,
+        }
     }
 
     /// Runs the service on these CPUs, identified by the kernel's CPU numbers.
@@ -67,6 +75,14 @@ impl<C: Clone + Send> Runtime<C> {
     #[must_use]
     pub fn metrics(self, at: SocketAddr) -> Self {
         Self { metrics: Some(at), ..self }
+    }
+
+    /// Sets the certificates for [`listen_tls`](crate::Context::listen_tls) and for dials with TLS. See the
+    /// [guide](crate::guide::tls).
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn tls(self, config: tls::TlsConfig) -> Self {
+        Self { tls: Some(config), ..self }
     }
 
     /// Allows the service to start child processes. The process must still be single-threaded when `run` is called.
@@ -133,6 +149,11 @@ impl<C: Clone + Send> Runtime<C> {
         self.settings.handover = handover;
         if self.has_children && self.settings.supervisor.is_none() {
             self.settings.supervisor = Some(ProcessSupervisor::fork(cores)?);
+        }
+        // The keys are read after the fork, so that the supervisor has no copy of them.
+        #[cfg(feature = "tls")]
+        if let Some(config) = self.tls {
+            self.settings.listen.set_tls(tls::Credentials::load(config).map_err(ExitError::misuse)?);
         }
         let metrics = self.metrics.map(|at| {
             let port = metrics_server::Port::open(at, is_upgrade);

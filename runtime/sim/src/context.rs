@@ -12,9 +12,9 @@ use machine::id::Key;
 use machine::message::{Batch, Message};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
-    DisconnectReason, Instant, LinkEvent, ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened,
-    Parcel, Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId, Timers,
-    WORK_PENDING_MAX, Work,
+    DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening, LogPosition, Metrics, NodeId, Now,
+    Opened, Parcel, Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId,
+    Timers, Tls, TlsRole, TlsSession, WORK_PENDING_MAX, Work,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -73,7 +73,11 @@ pub(crate) enum CoreReport {
 #[derive(Debug)]
 pub(crate) enum Request {
     Dial(ConnId, Dial),
-    Listen(ListenerId, Address),
+    Listen {
+        listener: ListenerId,
+        at: Address,
+        is_tls: bool,
+    },
     Spawn(ChildId, Command),
     Signal(ChildId, Signal),
     Gather(Ticket),
@@ -105,6 +109,9 @@ pub(crate) struct Conn {
     pub(crate) how: Option<Opened>,
     /// The address that the peer dialled, if the peer is a service.
     pub(crate) local_address: Option<SocketAddr>,
+    /// The TLS settings of the dial that opened this connection.
+    pub(crate) dial_tls: Option<Tls>,
+    pub(crate) tls_session: Option<Box<TlsSession>>,
     /// Whether `on_open` has been called.
     pub(crate) open: bool,
     /// Output written in this turn.
@@ -272,6 +279,13 @@ impl<M> SimContext<M> {
         self.lane_waiting[core.index()] += parcel.len();
         self.lanes[core.index()].push(parcel);
     }
+
+    fn request_listener(&mut self, at: Address, is_tls: bool) -> ListenerId {
+        let listener = ListenerId(self.listeners);
+        self.listeners += 1;
+        self.requests.push(Request::Listen { listener, at, is_tls });
+        listener
+    }
 }
 
 impl<M: Message> Context for SimContext<M> {
@@ -372,10 +386,18 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     /// The simulator does not encrypt, so the rest of the input stays readable.
-    fn start_link_tls(&mut self, _: ConnId, _: machine::TlsRole, _: &mut machine::Input<'_>) {}
+    fn start_link_tls(&mut self, conn: ConnId, _: TlsRole, _: &mut Input<'_>) {
+        if let Some(link) = self.conns.get_mut(conn.0) {
+            link.tls_session = Some(Box::default());
+        }
+    }
+
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
+        self.conns.get(conn.0)?.tls_session.as_deref().cloned()
+    }
 
     fn dial(&mut self, dial: Dial) -> ConnId {
-        let conn = ConnId(self.conns.insert(Conn::default()));
+        let conn = ConnId(self.conns.insert(Conn { dial_tls: dial.tls.clone(), ..Conn::default() }));
         self.requests.push(Request::Dial(conn, dial));
         conn
     }
@@ -385,10 +407,11 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
-        let listener = ListenerId(self.listeners);
-        self.listeners += 1;
-        self.requests.push(Request::Listen(listener, at.into()));
-        listener
+        self.request_listener(at.into(), false)
+    }
+
+    fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.request_listener(at.into(), true)
     }
 
     fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {

@@ -16,6 +16,7 @@ mod nodes;
 mod service_calls;
 mod storage;
 mod streams;
+mod tls;
 mod turn;
 mod work;
 
@@ -63,6 +64,7 @@ pub struct Simulation<S: Service> {
     names: BTreeMap<Box<str>, Vec<IpAddr>>,
     /// Addresses at which dials get no answer.
     unresponsive: BTreeSet<IpAddr>,
+    tls: tls::TlsSettings,
     scripts: Option<ScriptFor>,
     work_duration: RangeInclusive<Duration>,
     trace: Trace,
@@ -153,6 +155,7 @@ struct Lane {
 /// An address on which some cores of a node listen.
 struct Bound {
     at: Address,
+    is_tls: bool,
     by: Vec<(CoreId, ListenerId)>,
 }
 
@@ -195,6 +198,7 @@ impl<S: Service> Simulation<S> {
             servers: Vec::new(),
             names: BTreeMap::new(),
             unresponsive: BTreeSet::new(),
+            tls: tls::TlsSettings::default(),
             scripts: None,
             work_duration: WORK_DURATION,
             trace: Trace::default(),

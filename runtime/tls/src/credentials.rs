@@ -2,15 +2,13 @@
 
 use crate::certificate::Expiry;
 use crate::config::TlsConfig;
-use crate::errors::describe;
 use crate::loaded::Loaded;
 use crate::stream;
 use machine::{Metrics, TlsRole};
 use reactor::tls::{LinkTls, Provider, Purpose, Stream};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -73,20 +71,10 @@ impl Credentials {
         self.loaded().expiries.clone()
     }
 
-    /// Performs a client's handshake on a blocking socket, for a command-line tool. The socket's timeouts apply.
-    ///
-    /// # Errors
-    /// Fails if the socket fails, or with `InvalidData` if the handshake is refused.
-    pub fn connect(&self, server_name: &str, mut socket: TcpStream) -> io::Result<BlockingStream> {
-        let (config, name) = self.dial_config(server_name).map_err(io::Error::other)?;
-        let mut connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        while connection.is_handshaking() {
-            connection.complete_io(&mut socket).map_err(explain)?;
-        }
-        Ok(BlockingStream(Box::new(StreamOwned::new(connection, socket))))
-    }
-
-    fn dial_config(&self, server_name: &str) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
+    pub(crate) fn dial_config(
+        &self,
+        server_name: &str,
+    ) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
         let loaded = self.loaded();
         let (config, dial) = loaded
             .dial
@@ -175,43 +163,5 @@ impl Provider for Credentials {
             let name = format!("tls_certificate_expiry_timestamp_seconds{{file=\"{file}\"}}");
             into.gauge(name, "Unix time at which a certificate expires", *unix_seconds);
         }
-    }
-}
-
-/// A TLS connection on a blocking socket.
-#[derive(Debug)]
-pub struct BlockingStream(Box<StreamOwned<ClientConnection, TcpStream>>);
-
-impl BlockingStream {
-    /// Returns the socket, for changing its options.
-    #[must_use]
-    pub fn socket(&self) -> &TcpStream {
-        &self.0.sock
-    }
-}
-
-impl Read for BlockingStream {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read(into).map_err(explain)
-    }
-}
-
-impl Write for BlockingStream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).map_err(explain)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush().map_err(explain)
-    }
-}
-
-fn explain(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(inner) => io::Error::new(error.kind(), format!("TLS failed: {}", describe(inner))),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => {
-            io::Error::new(error.kind(), "the peer closed the TLS connection unexpectedly")
-        }
-        None => error,
     }
 }

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod blocking;
 mod certificate;
 mod cluster_authority;
 mod config;
@@ -17,6 +18,7 @@ mod resolver;
 mod stream;
 mod trust;
 
+pub use blocking::BlockingStream;
 pub use certificate::Expiry;
 pub use config::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
-pub use credentials::{BlockingStream, Credentials};
+pub use credentials::Credentials;

@@ -3,61 +3,11 @@
 
 use machine::address_race::AddressRace;
 use machine::{DisconnectReason, Instant};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc;
 use std::time::Duration;
-use tls::{BlockingStream, Credentials};
-
-/// A blocking connection, with or without TLS.
-#[derive(Debug)]
-pub(crate) enum Stream {
-    Plain(TcpStream),
-    Tls(BlockingStream),
-}
-
-impl Stream {
-    /// Performs a TLS handshake with `host` if there are credentials. The socket's timeouts apply to the handshake.
-    pub(crate) fn new(socket: TcpStream, host: &str, tls: Option<&Credentials>) -> io::Result<Self> {
-        match tls {
-            Some(credentials) => credentials.connect(host, socket).map(Self::Tls),
-            None => Ok(Self::Plain(socket)),
-        }
-    }
-
-    /// Returns the socket, for changing its options.
-    pub(crate) fn socket(&self) -> &TcpStream {
-        match self {
-            Self::Plain(socket) => socket,
-            Self::Tls(stream) => stream.socket(),
-        }
-    }
-}
-
-impl Read for Stream {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(socket) => socket.read(into),
-            Self::Tls(stream) => stream.read(into),
-        }
-    }
-}
-
-impl Write for Stream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(socket) => socket.write(bytes),
-            Self::Tls(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Plain(socket) => socket.flush(),
-            Self::Tls(stream) => stream.flush(),
-        }
-    }
-}
+pub(crate) use tls::BlockingStream as Stream;
 
 /// Returns the first connection that is established to one of the addresses. Each attempt runs on its own thread, so that an
 /// address that never answers does not delay the other attempts. Each thread ends within `timeout`.

@@ -1,6 +1,7 @@
 //! Listeners and incoming connections. A connection request reaches a node's listener or a mock server, or is refused.
 
 use super::events::{Event, NodeEvent};
+use super::tls::Acceptor;
 use super::{Bound, Simulation};
 use crate::context::{Conn, CoreReport, Ends};
 use crate::net::{self, Owner, Wire};
@@ -13,7 +14,14 @@ const WINDOW: (u64, u64) = (4 * 1024, 256 * 1024);
 const FIRST_PORT: u16 = 40_000;
 
 impl<S: Service> Simulation<S> {
-    pub(super) fn listen(&mut self, node: NodeId, core: CoreId, listener: ListenerId, at: Address) {
+    pub(super) fn listen(
+        &mut self,
+        node: NodeId,
+        core: CoreId,
+        listener: ListenerId,
+        at: Address,
+        is_tls: bool,
+    ) {
         let found = self.node_mut(node);
         let outcome = match at {
             Address::Name(..) => Listening::Failed("cannot listen on a host name".into()),
@@ -25,7 +33,9 @@ impl<S: Service> Simulation<S> {
                 }
                 match found.listeners.iter_mut().find(|bound| bound.at == at) {
                     Some(bound) => bound.by.push((core, listener)),
-                    None => found.listeners.push(Bound { at: at.clone(), by: vec![(core, listener)] }),
+                    None => {
+                        found.listeners.push(Bound { at: at.clone(), is_tls, by: vec![(core, listener)] })
+                    }
                 }
                 Listening::Bound(at)
             }
@@ -49,19 +59,29 @@ impl<S: Service> Simulation<S> {
         }
         let window = self.rngs.network.between(WINDOW.0, WINDOW.1) as usize;
         if let Some((node, bound)) = self.listener(from, at) {
-            let Some((core, listener)) = self.least_loaded(node, bound) else { return self.refuse(caller) };
+            let Some((core, listener)) = self.least_loaded(node, bound) else {
+                return self.refuse(caller, DisconnectReason::Refused);
+            };
+            let is_tls = self.node(node).listeners[bound].is_tls;
+            let session = match self.handshake(caller, Acceptor::Listener { node, is_tls }) {
+                Ok(session) => session,
+                Err(reason) => return self.refuse(caller, reason),
+            };
             let wire = self.wires.insert(Wire::new(caller, Owner::Nobody, window));
             let address = match caller {
                 Owner::Client(client) => net::address_of(client, at),
                 _ => Address::Ip(SocketAddr::new(net::ip_of(from), 1024 + (wire.index % 60_000) as u16)),
             };
-            let how = Opened::Accepted { listener, from: address, identity: None };
+            let identity = session.as_ref().and_then(|session| session.identity.clone());
+            let how = Opened::Accepted { listener, from: address, identity };
             let conn = self.add_connection(node, core, Ends { wire, side: 1 }, how);
             let inserted = self.wires.get_mut(wire).expect("the wire was just inserted");
             inserted.ends[1] = Owner::Service(node, core, conn);
-            if matches!(caller, Owner::Service(..)) {
-                inserted.nodes = (from != node).then_some([from, node]);
-                let accepted = self.core_mut(node, core).context.conn(conn).expect("it was just added");
+            let is_from_service = matches!(caller, Owner::Service(..));
+            inserted.nodes = (is_from_service && from != node).then_some([from, node]);
+            let accepted = self.core_mut(node, core).context.conn(conn).expect("it was just added");
+            accepted.tls_session = session.map(Box::new);
+            if is_from_service {
                 accepted.local_address = match at {
                     Address::Ip(at) => Some(*at),
                     Address::Name(_, port) => Some(SocketAddr::new(net::ip_of(node), *port)),
@@ -70,13 +90,16 @@ impl<S: Service> Simulation<S> {
             }
             self.connected(caller, wire);
         } else if let Some(server) = self.servers.iter().position(|(address, _)| address == at) {
+            if let Err(reason) = self.handshake(caller, Acceptor::MockServer(at)) {
+                return self.refuse(caller, reason);
+            }
             let wire = self.wires.insert(Wire::new(caller, Owner::Nobody, window));
             let client = self.serve_client(server, Ends { wire, side: 1 });
             self.wires.get_mut(wire).expect("the wire was just inserted").ends[1] = Owner::Client(client);
             self.connected(caller, wire);
             self.server(client, |server, client, say| server.on_open(client, say));
         } else {
-            self.refuse(caller);
+            self.refuse(caller, DisconnectReason::Refused);
         }
     }
 
@@ -126,15 +149,13 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    fn refuse(&mut self, caller: Owner) {
+    fn refuse(&mut self, caller: Owner, reason: DisconnectReason) {
         let at = self.time + self.packet_delay();
         match caller {
             Owner::Service(node, core, conn) => {
-                self.schedule_on(node, at, NodeEvent::DialFails(core, conn, DisconnectReason::Refused));
+                self.schedule_on(node, at, NodeEvent::DialFails(core, conn, reason));
             }
-            Owner::Client(client) => {
-                self.schedule_event(at, Event::ClientFails(client, DisconnectReason::Refused))
-            }
+            Owner::Client(client) => self.schedule_event(at, Event::ClientFails(client, reason)),
             Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
         }
     }

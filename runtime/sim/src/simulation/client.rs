@@ -10,7 +10,7 @@ use crate::net::{Owner, ip_of};
 use crate::server::{Client, Say, Server, ServerAction};
 use core::time::Duration;
 use machine::id::Key;
-use machine::{Address, DisconnectReason, NodeId, Service};
+use machine::{Address, DisconnectReason, NodeId, Service, TlsSession};
 use std::net::SocketAddr;
 
 /// Selects the listener of a node to which a client connects.
@@ -63,6 +63,8 @@ pub(crate) struct ClientState {
     /// Whether a slow client is waiting for its next read.
     is_resting: bool,
     server: Option<usize>,
+    /// The session that the client offers in its handshake, or `None` for a plain client.
+    pub(super) tls: Option<TlsSession>,
 }
 
 /// The interval between two reads of a slow client.

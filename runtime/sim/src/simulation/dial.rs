@@ -20,9 +20,6 @@ impl<S: Service> Simulation<S> {
     pub(super) fn dial(&mut self, node: NodeId, core: CoreId, conn: ConnId, dial: Dial) {
         let by = self.node(node).clock.time_of(dial.by).max(self.time);
         let at = by.min(self.time + self.packet_delay());
-        if dial.tls.is_some() {
-            return self.schedule_on(node, at, NodeEvent::DialFails(core, conn, DisconnectReason::Untrusted));
-        }
         let addresses = self.addresses_to_race(&dial.to);
         if addresses.is_empty() {
             self.schedule_on(node, by, NodeEvent::DialFails(core, conn, DisconnectReason::TimedOut));
@@ -82,6 +79,10 @@ impl<S: Service> Simulation<S> {
     pub(super) fn dial_fails(&mut self, node: NodeId, core: CoreId, conn: ConnId, reason: DisconnectReason) {
         let context = &mut self.core_mut(node, core).context;
         let Some(found) = context.conn(conn) else { return };
+        if reason == DisconnectReason::Untrusted {
+            // As in the reactor, a refused handshake ends the dial, even if the host has other addresses.
+            found.race = None;
+        }
         if let Some(race) = &mut found.race {
             race.attempt_failed(reason);
             self.advance_race(node, core, conn);

@@ -82,7 +82,7 @@ impl<S: Service> Simulation<S> {
     fn carry_out(&mut self, node: NodeId, core: CoreId, request: Request) {
         match request {
             Request::Dial(conn, dial) => self.dial(node, core, conn, dial),
-            Request::Listen(listener, at) => self.listen(node, core, listener, at),
+            Request::Listen { listener, at, is_tls } => self.listen(node, core, listener, at, is_tls),
             Request::Spawn(child, command) => self.spawn(node, core, child, command),
             Request::Signal(child, signal) => self.signal(node, child, signal),
             Request::Gather(ticket) => self.gather(node, core, ticket),

@@ -25,7 +25,7 @@ const TABLE: &[Row] = &[
     Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
     Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
     Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
-    Row { name: "tls", may: &["machine", "reactor"], in_tests: &[] },
+    Row { name: "tls", may: &["machine", "reactor"], in_tests: &["ringwise"] },
     Row { name: "web", may: &["machine", "wire"], in_tests: &["sim", "reactor"] },
     Row { name: "ringwise-macros", may: &[], in_tests: &[] },
     Row { name: "manual", may: &[], in_tests: &[] },

@@ -1,0 +1,109 @@
+//! Simulated TLS. Nothing is encrypted: a handshake either fails, or gives each end the identity of the other.
+//!
+//! A certificate is represented by its name. A node's certificate has the node's host name, such as `node0`.
+
+use super::Simulation;
+use super::client::Listener;
+use crate::net::{Owner, name_of};
+use crate::server::Client;
+use machine::{Address, DisconnectReason, Identity, NodeId, Service, TlsSession};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Default)]
+pub(super) struct TlsSettings {
+    /// The names in the certificates of mock servers.
+    servers: BTreeMap<Address, Box<str>>,
+    untrusted: BTreeSet<Box<str>>,
+    requires_client_certificates: bool,
+}
+
+/// The accepting end of a connection.
+#[derive(Clone, Copy)]
+pub(super) enum Acceptor<'a> {
+    Listener { node: NodeId, is_tls: bool },
+    MockServer(&'a Address),
+}
+
+impl<S: Service> Simulation<S> {
+    /// Like [`connect`](Self::connect), for a listener that requires TLS. The service sees `session`, whose `identity` is the
+    /// client's certificate. After a refused handshake, [`disconnected`](Self::disconnected) reports `Untrusted`.
+    #[track_caller]
+    pub fn connect_tls(
+        &mut self,
+        node: NodeId,
+        listener: impl Into<Listener>,
+        session: TlsSession,
+    ) -> Client {
+        let client = self.connect(node, listener);
+        self.clients[client.0].tls = Some(session);
+        client
+    }
+
+    /// Makes the mock server at this address require TLS. A dial succeeds only if its server name is `name`.
+    pub fn set_certificate(&mut self, server: impl Into<Address>, name: &str) {
+        self.tls.servers.insert(server.into(), name.into());
+    }
+
+    /// Sets whether handshakes refuse the certificate with this name, as if it had expired. The name may be that of a
+    /// client, a mock server or a node, such as `node0`. Established connections are not affected.
+    pub fn set_untrusted(&mut self, name: &str, is_untrusted: bool) {
+        if is_untrusted {
+            self.tls.untrusted.insert(name.into());
+        } else {
+            self.tls.untrusted.remove(name);
+        }
+    }
+
+    /// Makes the TLS listeners of all nodes refuse clients that have no identity.
+    pub fn require_client_certificates(&mut self) {
+        self.tls.requires_client_certificates = true;
+    }
+
+    /// Returns the session that the acceptor sees, or `None` if both ends are plain. A dialling service gets its own session.
+    pub(super) fn handshake(
+        &mut self,
+        caller: Owner,
+        acceptor: Acceptor<'_>,
+    ) -> Result<Option<TlsSession>, DisconnectReason> {
+        let server = match acceptor {
+            Acceptor::Listener { node, is_tls } => is_tls.then(|| name_of(node).into()),
+            Acceptor::MockServer(at) => self.tls.servers.get(at).cloned(),
+        };
+        let (offer, server) = match (self.offer_of(caller), server) {
+            (None, None) => return Ok(None),
+            (Some(offer), Some(server)) => (offer, server),
+            (None, Some(_)) => return Err(DisconnectReason::Reset),
+            (Some(_), None) => return Err(DisconnectReason::Untrusted),
+        };
+        let is_client_refused = match &offer.identity {
+            Some(identity) => self.tls.untrusted.contains(&identity.subject),
+            None => self.tls.requires_client_certificates,
+        };
+        let has_wrong_name =
+            matches!(caller, Owner::Service(..)) && offer.server_name.as_ref() != Some(&server);
+        if is_client_refused || has_wrong_name || self.tls.untrusted.contains(&server) {
+            return Err(DisconnectReason::Untrusted);
+        }
+        if let Owner::Service(node, core, conn) = caller
+            && let Some(dialled) = self.core_mut(node, core).context.conn(conn)
+        {
+            dialled.tls_session.insert(Box::default()).identity = Some(Identity { subject: server });
+        }
+        Ok(Some(offer))
+    }
+
+    /// Returns the server name and the identity with which the caller begins a handshake, or `None` for a plain caller.
+    fn offer_of(&mut self, caller: Owner) -> Option<TlsSession> {
+        match caller {
+            Owner::Client(client) => self.clients[client].tls.clone(),
+            Owner::Service(node, core, conn) => {
+                let mut offer = TlsSession::default();
+                offer.server_name =
+                    Some(self.core_mut(node, core).context.conn(conn)?.dial_tls.clone()?.server_name);
+                offer.identity = Some(Identity { subject: name_of(node).into() });
+                Some(offer)
+            }
+            Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => None,
+        }
+    }
+}
