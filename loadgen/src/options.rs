@@ -10,6 +10,7 @@ mod operation_mix;
 mod redaction;
 mod scenario_file;
 pub(crate) mod text_file;
+mod tls_args;
 mod units;
 mod value_sizes;
 
@@ -23,5 +24,6 @@ pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;
 pub(crate) use operation_mix::{OperationKind, OperationMix};
 pub(crate) use scenario_file::Scenario;
+pub(crate) use tls_args::TlsArgs;
 pub(crate) use units::{Rate, duration, format_count, format_micros, quantile, rate};
 pub(crate) use value_sizes::ValueSizes;

@@ -21,6 +21,7 @@ mod stages;
 mod target;
 mod template;
 mod transactions;
+mod transport;
 mod values;
 mod workload;
 

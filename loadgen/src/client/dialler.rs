@@ -6,7 +6,7 @@
 //! as finished only when the server has replied to a ping.
 
 use crate::plan::{Load, NextRequest, Pacing};
-use machine::{Address, Dial, Instant};
+use machine::{Address, Dial, Instant, Tls};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -108,7 +108,8 @@ pub(super) fn dial(load: &Load, index: u32, to: Option<SocketAddr>, by: Instant)
         0 => None,
         sources => Some(SocketAddr::new(load.sources[round % sources], 0)),
     };
-    Dial { to: Address::Ip(to), from, tls: None, by }
+    let tls = load.login.transport.server_name(to).map(|server_name| Tls { server_name });
+    Dial { to: Address::Ip(to), from, tls, by }
 }
 
 #[cfg(test)]

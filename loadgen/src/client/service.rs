@@ -209,6 +209,11 @@ impl Service for Client {
                 continue;
             }
             self.on_reply(index, request, reply, received, cx.now());
+            if self.load.reconnect && self.stage == Stage::Running && request.purpose == Purpose::Operation {
+                cx.abort(conn);
+                self.on_graceful_close(index);
+                break;
+            }
         }
         self.result.received += (before - input.bytes().len()) as u64;
         self.advance(cx);

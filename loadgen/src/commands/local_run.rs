@@ -21,6 +21,10 @@ pub(super) fn run_locally(
     let progress = Arc::new(Mutex::new(Progress::new(plan)));
     let shown = progress.clone();
     let (cores, pinned) = cores(plan);
+    let defaults = RuntimeConfig::new("loadgen", plan.load.clone());
+    if let Some(credentials) = &plan.load.login.transport.credentials {
+        defaults.listen.set_tls(credentials.clone());
+    }
     let clients = reactor::run::<Client>(RuntimeConfig {
         cores,
         pinned,
@@ -31,7 +35,7 @@ pub(super) fn run_locally(
         reload: when_prepared,
         warn,
         metrics_hook: Some((UPDATE_INTERVAL, Box::new(move |cores| lock(&shown).update(cores)))),
-        ..RuntimeConfig::new("loadgen", plan.load.clone())
+        ..defaults
     })?;
     let busy = lock(&progress).busiest();
     Ok((clients.into_iter().map(|client| client.result).collect(), busy))

@@ -12,7 +12,6 @@ use crate::plan::{RunPlan, STATUS_UNREACHABLE, operations_hash};
 use crate::report::{Report, events_csv, run_json, text_table, warn, write_results};
 use reactor::ExitError;
 use std::fs::File;
-use std::net::TcpStream;
 use std::path::Path;
 
 /// Exit status for an invalid result under `--strict`.
@@ -131,7 +130,7 @@ fn no_connection(target: &str, errors: &ErrorCounts) -> String {
 
 fn check_targets(plan: &RunPlan) -> Result<(), ExitError> {
     for target in &plan.load.targets {
-        TcpStream::connect_timeout(target, plan.load.timeout).map_err(|error| ExitError {
+        plan.load.login.transport.connect(*target, plan.load.timeout).map_err(|error| ExitError {
             status: STATUS_UNREACHABLE,
             sentence: match error.kind() {
                 std::io::ErrorKind::ConnectionRefused => format!("nothing listens at {target}"),

@@ -6,6 +6,7 @@ use crate::plan::{Load, Protocol, connect, query_server, request_target};
 use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
+use tls::{BlockingStream, Credentials};
 use wire::resp::Reply;
 
 /// The relative difference above which a mismatch is reported.
@@ -41,7 +42,8 @@ impl CounterReading {
     /// would then fail too.
     pub(crate) fn read(load: &Load, metric: Option<&str>) -> Result<Option<Self>, String> {
         match (metric, &load.protocol) {
-            (Some(metric), _) => scrape(metric).map(|requests| Some(Self { requests, own: 0 })),
+            (Some(metric), _) => scrape(metric, load.login.transport.credentials.as_deref())
+                .map(|requests| Some(Self { requests, own: 0 })),
             (None, Protocol::Resp) => Self::from_info(load),
             (None, Protocol::FramedText | Protocol::Http(_)) => Ok(None),
         }
@@ -95,17 +97,22 @@ fn commands_processed(reply: Reply<'_>) -> Option<u64> {
     line.trim().parse().ok()
 }
 
-/// Fetches a Prometheus text page and returns the sum of the counter's series.
-fn scrape(metric: &str) -> Result<u64, String> {
+/// Fetches a Prometheus text page and returns the sum of the counter's series. An `https://` page is fetched with the
+/// credentials of the target.
+fn scrape(metric: &str, credentials: Option<&Credentials>) -> Result<u64, String> {
+    let tls = metric
+        .starts_with("https://")
+        .then(|| credentials.ok_or("an https:// page needs a target with TLS"))
+        .transpose()?;
     let (host, path, name) =
         parse_metric(metric).ok_or("it is not of the form http://HOST:PORT/PATH#NAME")?;
-    let text = fetch(host, path).map_err(|error| format!("the page cannot be read: {error}"))?;
+    let text = fetch(host, path, tls).map_err(|error| format!("the page cannot be read: {error}"))?;
     sum(&text, name).ok_or_else(|| format!("the page has no counter {name}"))
 }
 
 /// Splits a `--metric` value into the host with its port, the path and the counter name.
 fn parse_metric(metric: &str) -> Option<(&str, &str, &str)> {
-    let (page, name) = metric.strip_prefix("http://")?.split_once('#')?;
+    let (page, name) = metric.strip_prefix("http://").or(metric.strip_prefix("https://"))?.split_once('#')?;
     let (host, path) = page.split_once('/').unwrap_or((page, "metrics"));
     let (host_name, port) = host.rsplit_once(':')?;
     let whole = !host_name.is_empty() && !name.is_empty() && port.parse::<u16>().is_ok();
@@ -113,9 +120,10 @@ fn parse_metric(metric: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Returns the whole HTTP response, including its head.
-fn fetch(host: &str, path: &str) -> io::Result<String> {
-    let mut stream = connect(host, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+fn fetch(host: &str, path: &str, tls: Option<&Credentials>) -> io::Result<String> {
+    let socket = connect(host, TIMEOUT)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    let mut stream = BlockingStream::new(socket, host.rsplit_once(':').unwrap_or_default().0, tls)?;
     let target = request_target(&format!("/{path}")).map_err(io::Error::other)?;
     let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
@@ -158,7 +166,7 @@ mod tests {
         assert_eq!(parse_metric("http://h:1/a/b#x_total"), Some(("h:1", "a/b", "x_total")));
         let wrong = "h:1/metrics#x http://h:1/metrics http://h:1/metrics# http://h/metrics#x http://h:p#x";
         for wrong in wrong.split(' ') {
-            assert!(scrape(wrong).is_err_and(|why| why.contains("not of the form")), "{wrong}");
+            assert!(scrape(wrong, None).is_err_and(|why| why.contains("not of the form")), "{wrong}");
         }
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let at = listener.local_addr().unwrap();
@@ -168,10 +176,10 @@ mod tests {
             lines.take_while(|line| !line.is_empty()).for_each(drop);
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nx_total 5\n").unwrap();
         });
-        let missing = scrape(&format!("http://{at}/metrics#nope"));
+        let missing = scrape(&format!("http://{at}/metrics#nope"), None);
         assert_eq!(missing, Err("the page has no counter nope".to_owned()));
         server.join().unwrap();
-        let gone = scrape(&format!("http://{at}/metrics#x_total"));
+        let gone = scrape(&format!("http://{at}/metrics#x_total"), None);
         assert!(gone.is_err_and(|why| why.contains("cannot be read")));
     }
 

@@ -1,6 +1,7 @@
 //! The options of `loadgen append`.
 
 use super::redaction::redacted;
+use super::tls_args::TlsArgs;
 use super::units::{self, Rate};
 use clap::Args;
 use std::path::PathBuf;
@@ -19,6 +20,9 @@ pub(crate) struct AppendArgs {
     /// The password of the Sentinels. The password in the target is sent only to the master.
     #[arg(long, value_name = "PASSWORD", requires = "sentinel")]
     pub(crate) sentinel_password: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
 
     /// Number of connections. Each has one transaction in flight.
     #[arg(short = 'c', long, default_value = "8", value_parser = units::count)]

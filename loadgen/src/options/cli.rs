@@ -5,6 +5,7 @@ use super::fail_if::{self, FailIf};
 use super::http_args::HttpArgs;
 use super::key_choice::{self, KeyChoice};
 use super::operation_mix::{self, OperationMix};
+use super::tls_args::TlsArgs;
 use super::units::{self, Rate};
 use super::value_sizes::{self, ValueSizes};
 use clap::{Args, Parser, Subcommand};
@@ -67,6 +68,7 @@ pub(crate) struct RunArgs {
     /// The server, or several servers of the same kind separated by commas:
     /// http://HOST:PORT/PATH - see the options that begin with HTTP;
     /// redis://USER:PASSWORD@HOST:PORT/DATABASE or resp://... - only the host is required;
+    /// https://... and rediss://... - the same with TLS;
     /// resp-cluster://HOST:PORT - a cluster: each request goes to the node that owns its key;
     /// frame://HOST:PORT - framed text;
     /// jobs://HOST:PORT - a scheduler: each request submits a job (`true`, or --body) and succeeds when it is acknowledged;
@@ -136,6 +138,13 @@ pub(crate) struct RunArgs {
 
     #[command(flatten)]
     pub(crate) http: HttpArgs,
+
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
+
+    /// Use a new connection for every request. The rate is then the number of connections, or TLS handshakes, per second.
+    #[arg(long)]
+    pub(crate) reconnect: bool,
 
     /// Random seed. The same seed gives the same operations. The report shows the seed [default: random]
     #[arg(long)]

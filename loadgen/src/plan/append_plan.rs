@@ -3,6 +3,7 @@
 use super::login::Login;
 use super::run_plan::login;
 use super::target::{Scheme, Target};
+use super::transport::Transport;
 use crate::options::{AppendArgs, format_count};
 use reactor::ExitError;
 use std::net::SocketAddr;
@@ -31,17 +32,19 @@ pub(crate) struct AppendPlan {
 impl AppendPlan {
     /// Validates the arguments and resolves the addresses. `random_seed` is used if `--seed` is not given.
     pub(crate) fn new(args: AppendArgs, random_seed: u64) -> Result<Self, ExitError> {
-        let target = Target::parse(&args.target)?;
+        let target = Target::parse(&args.target, args.tls.tls)?;
         if target.scheme != Scheme::Resp {
             return Err(ExitError::misuse("append needs a redis:// or resp:// target"));
         }
         check_limits(&args)?;
         let sentinel_credentials =
             args.sentinel_password.as_ref().map(|password| (&b""[..], password.as_bytes()));
+        let addresses = target.resolve(None, args.timeout)?;
+        let transport = Transport::new(&target, &addresses, &args.tls)?;
         Ok(Self {
-            addresses: target.resolve(None, args.timeout)?,
-            login: login(&target)?,
-            sentinel_login: Login::new(sentinel_credentials, None),
+            addresses,
+            login: login(&target, transport.clone())?,
+            sentinel_login: Login::new(transport, sentinel_credentials, None),
             key_prefix: format!("loadgen:{random_seed:x}:"),
             seed: args.seed.unwrap_or(random_seed),
             args,

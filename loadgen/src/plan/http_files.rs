@@ -77,12 +77,12 @@ fn parse_url_line(line: &str, site: &Site) -> Result<(u32, String), String> {
     let (weight, url) = weighted.unwrap_or((1, line));
     let path = match url.split_once("://") {
         _ if url.starts_with('/') => url,
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case(site.scheme()) => {
             let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
             if host.contains('@') {
                 return Err("give the user and the password in the target, not in this file".to_owned());
             }
-            if site.host_for(&parse_authority(host)?, site.first_host()).is_none() {
+            if site.host_for(&parse_authority(site.scheme(), host)?, site.first_host()).is_none() {
                 let target = site.default_host();
                 return Err(format!(
                     "{host} is neither the target, {target}, nor the name in its Host header"
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn urls_have_weights_and_belong_to_the_target() {
-        let site = Site::new("h:1", ([127, 0, 0, 1], 1).into(), Some("shop.test")).unwrap();
+        let site = Site::new("http", "h:1", ([127, 0, 0, 1], 1).into(), Some("shop.test")).unwrap();
         let text = "# ours\n/\n3\t/cart?a=b # often\n2 HTTP://H:1\n/ä ö\nhttp://shop.test/{key}#top\n";
         let expected = [(1, "/"), (3, "/cart?a=b"), (2, "/"), (1, "/%C3%A4%20%C3%B6"), (1, "/{key}")];
         assert_eq!(

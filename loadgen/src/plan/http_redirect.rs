@@ -33,7 +33,7 @@ pub(super) fn next_request(
     let sent = SentRequest::parse(sent).expect("loadgen has written the request itself");
     let host = sent.headers().find(|(name, _)| name.eq_ignore_ascii_case("host"));
     let host = host.map_or(site.default_host(), |(_, value)| value.trim());
-    let base = Url::parse(&format!("http://{SAME_HOST}{}", sent.target));
+    let base = Url::parse(&format!("{}://{SAME_HOST}{}", site.scheme(), sent.target));
     let url = base
         .and_then(|base| base.join(&encode_non_ascii(location)))
         .map_err(|error| format!("a redirect has an invalid Location: {error}"))?;
@@ -99,7 +99,7 @@ mod tests {
 
     /// Follows a redirect from a server at h:81. Lines end with LF in `sent` and in the result.
     fn follow(host_header: Option<&str>, sent: &str, status: u16, location: &[u8]) -> Result<String, String> {
-        let site = Site::new("h:81", ([127, 0, 0, 1], 81).into(), host_header).unwrap();
+        let site = Site::new("http", "h:81", ([127, 0, 0, 1], 81).into(), host_header).unwrap();
         let next = next_request(&site, sent.replace('\n', "\r\n").as_bytes(), status, location)?;
         Ok(String::from_utf8(next).unwrap().replace("\r\n", "\n"))
     }

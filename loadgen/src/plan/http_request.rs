@@ -182,7 +182,7 @@ mod tests {
     fn options() -> HttpOptions {
         HttpOptions {
             method: "POST".to_owned(),
-            site: Site::new("h:1", ([127, 0, 0, 1], 1).into(), None).unwrap(),
+            site: Site::new("http", "h:1", ([127, 0, 0, 1], 1).into(), None).unwrap(),
             paths: vec![(1, "/a/{key}?b={key}".to_owned())],
             headers: Headers::parse(&["X-Y: z".to_owned()]).unwrap(),
             bodies: vec![b"<{key}>".to_vec()],

@@ -72,7 +72,8 @@ fn as_typed(target: &Target<'_>, address: SocketAddr, args: &HttpArgs) -> Result
         let login = BASE64.encode(&[user, &b":"[..], password].concat());
         headers = headers.with_default("Authorization", &format!("Basic {login}"));
     }
-    let site = Site::new(&target.addresses[0], address, headers.value("Host"))?;
+    let scheme = if target.is_tls { "https" } else { "http" };
+    let site = Site::new(scheme, &target.addresses[0], address, headers.value("Host"))?;
     let bodies = read_bodies(args, &headers)?;
     let method = if bodies.is_empty() { "GET" } else { "POST" };
     let paths = match &args.urls {

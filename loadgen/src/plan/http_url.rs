@@ -27,15 +27,15 @@ pub(crate) fn request_target(path: &str) -> Result<String, String> {
 }
 
 /// Parses `host` or `host:port`. The zone of an IPv6 address is dropped, because it has a meaning only on this machine.
-pub(super) fn parse_authority(authority: &str) -> Result<Url, String> {
+pub(super) fn parse_authority(scheme: &str, authority: &str) -> Result<Url, String> {
     let text = match (authority.split_once('%'), authority.rsplit_once(']')) {
-        (Some((address, _)), Some((_, port))) => format!("http://{address}]{port}"),
-        _ => format!("http://{authority}"),
+        (Some((address, _)), Some((_, port))) => format!("{scheme}://{address}]{port}"),
+        _ => format!("{scheme}://{authority}"),
     };
     Url::parse(&text).map_err(|error| format!("{authority:?} is not a valid host: {error}"))
 }
 
-/// Returns the value of the `Host` header for a URL. The port is omitted if it is 80.
+/// Returns the value of the `Host` header for a URL. The port is omitted if it is the default of the scheme.
 pub(super) fn authority(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
@@ -52,12 +52,22 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(target: &str, address: SocketAddr, host_header: Option<&str>) -> Result<Self, String> {
+    pub(super) fn new(
+        scheme: &str,
+        target: &str,
+        address: SocketAddr,
+        host_header: Option<&str>,
+    ) -> Result<Self, String> {
         Ok(Self {
-            target: parse_authority(target)?,
-            address: parse_authority(&address.to_string())?,
-            custom: host_header.and_then(|host| parse_authority(host).ok()),
+            target: parse_authority(scheme, target)?,
+            address: parse_authority(scheme, &address.to_string())?,
+            custom: host_header.and_then(|host| parse_authority(scheme, host).ok()),
         })
+    }
+
+    /// Returns `http` or `https`.
+    pub(super) fn scheme(&self) -> &str {
+        self.target.scheme()
     }
 
     /// Returns the `Host` header to send if the user has not given one.
@@ -74,7 +84,7 @@ impl Site {
     /// `Host` header of the request that led to `url`. That header can differ from the user's text if a `{key}` was
     /// substituted or an earlier redirect changed the host.
     pub(super) fn host_for<'a>(&self, url: &'a Url, current: &'a str) -> Option<&'a str> {
-        if url.scheme() != "http" {
+        if url.scheme() != self.scheme() {
             return None;
         }
         if [&self.target, &self.address].iter().any(|known| authority(known) == authority(url)) {
@@ -82,7 +92,8 @@ impl Site {
         }
         let has_our_port =
             [self.custom.as_ref()?, &self.target].iter().any(|known| known.port() == url.port());
-        let has_our_name = parse_authority(current).is_ok_and(|current| current.host() == url.host());
+        let has_our_name =
+            parse_authority(self.scheme(), current).is_ok_and(|current| current.host() == url.host());
         (has_our_port && has_our_name).then(|| authority(url))
     }
 }
@@ -118,14 +129,14 @@ mod tests {
             ("[0::1]:81", "[::1]:81"),
             ("[fe80::1%2]:81", "[fe80::1]:81"),
         ] {
-            assert_eq!(authority(&parse_authority(typed).unwrap()), expected);
+            assert_eq!(authority(&parse_authority("http", typed).unwrap()), expected);
         }
     }
 
     #[test]
     fn site_matches_urls_by_target_address_or_host_header() {
         let check = |host_header: Option<&str>, url: &str, expected: Option<&str>| {
-            let site = Site::new("localhost:81", ([127, 0, 0, 1], 81).into(), host_header).unwrap();
+            let site = Site::new("http", "localhost:81", ([127, 0, 0, 1], 81).into(), host_header).unwrap();
             assert_eq!(site.host_for(&Url::parse(url).unwrap(), site.first_host()), expected, "{url}");
         };
         check(None, "HTTP://LOCALHOST:81/", Some("localhost:81"));

@@ -11,7 +11,6 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     pub(crate) protocol: Protocol,
-    /// The commands that each connection to a RESP server sends first.
     pub(crate) login: Login,
     /// The server addresses, at least one. Connections are assigned to them round-robin.
     pub(crate) targets: Vec<SocketAddr>,
@@ -21,6 +20,8 @@ pub(crate) struct Load {
     pub(crate) connections: u32,
     /// How many requests may be in flight on each connection.
     pub(crate) pipeline: u32,
+    /// Whether each connection is closed after one request.
+    pub(crate) reconnect: bool,
     /// The request rate across all cores, or `None` for a closed loop.
     pub(crate) rate: Option<Rate>,
     pub(crate) arrival: Arrival,
@@ -75,6 +76,7 @@ impl Default for Load {
             sources: Vec::new(),
             connections: 50,
             pipeline: 1,
+            reconnect: false,
             rate: None,
             arrival: Arrival::Constant,
             ramp: None,

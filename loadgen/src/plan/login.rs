@@ -1,18 +1,23 @@
-//! The AUTH and SELECT commands that a new connection sends to a RESP server first.
+//! The steps before the first request of a connection: the TLS handshake, and the AUTH and SELECT commands for a RESP server.
 
+use super::transport::Transport;
 use std::sync::Arc;
 use wire::resp::write_request;
 
-/// The login commands. There are none if the target has neither a password nor a database.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Login {
-    /// The encoded commands.
+    pub(crate) transport: Transport,
+    /// The encoded commands. There are none if the target has neither a password nor a database.
     commands: Arc<[Vec<u8>]>,
 }
 
 impl Login {
     /// `credentials` are a user name, which may be empty, and a password.
-    pub(super) fn new(credentials: Option<(&[u8], &[u8])>, database: Option<u32>) -> Self {
+    pub(super) fn new(
+        transport: Transport,
+        credentials: Option<(&[u8], &[u8])>,
+        database: Option<u32>,
+    ) -> Self {
         let command = |words: &[&[u8]]| {
             let mut bytes = Vec::new();
             write_request(&mut bytes, words);
@@ -23,7 +28,7 @@ impl Login {
             user => command(&[b"AUTH", user, password]),
         });
         let select = database.map(|number| command(&[b"SELECT", number.to_string().as_bytes()]));
-        Self { commands: auth.into_iter().chain(select).collect() }
+        Self { transport, commands: auth.into_iter().chain(select).collect() }
     }
 
     pub(crate) fn commands(&self) -> &[Vec<u8>] {

@@ -6,6 +6,7 @@ use super::limits::check_limits;
 use super::load::Load;
 use super::login::Login;
 use super::target::{Protocol, Scheme, Target};
+use super::transport::Transport;
 use super::values::VERSIONED_VALUE_MIN;
 use crate::options::{OperationMix, RunArgs};
 use reactor::ExitError;
@@ -34,12 +35,15 @@ impl RunPlan {
     /// Validates the arguments, resolves the target and, for a cluster, fetches the slot map. `random_seed` is used if
     /// `--seed` is not given.
     pub(crate) fn new(args: RunArgs, random_seed: u64) -> Result<Self, ExitError> {
-        let target = Target::parse(&args.target)?;
+        let target = Target::parse(&args.target, args.tls.tls)?;
         let scheme = target.scheme;
         check_limits(&args)?;
-        let login = if scheme.is_http() { Login::default() } else { login(&target)? };
+        if args.reconnect && (args.pipeline > 1 || scheme == Scheme::Cluster) {
+            return Err(ExitError::misuse("--reconnect supports neither --pipeline nor resp-cluster://"));
+        }
         let sources = args.source.clone().unwrap_or_default();
         let mut targets = target.resolve(sources.first().copied(), args.timeout)?;
+        let mut login = login(&target, Transport::new(&target, &targets, &args.tls)?)?;
         let (mut slot_owners, mut node_names) = (None, BTreeMap::new());
         let protocol = match scheme {
             Scheme::Resp => Protocol::Resp,
@@ -48,6 +52,9 @@ impl RunPlan {
                 let cluster = ClusterMap::discover(&targets, &login, args.timeout)?;
                 targets = cluster.nodes;
                 node_names = cluster.names;
+                for (host, ip) in &node_names {
+                    login.transport.add_host(*ip, host);
+                }
                 slot_owners = Some(cluster.slot_owners.into());
                 Protocol::Resp
             }
@@ -68,6 +75,7 @@ impl RunPlan {
             sources,
             connections: args.connections as u32,
             pipeline: args.pipeline as u32,
+            reconnect: args.reconnect,
             rate: args.rate,
             arrival: args.arrival,
             ramp: args.ramp,
@@ -111,11 +119,12 @@ impl RunPlan {
     }
 }
 
-pub(super) fn login(target: &Target<'_>) -> Result<Login, ExitError> {
+pub(super) fn login(target: &Target<'_>, transport: Transport) -> Result<Login, ExitError> {
     let credentials = target.credentials.as_ref().map(|(user, password)| (&user[..], &password[..]));
     match (target.scheme, credentials) {
         (Scheme::Frame, Some(_)) => Err(ExitError::misuse("frame:// does not support passwords")),
-        _ => Ok(Login::new(credentials, target.database()?)),
+        _ if target.scheme.is_http() => Ok(Login::new(transport, None, None)),
+        _ => Ok(Login::new(transport, credentials, target.database()?)),
     }
 }
 
@@ -155,7 +164,9 @@ mod tests {
         let status = |line: &str| RunPlan::from_command_line(line).unwrap_err().status;
         for line in [
             "127.0.0.1:6379",
-            "https://127.0.0.1:80",
+            "http://127.0.0.1:80 --tls-insecure",
+            "https://127.0.0.1:80 --tls-ca /nowhere",
+            "resp://127.0.0.1:1 --reconnect --pipeline 2",
             "http://",
             "http://127.0.0.1:80/a%20b --header x",
             "faas://127.0.0.1:80",

@@ -2,8 +2,9 @@
 
 use super::login::Login;
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
+use tls::BlockingStream;
 use wire::Outcome;
 use wire::resp::{Replies, Reply, ReplyLimits, write_request};
 
@@ -12,7 +13,7 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 /// A connection that waits for each reply. After any error, it must be dropped, because later replies could belong to earlier requests.
 #[derive(Debug)]
 pub(crate) struct BlockingConnection {
-    stream: TcpStream,
+    stream: BlockingStream,
     received: Vec<u8>,
 }
 
@@ -20,10 +21,7 @@ impl BlockingConnection {
     /// Connects and logs in. `timeout` bounds the connect and each later read or write. If the login is refused, the
     /// error contains the server's message.
     pub(crate) fn open(server: SocketAddr, login: &Login, timeout: Duration) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&server, timeout)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.set_write_timeout(Some(timeout))?;
+        let stream = login.transport.connect(server, timeout)?;
         let mut connection = Self { stream, received: Vec::new() };
         for command in login.commands() {
             connection.send(command)?;

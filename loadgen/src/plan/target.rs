@@ -36,10 +36,10 @@ pub(super) enum Scheme {
 impl Scheme {
     fn parse(name: &str) -> Option<Self> {
         match name {
-            "resp" | "redis" => Some(Self::Resp),
+            "resp" | "redis" | "rediss" => Some(Self::Resp),
             "resp-cluster" => Some(Self::Cluster),
             "frame" => Some(Self::Frame),
-            "http" => Some(Self::Http),
+            "http" | "https" => Some(Self::Http),
             "jobs" => Some(Self::Jobs),
             "faas" => Some(Self::Faas),
             "waves" => Some(Self::Waves),
@@ -52,9 +52,9 @@ impl Scheme {
     }
 
     /// Returns the scheme's well-known port, if it has one.
-    fn default_port(self) -> Option<u16> {
+    fn default_port(self, is_tls: bool) -> Option<u16> {
         match self {
-            Self::Http => Some(80),
+            Self::Http => Some(if is_tls { 443 } else { 80 }),
             Self::Resp | Self::Cluster => Some(6379),
             Self::Frame | Self::Jobs | Self::Faas | Self::Waves => None,
         }
@@ -64,6 +64,7 @@ impl Scheme {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target<'a> {
     pub(super) scheme: Scheme,
+    pub(super) is_tls: bool,
     /// The user name, which may be empty, and the password.
     pub(super) credentials: Option<(Cow<'a, [u8]>, Cow<'a, [u8]>)>,
     /// The addresses, each as `host:port`.
@@ -73,13 +74,13 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn parse(text: &'a str) -> Result<Self, ExitError> {
+    /// `wants_tls` is the value of `--tls`.
+    pub(super) fn parse(text: &'a str, wants_tls: bool) -> Result<Self, ExitError> {
         let wrong = |why: &str| Err(ExitError::misuse(format!("{text:?} is not a valid target: {why}")));
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
         let name = name.to_ascii_lowercase();
-        let Some(scheme) = Scheme::parse(&name) else {
-            return wrong(if matches!(&*name, "https" | "rediss") { NO_TLS } else { EXAMPLES });
-        };
+        let Some(scheme) = Scheme::parse(&name) else { return wrong(EXAMPLES) };
+        let is_tls = wants_tls || matches!(&*name, "https" | "rediss");
         // The fragment is never sent to the server.
         let rest = rest.split('#').next().unwrap_or_default();
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
@@ -98,9 +99,9 @@ impl<'a> Target<'a> {
             },
         };
         let addresses =
-            hosts.split(',').map(|host| with_port(host, scheme.default_port()).map(to_ascii)).collect();
+            hosts.split(',').map(|host| with_port(host, scheme.default_port(is_tls)).map(to_ascii)).collect();
         let Some(addresses) = addresses else { return wrong(EXAMPLES) };
-        Ok(Self { scheme, credentials, addresses, path })
+        Ok(Self { scheme, is_tls, credentials, addresses, path })
     }
 
     /// Returns one socket address for each address of the target, as chosen by [`resolve`].
@@ -132,8 +133,6 @@ impl<'a> Target<'a> {
 
 const EXAMPLES: &str = "write http://host/path, redis://:password@host/2, resp://host:port, resp-cluster://host:port, \
                         frame://host:port, jobs://host:port, waves://host:port or faas://host:port/FUNCTION-ID";
-const NO_TLS: &str =
-    "TLS is not supported: measure the server behind the TLS proxy, as in http://host:port/path";
 
 /// Adds the default port if `host` has none. Returns `None` if the host is empty, or if a port is needed and there is
 /// no default.
@@ -153,7 +152,7 @@ fn with_port(host: &str, default: Option<u16>) -> Option<String> {
 fn to_ascii(address: String) -> String {
     let converted = || {
         let (name, port) = address.rsplit_once(':').filter(|_| !address.is_ascii())?;
-        Some(format!("{}:{port}", parse_authority(name).ok()?.host_str()?))
+        Some(format!("{}:{port}", parse_authority("http", name).ok()?.host_str()?))
     };
     converted().unwrap_or(address)
 }
@@ -172,7 +171,7 @@ mod tests {
     #[test]
     fn common_target_spellings_are_parsed() {
         let check = |text: &str, address: &str, path: &str| {
-            let target = Target::parse(text).unwrap();
+            let target = Target::parse(text, false).unwrap();
             assert_eq!((&target.addresses[0][..], target.path), (address, path), "{text}");
         };
         check("http://shop.test/cart?a=b#top", "shop.test:80", "/cart?a=b");
@@ -181,22 +180,23 @@ mod tests {
         check("http://[::1]/x", "[::1]:80", "/x");
         check("http://[::1]:8080", "[::1]:8080", "");
         check("http://a:1,b:2/x", "a:1", "/x");
+        check("https://h", "h:443", "");
         check("redis://h", "h:6379", "");
         check("redis://::1/2", "[::1]:6379", "/2");
         check("frame://h:5", "h:5", "");
-        for wrong in ["h:1", "http://", "http://:80", "frame://h", "https://h", "redis://a%:b@h"] {
-            assert!(Target::parse(wrong).is_err(), "{wrong}");
+        for wrong in ["h:1", "http://", "http://:80", "frame://h", "ftp://h", "redis://a%:b@h"] {
+            assert!(Target::parse(wrong, false).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn password_and_database_are_parsed_from_a_redis_target() {
-        let target = Target::parse("redis://me:p%40ss@h:1/2").unwrap();
+        let target = Target::parse("redis://me:p%40ss@h:1/2", false).unwrap();
         let (user, password) = target.credentials.clone().unwrap();
         assert_eq!((&user[..], &password[..]), (&b"me"[..], &b"p@ss"[..]));
         assert_eq!(target.database(), Ok(Some(2)));
-        assert_eq!(Target::parse("resp://:open@h:1/").unwrap().database(), Ok(None));
-        assert!(Target::parse("redis://h/x").unwrap().database().is_err());
-        assert!(Target::parse("frame://h:1/2").unwrap().database().is_err());
+        assert_eq!(Target::parse("resp://:open@h:1/", false).unwrap().database(), Ok(None));
+        assert!(Target::parse("redis://h/x", false).unwrap().database().is_err());
+        assert!(Target::parse("frame://h:1/2", false).unwrap().database().is_err());
     }
 }

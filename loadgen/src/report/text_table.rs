@@ -19,6 +19,9 @@ pub(crate) fn text_table(report: &Report) -> String {
     line("connections", connections(report));
     line("requests", format!("{} in {:.2} s", format_count(statistics.answered), report.seconds()));
     line("rate", rate(report));
+    if load.reconnect && load.login.transport.credentials.is_some() {
+        line("handshakes", format!("{}/s, one for each request", format_count(report.rate().round() as u64)));
+    }
     if statistics.misses > 0 {
         line("misses", format_count(statistics.misses));
     }

@@ -124,7 +124,7 @@ impl Client {
 
     /// Handles a graceful close by queueing the unanswered requests to be resent. The server has answered at least one
     /// request on this connection, so each new connection makes progress and resending cannot go on forever.
-    fn on_graceful_close(&mut self, index: u32) {
+    pub(super) fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
         // Treat a resent request like a redirected one, because a request with a non-zero redirect count keeps its original send time.
         let again = |request: Request| Request { redirects: request.redirects.max(1), ..request };

@@ -142,6 +142,7 @@ fn end_with_coordinator(connection: &TcpStream) -> io::Result<()> {
 fn plan(arguments: &[String], seed: u64, agent: &AgentArgs) -> Result<RunPlan, String> {
     let mut args = parse_run(arguments).map_err(|error| error.sentence)?;
     if args.http.reads_files()
+        || args.tls.reads_files()
         || args.out.is_some()
         || args.events.is_some()
         || args.history.is_some()
