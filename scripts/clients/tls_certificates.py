@@ -1,0 +1,167 @@
+"""Tests certificate files, client certificates, the choice by host name, reloads under load, and `doctor`."""
+
+import concurrent.futures
+import shutil
+import signal
+import ssl
+import subprocess
+import sys
+import textwrap
+import threading
+import time
+from pathlib import Path
+
+from _certificates import RSA, Authority, Pair, openssl
+from _server import run
+from _tls import WAIT_SECONDS_MAX, TlsServer, connect_tls, ping, wait_until
+
+AUTHORITY = Authority()
+EXPIRED = AUTHORITY.issue("expired", days=0)
+EXPIRED_AFTER = time.time() + 1.1
+SERVER = AUTHORITY.issue("server")
+CONTEXT = AUTHORITY.context()
+
+
+def write_pair(cert, key):
+    pair = Pair(str(AUTHORITY.folder / "written.crt"), str(AUTHORITY.folder / "written.key"))
+    for path, content in zip(pair, (cert, key), strict=True):
+        Path(path).write_bytes(content)
+    return pair
+
+
+def contents(pair):
+    return [Path(path).read_bytes() for path in pair]
+
+
+def served_name(server, name="localhost"):
+    with connect_tls(server.tls, CONTEXT, name) as client:
+        ping(client)
+        return client.getpeercert()["subject"][0][0][1]
+
+
+def dht(*words):
+    return subprocess.run([sys.argv[1], *map(str, words)], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+
+
+def test_files_are_read_as_tools_and_editors_write_them():
+    cert, key = contents(SERVER)
+    rsa = AUTHORITY.issue("rsa", key=RSA)
+    intermediate = AUTHORITY.issue("intermediate", is_authority=True)
+    leaf, leaf_key = contents(AUTHORITY.issue("leaf", issuer=intermediate))
+    issuer = contents(intermediate)[0]
+    cases = {
+        "RSA in PKCS#8": contents(rsa),
+        "RSA in PKCS#1": (contents(rsa)[0], openssl("pkey", "-in", rsa.key, "-traditional")),
+        "EC with parameters": (cert, openssl("ecparam", "-name", "P-256") + openssl("ec", "-in", SERVER.key)),
+        "P-384": contents(AUTHORITY.issue("p384", key=("ec", "-pkeyopt", "ec_paramgen_curve:P-384"))),
+        "Ed25519": contents(AUTHORITY.issue("ed25519", key=("ed25519",))),
+        "chain": (leaf + issuer, leaf_key),
+        "reversed chain without a line break": (issuer.strip() + leaf, leaf_key),
+        "one file": (key + cert, cert + key),
+        "text before the certificate": (openssl("x509", "-in", SERVER.cert, "-text"), key),
+        "CRLF with a byte order mark": [b"\xef\xbb\xbf" + text.replace(b"\n", b"\r\n") for text in (cert, key)],
+        "indented UTF-16": [textwrap.indent(text.decode(), "  ").encode("utf-16") for text in (cert, key)],
+    }
+    for name, case in cases.items():
+        print(f"    {name}")
+        with TlsServer(*write_pair(*case).server_options()) as server, connect_tls(server.tls, CONTEXT) as client:
+            ping(client)
+
+
+def test_unusable_files_are_refused_with_their_cause():
+    cert, key = contents(SERVER)
+    encrypt = ["pkey", "-in", SERVER.key, "-aes256", "-passout", "pass:secret"]
+    for case, cause in [
+        ((cert, contents(EXPIRED)[1]), "does not match"),
+        ((cert, openssl(*encrypt)), "is encrypted"),
+        ((cert, openssl(*encrypt, "-traditional")), "is encrypted"),
+        ((key, cert), "contains a private key, but no certificate"),
+        ((cert, cert), "contains no private key"),
+        ((b"", key), "contains no certificate"),
+        ((cert[:200], key), "may be truncated"),
+        ((openssl("x509", "-in", SERVER.cert, "-outform", "DER"), key), "binary format"),
+        (contents(AUTHORITY.issue("weak", key=("rsa:1024",))), "is not supported"),
+    ]:
+        result = dht("serve", "--port", 0, *write_pair(*case).server_options())
+        assert result.returncode == 2 and cause in result.stderr and "written." in result.stderr, (cause, result)
+
+
+def test_certificate_is_chosen_by_host_name():
+    wildcard, exact = AUTHORITY.issue("wildcard", "DNS:*.shop.test"), AUTHORITY.issue("exact", "DNS:www.shop.test")
+    with TlsServer(*SERVER.server_options(), *wildcard.server_options(), *exact.server_options()) as server:
+        names = [served_name(server, name) for name in ("WWW.shop.test", "api.shop.test", "127.0.0.1")]
+        assert names == ["exact", "wildcard", "server"]
+
+
+def test_only_valid_client_certificates_are_accepted():
+    # The impostor has the same name as the real authority.
+    foreign, impostor = Authority("Foreign authority"), Authority()
+    listed = AUTHORITY.self_signed("listed")
+    bundle = AUTHORITY.folder / "bundle.crt"
+    bundle.write_bytes(Path(AUTHORITY.cert).read_bytes() + contents(listed)[0])
+    valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed]
+    invalid = [None, EXPIRED, AUTHORITY.issue("expired version 1", names=None, days=0), foreign.issue("ann")]
+    invalid += [impostor.issue("ann"), impostor.issue("version 1", names=None), foreign.self_signed("listed")]
+    invalid.append(AUTHORITY.issue("signed by a client", names=None, issuer=valid[1]))
+    time.sleep(1.1)
+    with TlsServer(*SERVER.server_options(), "--tls-client-ca", bundle) as server:
+        for version in ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2:
+            for pair in invalid + valid:
+                context = AUTHORITY.context(pair)
+                context.maximum_version = version
+                try:
+                    with connect_tls(server.tls, context) as client:
+                        ping(client)
+                    assert pair in valid, pair
+                except ssl.SSLError as error:
+                    assert pair in invalid and "alert" in str(error), (pair, error)
+        for reason in "presented no certificate", "has expired", "not issued by a trusted", "is self-signed":
+            assert reason in server.log(), reason
+
+
+def test_twenty_certificate_changes_under_load_fail_no_request():
+    pairs = [AUTHORITY.issue(f"renewal {number}") for number in range(20)]
+    live = write_pair(*contents(SERVER))
+    is_done = threading.Event()
+
+    def load():
+        rounds = 0
+        with connect_tls(server.tls, CONTEXT) as lasting:
+            while not is_done.is_set():
+                ping(lasting)
+                served_name(server)
+                rounds += 1
+        return rounds
+
+    with TlsServer(*live.server_options()) as server, concurrent.futures.ThreadPoolExecutor() as pool:
+        loads = [pool.submit(load) for _ in range(3)]
+        try:
+            for number, pair in enumerate(pairs):
+                write_pair(*contents(pair))
+                # The server must notice some of the changes without a signal.
+                if number % 10:
+                    server.process.send_signal(signal.SIGHUP)
+                wait_until(lambda number=number: served_name(server) == f"renewal {number}")
+            shutil.copy(SERVER.key, live.key)
+            wait_until(lambda: "the previous certificates stay in use" in server.log())
+            assert served_name(server) == "renewal 19" and server.metric("tls_reloads_failed_total") > 0
+        finally:
+            is_done.set()
+        assert all(load.result() > 0 for load in loads)
+
+
+def test_metric_and_doctor_show_the_expiry():
+    with TlsServer(*SERVER.server_options()) as server, connect_tls(server.tls, CONTEXT) as client:
+        expiry = ssl.cert_time_to_seconds(client.getpeercert()["notAfter"])
+        assert server.metric("tls_certificate_expiry_timestamp_seconds") == expiry
+    config = AUTHORITY.folder / "dht.toml"
+    config.write_text(f'port = 0\ntls-cert = "{SERVER.cert}"\ntls-key = "{SERVER.key}"\n')
+    date = time.strftime("%Y-%m-%d", time.gmtime(expiry))
+    for options in SERVER.server_options(), ["--config", config]:
+        assert f"ok    certificate: {SERVER.cert} expires on {date}" in dht("doctor", *options).stdout
+    wait_until(lambda: time.time() > EXPIRED_AFTER)
+    result = dht("doctor", *EXPIRED.server_options())
+    assert result.returncode == 3 and f"{EXPIRED.cert} expired on" in result.stdout, result
+
+
+run(sys.modules[__name__])
