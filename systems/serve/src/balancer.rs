@@ -50,7 +50,10 @@ pub fn main() -> ! {
             logs::print(&format!("{containers} containers and {networks} networks removed\n"));
         }),
         Action::Check { file } => check::run(&file),
-        Action::Doctor => doctor::show(Start { children: REPLICAS, ..Start::on_all_cores(CLIENTS) }),
+        Action::Doctor(certificates) => doctor::show_with(
+            Start { children: REPLICAS, ..Start::on_all_cores(CLIENTS) },
+            certificates.findings::<Cli>()?,
+        ),
     })
 }
 

@@ -51,7 +51,7 @@ enum Action {
     /// Show or change the members of a replicated cluster
     Cluster(cluster::Options),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
-    Doctor,
+    Doctor(doctor::Certificates),
     /// Check that a data directory is readable, and summarize its contents
     Check(check::Options),
     /// Write all keys to standard output, as commands that recreate them or as an RDB file
@@ -206,7 +206,10 @@ pub fn main() -> ! {
         Action::Check(args) => check::run(&args),
         Action::Export(args) => exchange::export::run(&args),
         Action::Import(args) => exchange::import::run(&args),
-        Action::Doctor => doctor::show(Start::on_all_cores(Limits::default().clients_max as usize)),
+        Action::Doctor(certificates) => doctor::show_with(
+            Start::on_all_cores(Limits::default().clients_max as usize),
+            certificates.findings::<Cli>()?,
+        ),
     })
 }
 

@@ -1,6 +1,9 @@
 //! Checks that the machine meets a program's requirements, both for the `doctor` subcommand and before a program starts.
 
+mod certificates;
+
 use crate::logs::{self, Level};
+pub use certificates::Certificates;
 use reactor::ExitError;
 use reactor::doctor::{
     Finding, Needs, examine_with_children, raise_locked_memory, raise_open_files, require,

@@ -9,8 +9,8 @@ mod config_file;
 mod config_text;
 mod redis_conf;
 
-use crate::logs;
 use crate::values::{self, Cores};
+use crate::{logs, tls_options};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use config_file::{with_defaults, with_file};
@@ -180,6 +180,19 @@ pub fn parse_words<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Res
     read::<T>(args)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
 }
 
+/// Returns the options that a configuration file sets for the first subcommand that accepts the file.
+pub(crate) fn values_in_file<T: CommandFactory>(file: &Path) -> Result<ArgMatches, ExitError> {
+    let command = command::<T>();
+    let read = |sub: &Command| {
+        let (filled, _) = with_file(command.clone(), sub.get_name(), file)?;
+        let mut matches = filled.ignore_errors(true).get_matches_from([command.get_name(), sub.get_name()]);
+        Ok(matches.remove_subcommand().unwrap_or_default().1)
+    };
+    let configurable =
+        command.get_subcommands().filter(|sub| sub.get_arguments().any(|arg| arg.get_id() == "config"));
+    configurable.map(read).min_by_key(Result::is_err).unwrap_or_else(|| Ok(ArgMatches::default()))
+}
+
 /// Prefixes an error with the configuration file's name. If the file sets the offending option, the prefix includes the line
 /// number.
 #[must_use]
@@ -239,6 +252,7 @@ fn read<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<Result<
 
 fn command<T: CommandFactory>() -> Command {
     let command = T::command().mut_subcommands(|sub| sub.mut_args(with_short_value_name));
+    let command = tls_options::with_client_aliases(command);
     if redis_conf::is_for(&command) { redis_conf::with_aliases(command) } else { command }
 }
 
@@ -265,7 +279,12 @@ fn with_alias_variables(command: Command, name: &str) -> Command {
     let Some(sub) = command.find_subcommand(name) else { return command };
     let mut found = Vec::new();
     for arg in sub.get_arguments() {
-        for alias in arg.get_all_aliases().unwrap_or_default() {
+        // The variables for the aliases of a client's certificate name a server's certificate.
+        for alias in arg
+            .get_all_aliases()
+            .filter(|_| !arg.get_id().as_str().starts_with("tls_client_"))
+            .unwrap_or_default()
+        {
             let variable = format!("RINGWISE_{}", alias.replace('-', "_").to_uppercase());
             if let Ok(value) = std::env::var(variable) {
                 found.push((arg.get_id().clone(), value));

@@ -67,7 +67,7 @@ enum Action {
     /// Print the logs of all nodes, or the output of one job
     Logs(commands::Logs),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
-    Doctor,
+    Doctor(doctor::Certificates),
     /// Print the load of this machine every two seconds
     #[command(hide = true)]
     Sense,
@@ -139,10 +139,11 @@ pub fn main() -> ! {
         Action::Logs(args) => commands::logs(&args),
         // `up` runs one process for the client page, and one child process each for the initial leader, the workers and the
         // event log.
-        Action::Doctor => {
-            let jobs = node::isolation::finding();
+        Action::Doctor(certificates) => {
+            let mut findings = certificates.findings::<Cli>()?;
+            findings.push(node::isolation::finding());
             let start = Start { cores: 1, children: 2 + usize::from(WORKERS), connections: CLIENTS };
-            doctor::show_with(start, vec![jobs])
+            doctor::show_with(start, findings)
         }
         Action::Sense => load_monitor::run(),
     })

@@ -1,7 +1,7 @@
 //! The TLS options that all programs share.
 
 use crate::logs::{self, Level};
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Args, Command, ValueEnum, value_parser};
 use reactor::ExitError;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -84,10 +84,8 @@ impl AcceptOptions {
     /// Fails with exit status 2 if the options contradict each other.
     pub fn config(&self) -> Result<TlsConfig, ExitError> {
         self.check().map_err(ExitError::misuse)?;
-        let keys = if self.tls_key.is_empty() { &self.tls_cert } else { &self.tls_key };
         let mut config = TlsConfig::default();
-        config.certificates =
-            self.tls_cert.iter().zip(keys).map(|(chain, key)| CertificateFiles::new(chain, key)).collect();
+        config.certificates = certificate_files(&self.tls_cert, &self.tls_key);
         config.client_ca =
             self.tls_client_ca.clone().filter(|_| self.tls_auth_clients != Some(ClientAuth::No));
         config.is_client_certificate_optional = self.tls_auth_clients == Some(ClientAuth::Optional);
@@ -147,6 +145,22 @@ impl DialOptions {
         config.dial = Some(self.config()?);
         load(config)
     }
+}
+
+/// Pairs each certificate with its key. A certificate without a key file must contain its key.
+pub(crate) fn certificate_files(chains: &[PathBuf], keys: &[PathBuf]) -> Vec<CertificateFiles> {
+    let pair = |(index, chain)| CertificateFiles::new(chain, keys.get(index).unwrap_or(chain));
+    chains.iter().enumerate().map(pair).collect()
+}
+
+/// Lets the subcommands that only dial accept `--tls-cert` and `--tls-key` for their client certificate.
+pub(crate) fn with_client_aliases(command: Command) -> Command {
+    let is_server = command.get_arguments().any(|arg| arg.get_id() == "tls_cert");
+    command.mut_subcommands(with_client_aliases).mut_args(|arg| match arg.get_id().as_str() {
+        "tls_client_cert" if !is_server => arg.alias("tls-cert"),
+        "tls_client_key" if !is_server => arg.alias("tls-key"),
+        _ => arg,
+    })
 }
 
 /// Loads the files of `config`. An expired certificate causes only a warning, because it can be replaced without a restart.

@@ -35,7 +35,7 @@ fn read(file: &Path) -> Result<Serve, ExitError> {
     let words: [OsString; 3] = ["balancer".into(), "serve".into(), named];
     match options::parse_words::<Cli>(&words)?.what {
         Action::Serve(args) => Ok(*args),
-        Action::Replica(_) | Action::Sweep(_) | Action::Check { .. } | Action::Doctor => {
+        Action::Replica(_) | Action::Sweep(_) | Action::Check { .. } | Action::Doctor(_) => {
             unreachable!("the subcommand is `serve`")
         }
     }

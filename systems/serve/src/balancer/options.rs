@@ -46,7 +46,7 @@ pub(super) enum Action {
         file: PathBuf,
     },
     /// Check that this machine meets the requirements, and print the command that fixes each problem
-    Doctor,
+    Doctor(crate::doctor::Certificates),
 }
 
 /// Options that select the Docker Engine and network.

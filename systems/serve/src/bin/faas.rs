@@ -23,20 +23,24 @@ enum Action {
     /// Connect to a `faas serve` process and run its tasks until SIGTERM
     Worker(Box<Worker>),
     /// Check that this machine meets the requirements, run a trial task, and print the command that fixes each problem
-    Doctor(Python),
+    Doctor {
+        #[command(flatten)]
+        python: Python,
+        #[command(flatten)]
+        certificates: doctor::Certificates,
+    },
 }
 
 fn main() -> ! {
     options::run("faas", |cli: Cli| match cli.what {
         Action::Serve(args) => faas::serve::serve(&args),
         Action::Worker(args) => faas::worker::work(&args),
-        Action::Doctor(python) => {
+        Action::Doctor { python, certificates } => {
+            let mut findings = certificates.findings::<Cli>()?;
+            findings.push(faas::restrictions::finding_for(python));
             let start = Start::on_all_cores(faas::CLIENTS);
             // The service starts one local worker process per core.
-            doctor::show_with(
-                Start { children: start.cores, ..start },
-                vec![faas::restrictions::finding_for(python)],
-            )
+            doctor::show_with(Start { children: start.cores, ..start }, findings)
         }
     })
 }

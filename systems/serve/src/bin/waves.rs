@@ -60,7 +60,7 @@ enum Action {
     /// Compare the balancing algorithms on the same graph and seed
     Compare(Compare),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
-    Doctor,
+    Doctor(doctor::Certificates),
 }
 
 /// Options for generating a graph from a seed.
@@ -172,10 +172,13 @@ fn main() -> ! {
         Action::Unit(args) => unit(&args),
         Action::Generate(graph) => network(&graph).map(|network| logs::print(&file::write(&network))),
         Action::Compare(args) => compare(&args),
-        Action::Doctor => {
+        Action::Doctor(certificates) => {
             // With --processes, there is one process per unit and one for the balancer.
             let start = Start::on_all_cores(CLIENTS);
-            doctor::show(Start { children: (UNITS as usize + 1).saturating_sub(start.cores), ..start })
+            doctor::show_with(
+                Start { children: (UNITS as usize + 1).saturating_sub(start.cores), ..start },
+                certificates.findings::<Cli>()?,
+            )
         }
     })
 }
