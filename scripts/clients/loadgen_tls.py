@@ -21,7 +21,9 @@ def dht():
 
 
 def loadgen(*words):
-    return subprocess.run([sys.argv[1], *map(str, words)], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+    return subprocess.run(
+        [sys.argv[1], *map(str, words)], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+    )
 
 
 def measure(target, *options):

@@ -40,7 +40,9 @@ def served_name(server, name="localhost"):
 
 
 def dht(*words):
-    return subprocess.run([sys.argv[1], *map(str, words)], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+    return subprocess.run(
+        [sys.argv[1], *map(str, words)], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+    )
 
 
 def test_files_are_read_as_tools_and_editors_write_them():
@@ -97,12 +99,14 @@ def test_only_valid_client_certificates_are_accepted():
     # The impostor has the same name as the real authority.
     foreign, impostor = Authority("Foreign authority"), Authority()
     listed = AUTHORITY.self_signed("listed")
+    pinned = foreign.issue("pinned")
     bundle = AUTHORITY.folder / "bundle.crt"
-    bundle.write_bytes(Path(AUTHORITY.cert).read_bytes() + contents(listed)[0])
-    valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed]
+    bundle.write_bytes(Path(AUTHORITY.cert).read_bytes() + contents(listed)[0] + contents(pinned)[0])
+    valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed, pinned]
     invalid = [None, EXPIRED, AUTHORITY.issue("expired version 1", names=None, days=0), foreign.issue("ann")]
     invalid += [impostor.issue("ann"), impostor.issue("version 1", names=None), foreign.self_signed("listed")]
     invalid.append(AUTHORITY.issue("signed by a client", names=None, issuer=valid[1]))
+    invalid += [foreign.issue("admin", issuer=pinned), foreign.issue("admin 1", names=None, issuer=pinned)]
     time.sleep(1.1)
     with TlsServer(*SERVER.server_options(), "--tls-client-ca", bundle) as server:
         for version in ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2:

@@ -130,9 +130,9 @@ def test_request_and_close_arrive_with_the_end_of_the_handshake():
     with TlsServer(*SERVER) as server, ManualClient(server.tls, TLS_13) as client:
         flights = client.flights()
         client.socket.sendall(next(flights))
-        client.socket.sendall(b"".join(flights) + client.encrypt(PING) + client.close_notify())
+        client.socket.sendall(b"".join(flights) + client.encrypt(echo(b"x" * 100_000)) + client.close_notify())
         client.socket.shutdown(socket.SHUT_WR)
-        assert client.read(100) == PONG
+        assert client.read(200_000) == bulk(b"x" * 100_000)
 
 
 def test_sessions_resume_on_every_core():

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[derive(Args, Clone, Debug, Default, PartialEq)]
 pub(crate) struct TlsArgs {
-    /// TLS: use it with any scheme. https:// and rediss:// imply this option.
+    /// Use TLS regardless of the scheme. https:// and rediss:// imply this option.
     #[arg(long)]
     pub(crate) tls: bool,
 

@@ -151,6 +151,13 @@ impl Connections {
         }
     }
 
+    /// Whether any TLS client has yet to send its first request.
+    pub(crate) fn has_new_tls_client(&self) -> bool {
+        self.table
+            .iter()
+            .any(|(_, conn)| conn.is_usable() && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request))
+    }
+
     /// Whether any connection that can still send has unsent output.
     pub(crate) fn has_unsent(&self) -> bool {
         self.table.iter().any(|(_, conn)| conn.can_send() && conn.has_sendable_output())

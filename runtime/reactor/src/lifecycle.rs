@@ -28,8 +28,9 @@ pub(crate) struct CoreLifecycle {
 enum Phase {
     #[default]
     Running,
-    /// The core has cancelled its accept requests, but the kernel may still complete some.
-    StoppingAccept,
+    /// The core has cancelled its accept requests, but the kernel may still complete some. Until the given time, the
+    /// core also waits for new TLS clients to send their first request.
+    StoppingAccept(Instant),
     NotAccepting,
     ShuttingDown(Shutdown),
 }
@@ -67,10 +68,6 @@ impl CoreLifecycle {
         if self.work == Work::Unfinished {
             self.work = Work::Complete;
         }
-    }
-
-    pub(crate) fn is_accepting(&self) -> bool {
-        matches!(self.phase, Phase::Running)
     }
 
     pub(crate) fn is_shutting_down(&self) -> bool {

@@ -266,7 +266,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         service_timers: Timers::new(),
         runtime_timers: RuntimeTimers::default(),
         connections: Connections::new(shard, start.rx_timestamps),
-        handshakes: Handshakes::new(start.listen.tls(), start.warn),
+        handshakes: Handshakes::new(start.listen.tls(), shard.cores, start.warn),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
         listeners: Listeners::new(start.listen),
         children: Children::new(start.supervisor),

@@ -17,7 +17,7 @@ pub(crate) enum RuntimeTimer {
     Metrics,
     /// Check that the peers of cluster links are alive.
     Links,
-    /// Check whether all output has been delivered during a shutdown.
+    /// Check whether a shutdown can proceed, for example because all output has been delivered.
     Delivery,
     /// Retry starting threads for blocking work.
     WorkThreads,

@@ -51,7 +51,22 @@ pub(crate) fn check_validity(
     }
 }
 
-pub(crate) fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
+/// Returns the common name, or else the first alternative name, or else the whole subject.
+pub(crate) fn holder(certificate: &X509Certificate<'_>) -> String {
+    let alternative = || {
+        certificate.subject_alternative_name().ok()??.value.general_names.iter().find_map(|name| match name {
+            GeneralName::DNSName(name) | GeneralName::URI(name) | GeneralName::RFC822Name(name) => {
+                Some(*name)
+            }
+            _ => None,
+        })
+    };
+    common_name(certificate)
+        .or_else(alternative)
+        .map_or_else(|| certificate.subject().to_string(), Into::into)
+}
+
+fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     certificate.subject().iter_common_name().next()?.as_str().ok()
 }
 

@@ -53,7 +53,8 @@ impl Credentials {
         }))
     }
 
-    /// Switches to other settings for new connections.
+    /// Switches to other settings for new connections, except for `handshakes_max`. Call it on the main thread, which also
+    /// performs the reloads.
     ///
     /// # Errors
     /// Fails like [`load`](Self::load). The previous settings then stay in use.

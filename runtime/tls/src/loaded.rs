@@ -15,7 +15,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The settings, together with the contents that their files had at one time.
+/// The settings, and the rustls configurations that were built from their files.
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) config: TlsConfig,
@@ -53,12 +53,12 @@ impl Loader {
                 self.authorities(ca)?,
                 config.is_client_certificate_optional,
                 &self.crypto,
-            )?,
+            ),
             None => Arc::new(NoClientAuth),
         };
         let mut server = self.server(config.versions, verifier, keys);
         server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
-        // All cores share these ticket keys. A reload replaces them, so no session outlives the trust in its authority.
+        // All cores share these ticket keys. A reload replaces them, so the clients of a removed CA cannot resume sessions.
         server.ticketer =
             ring::Ticketer::new().map_err(|error| format!("cannot create ticket keys: {error}"))?;
         server.send_tls13_tickets = 1;
@@ -91,7 +91,7 @@ impl Loader {
                 (Authorities::new(vec![authority], &self.crypto), key.into())
             }
         };
-        let verifier = ClientVerifier::new(authorities.clone(), false, &self.crypto)?;
+        let verifier = ClientVerifier::new(authorities.clone(), false, &self.crypto);
         let server = self.server(TlsVersions::Tls13, verifier, vec![key.clone()]);
         let verifier = ServerVerifier { authorities, checks: ServerChecks::Issuer };
         Ok((server.into(), self.client(TlsVersions::Tls13, verifier, Some(key)).into()))

@@ -1,6 +1,6 @@
 //! The TLS state of one connection, on the unbuffered interface of rustls.
 //!
-//! Complete records are decrypted in the reactor's receive buffer. Only an incomplete record is copied, and its memory is
+//! Complete records are decrypted in the reactor's receive buffer. Only an incomplete record is kept, and its memory is
 //! freed when the rest arrives, so an idle connection has no buffers.
 
 use crate::errors::{describe, refusal_for_plain_client};
@@ -23,25 +23,27 @@ const INCOMPLETE_MAX: usize = 80 * 1024;
 const OVERHEAD_ESTIMATE: usize = 128;
 
 pub(crate) fn server(config: Arc<ServerConfig>) -> Result<Box<dyn Stream>, String> {
-    RustlsStream::boxed(UnbufferedServerConnection::new(config), true)
+    RustlsStream::boxed(UnbufferedServerConnection::new(config))
 }
 
 pub(crate) fn client(
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
 ) -> Result<Box<dyn Stream>, String> {
-    RustlsStream::boxed(UnbufferedClientConnection::new(config, name), false)
+    RustlsStream::boxed(UnbufferedClientConnection::new(config, name))
 }
 
 /// The methods that rustls defines separately for clients and servers.
 trait Endpoint: 'static {
     type Data;
+    const IS_SERVER: bool;
     fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
     fn common(&self) -> &CommonState;
 }
 
 impl Endpoint for UnbufferedServerConnection {
     type Data = ServerConnectionData;
+    const IS_SERVER: bool = true;
 
     fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
         self.process_tls_records(input)
@@ -54,6 +56,7 @@ impl Endpoint for UnbufferedServerConnection {
 
 impl Endpoint for UnbufferedClientConnection {
     type Data = ClientConnectionData;
+    const IS_SERVER: bool = false;
 
     fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
         self.process_tls_records(input)
@@ -75,14 +78,14 @@ struct RustlsStream<E> {
 }
 
 impl<E: Endpoint> RustlsStream<E> {
-    fn boxed(endpoint: Result<E, Error>, awaits_hello: bool) -> Result<Box<dyn Stream>, String> {
+    fn boxed(endpoint: Result<E, Error>) -> Result<Box<dyn Stream>, String> {
         let endpoint = endpoint.map_err(|error| describe(&error))?;
         Ok(Box::new(Self {
             endpoint,
             status: Status::Handshaking,
             incomplete: Vec::new(),
             server_name: None,
-            awaits_hello,
+            awaits_hello: E::IS_SERVER,
         }))
     }
 
@@ -155,8 +158,9 @@ impl<E: Endpoint> RustlsStream<E> {
                 Err(Error::HandshakeNotComplete)
             };
         }
-        // Every resumed session yields a new ticket, so a peer could otherwise use an expired certificate forever.
-        if common.handshake_kind() == Some(HandshakeKind::Resumed)
+        // Every resumed session yields a new ticket, so a client could otherwise use an expired certificate forever.
+        if E::IS_SERVER
+            && common.handshake_kind() == Some(HandshakeKind::Resumed)
             && let Some(der) = self.peer_certificate()
         {
             certificate::check_validity(&certificate::parse(der)?, UnixTime::now())?;
@@ -204,7 +208,7 @@ impl<E: Endpoint> RustlsStream<E> {
     }
 }
 
-/// Appends a record of the handshake, or an alert. Only a failed attempt reveals the record's size.
+/// Appends a record of the handshake, or an alert. Encoding into an empty buffer returns the record's size.
 fn encode<Data>(mut data: EncodeTlsData<'_, Data>, records: &mut Vec<u8>) {
     if let Err(EncodeError::InsufficientSize(needed)) = data.encode(&mut []) {
         let start = records.len();
@@ -259,8 +263,8 @@ impl<E: Endpoint> Stream for RustlsStream<E> {
         session.protocol =
             self.endpoint.common().alpn_protocol().map(|name| String::from_utf8_lossy(name).into());
         if let Some(der) = self.peer_certificate() {
-            let parsed = certificate::parse(der).ok();
-            let subject = parsed.as_ref().and_then(certificate::common_name).unwrap_or_default();
+            let subject =
+                certificate::parse(der).map(|parsed| certificate::holder(&parsed)).unwrap_or_default();
             session.identity = Some(Identity { subject: subject.into() });
             session.certificate = Some(der.as_ref().into());
         }

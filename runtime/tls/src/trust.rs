@@ -26,6 +26,7 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 #[derive(Debug)]
 pub(crate) struct Authorities {
     listed: Vec<CertificateDer<'static>>,
+    /// The listed certificates that [may issue](may_issue) others.
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -33,7 +34,9 @@ pub(crate) struct Authorities {
 impl Authorities {
     pub(crate) fn new(listed: Vec<CertificateDer<'static>>, crypto: &CryptoProvider) -> Arc<Self> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(listed.iter().cloned());
+        let issuers =
+            listed.iter().filter(|der| certificate::parse(der).is_ok_and(|parsed| may_issue(&parsed)));
+        roots.add_parsable_certificates(issuers.cloned());
         Arc::new(Self { listed, roots: roots.into(), algorithms: crypto.signature_verification_algorithms })
     }
 
@@ -60,6 +63,7 @@ impl Authorities {
     fn has_issued(&self, peer: &X509Certificate<'_>) -> bool {
         self.listed.iter().filter_map(|der| certificate::parse(der).ok()).any(|authority| {
             authority.subject().as_raw() == peer.issuer().as_raw()
+                && may_issue(&authority)
                 && matches!(authority.name_constraints(), Ok(None))
                 && has_signed(
                     &authority,
@@ -92,6 +96,17 @@ impl Authorities {
         let peer = certificate::parse(der)?;
         verify_tls13_signature_with_raw_key(message, &peer.public_key().raw.into(), signed, &self.algorithms)
     }
+}
+
+/// Returns whether a listed certificate is an authority that has not expired. Other listed certificates identify only their
+/// own holders.
+fn may_issue(listed: &X509Certificate<'_>) -> bool {
+    let is_authority = listed.basic_constraints().is_ok_and(|constraints| match constraints {
+        Some(constraints) => constraints.value.ca,
+        // Old root certificates have no extensions.
+        None => listed.subject().as_raw() == listed.issuer().as_raw(),
+    });
+    is_authority && check_validity(listed, UnixTime::now()) != Err(CertificateError::Expired)
 }
 
 /// Returns whether the key of `signer` has signed `message` with one of the algorithms.
@@ -183,7 +198,10 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     authorities: Arc<Authorities>,
-    chains: Arc<dyn ClientCertVerifier>,
+    /// `None` if none of the listed certificates may issue others.
+    chains: Option<Arc<dyn ClientCertVerifier>>,
+    /// The subjects of the listed certificates, by which a client chooses among its own certificates.
+    hints: Vec<DistinguishedName>,
     is_optional: bool,
 }
 
@@ -192,11 +210,12 @@ impl ClientVerifier {
         authorities: Arc<Authorities>,
         is_optional: bool,
         crypto: &Arc<CryptoProvider>,
-    ) -> Result<Arc<Self>, String> {
+    ) -> Arc<Self> {
         let chains =
             WebPkiClientVerifier::builder_with_provider(authorities.roots.clone(), crypto.clone()).build();
-        let chains = chains.map_err(|error| format!("the certificate authority is not usable: {error}"))?;
-        Ok(Arc::new(Self { authorities, chains, is_optional }))
+        let listed = authorities.listed.iter().filter_map(|der| certificate::parse(der).ok());
+        let hints = listed.map(|parsed| parsed.subject().as_raw().to_vec().into()).collect();
+        Arc::new(Self { authorities, chains: chains.ok(), hints, is_optional })
     }
 }
 
@@ -206,7 +225,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -215,8 +234,10 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.authorities
-            .verify(der, now, || self.chains.verify_client_cert(der, intermediates, now).map(drop))?;
+        self.authorities.verify(der, now, || {
+            let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            chains.verify_client_cert(der, intermediates, now).map(drop)
+        })?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -217,7 +217,8 @@ impl Connection {
     pub(super) fn wants_input(&self) -> bool {
         match self.state {
             State::Open => {
-                (self.delivery != Delivery::Paused || self.is_handshaking())
+                let handshake = self.tls.as_ref().and_then(|tls| tls.handshake.as_deref());
+                handshake.map_or(self.delivery != Delivery::Paused, Handshake::wants_input)
                     && self.read_half == ReadHalf::Open
             }
             // Keep reading and discard the input. Otherwise a client that sends its whole request before it reads would

@@ -216,7 +216,7 @@ impl<M> CoreContext<M> {
         self.cancel_attempts(id);
         self.runtime_timers.set(RuntimeTimer::Connection(id), deadline);
         if self.queue_handshake(id) {
-            return self.update_receive(id);
+            return;
         }
         self.pending.push_back(PendingEvent::Opened(id, Opened::Dialled));
         self.mark_dirty(id);

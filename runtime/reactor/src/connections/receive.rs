@@ -229,6 +229,7 @@ impl<S: Service> Core<S> {
         self.decrypted.clear();
         let status =
             conn.output.append_with(|records| tls.stream.decrypt(bytes, &mut self.decrypted, records));
+        tls.awaits_request &= self.decrypted.is_empty();
         if conn.output.waiting() > 0 {
             self.cx.mark_dirty(id);
         }
@@ -237,7 +238,10 @@ impl<S: Service> Core<S> {
         }
         match status {
             Ok(Status::Open | Status::Handshaking) => {}
-            Ok(Status::PeerClosed) => self.read_closed(id),
+            Ok(Status::PeerClosed) => {
+                self.read_closed(id);
+                self.cx.update_receive(id);
+            }
             Err(why) => self.cx.fail_tls(id, why),
         }
     }

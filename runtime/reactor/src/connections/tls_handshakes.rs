@@ -17,10 +17,6 @@ use std::time::Duration;
 const TURN_BUDGET: Duration = Duration::from_millis(1);
 /// The time that a client or another node has to complete its handshake. A dial has its own deadline.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a shutdown waits for handshakes. Their clients have been accepted, so a hot upgrade must not drop them.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
-/// A handshake with more waiting input than this skips the queue, which bounds the memory of the queue.
-const QUEUED_INPUT_MAX: usize = 16 * 1024;
 /// The content type of a handshake record, which is the first byte that every TLS client sends.
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// A core logs each reason for a failure once in this interval, and at most [`WARNINGS_MAX`] reasons.
@@ -29,10 +25,13 @@ const WARNINGS_MAX: usize = 16;
 
 pub(crate) struct Handshakes {
     provider: Option<Arc<dyn Provider>>,
-    /// The connections whose handshake can take a step.
+    /// The clients whose hello has not been answered, by their number.
+    hellos: BTreeMap<u64, ConnId>,
+    /// The other handshakes that can take a step. They go first, so that new clients cannot starve them.
     queue: VecDeque<ConnId>,
     /// The accepted connections whose handshake is incomplete, by their number.
     accepted: BTreeMap<u64, ConnId>,
+    accepted_max: usize,
     /// The reasons that were logged recently, with the time of the warning.
     warnings: BTreeMap<String, Instant>,
     warn: fn(&str),
@@ -42,8 +41,13 @@ pub(crate) struct Handshakes {
 }
 
 impl Handshakes {
-    pub(crate) fn new(provider: Option<Arc<dyn Provider>>, warn: fn(&str)) -> Self {
+    pub(crate) fn new(provider: Option<Arc<dyn Provider>>, cores: u16, warn: fn(&str)) -> Self {
         Self {
+            accepted_max: provider
+                .as_ref()
+                .map_or(0, |provider| provider.handshakes_max())
+                .div_ceil(cores.into()),
+            hellos: BTreeMap::new(),
             provider,
             queue: VecDeque::new(),
             accepted: BTreeMap::new(),
@@ -64,11 +68,17 @@ impl Handshakes {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() || !self.hellos.is_empty()
     }
 
-    pub(crate) fn has_accepted(&self) -> bool {
-        !self.accepted.is_empty()
+    /// Returns the handshake to advance next. Near the limit, the newest hello is answered first, because the oldest
+    /// clients would be dropped before they could finish.
+    fn next(&mut self) -> Option<ConnId> {
+        let is_overloaded = self.hellos.len() > self.accepted_max / 2;
+        self.queue.pop_front().or_else(|| {
+            let hello = if is_overloaded { self.hellos.pop_last() } else { self.hellos.pop_first() };
+            hello.map(|(_, id)| id)
+        })
     }
 
     /// Removes and returns the connection's handshake, if one is in progress.
@@ -76,6 +86,7 @@ impl Handshakes {
         let handshake = conn.tls.as_mut()?.handshake.take()?;
         if let Some(number) = handshake.number {
             self.accepted.remove(&number);
+            self.hellos.remove(&number);
         }
         Some(handshake)
     }
@@ -132,30 +143,36 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Begins the handshake of an accepted connection. At the limit, the oldest handshake is dropped instead of the new
-    /// one, so that clients that never finish cannot lock out the others.
+    /// Begins the handshake of an accepted connection.
     pub(super) fn accept_tls(&mut self, id: ConnId, opened: Opened, may_be_plain: bool) {
-        let process_max = self.handshakes.provider.as_ref().map_or(0, |provider| provider.handshakes_max());
-        if self.handshakes.accepted.len() >= process_max.div_ceil(self.shard.cores.into())
-            && let Some((_, &oldest)) = self.handshakes.accepted.first_key_value()
-            && !self.open_as_plain(oldest)
+        let handshake = Handshake { opened: Some(opened), may_be_plain, ..Handshake::default() };
+        if self.begin_handshake(id, Purpose::Accept, handshake) {
+            self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + TIMEOUT);
+            self.update_receive(id);
+            if !may_be_plain {
+                self.count_handshake(id);
+            }
+        }
+    }
+
+    /// Counts a client towards the limit on handshakes. At the limit, the oldest handshake is dropped instead of the new
+    /// one, so that clients that never finish cannot lock out the others.
+    fn count_handshake(&mut self, id: ConnId) {
+        let Some(handshake) = self.connections.usable(id).and_then(Connection::handshake) else { return };
+        let accepted = &mut self.handshakes.accepted;
+        let number = accepted.last_key_value().map_or(0, |(last, _)| last + 1);
+        handshake.number = Some(number);
+        accepted.insert(number, id);
+        if accepted.len() > self.handshakes.accepted_max
+            && let Some((_, &oldest)) = accepted.first_key_value()
         {
             self.handshakes.evicted += 1;
             self.kill(oldest);
         }
-        let number = self.counters.accepted;
-        let handshake =
-            Handshake { opened: Some(opened), number: Some(number), may_be_plain, ..Handshake::default() };
-        if self.begin_handshake(id, Purpose::Accept, handshake) {
-            self.handshakes.accepted.insert(number, id);
-            let timeout = if self.lifecycle.is_accepting() { TIMEOUT } else { SHUTDOWN_TIMEOUT };
-            self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + timeout);
-            self.update_receive(id);
-        }
     }
 
     /// Switches an open plain connection to the mutual TLS of the cluster. `received` is the input that followed the
-    /// plain part. The owner must consume that input, because it has not been authenticated.
+    /// plain part. The owner must discard that input, because it has not been authenticated.
     pub(crate) fn upgrade_link(&mut self, id: ConnId, role: TlsRole, received: &[u8]) {
         if self.connections.usable(id).is_none_or(|conn| conn.tls.is_some() || !conn.input.is_empty()) {
             return self.disconnect(id, DisconnectReason::Broken);
@@ -169,25 +186,28 @@ impl<M> CoreContext<M> {
 
     /// Schedules the next step of the connection's handshake. Returns false if no handshake is in progress.
     pub(super) fn queue_handshake(&mut self, id: ConnId) -> bool {
-        let Some(handshake) = self.connections.usable(id).and_then(Connection::handshake) else {
-            return false;
-        };
+        let Some(conn) = self.connections.usable(id) else { return false };
+        let is_answered = conn.sent_bytes > 0;
+        let Some(handshake) = conn.handshake() else { return false };
         if !std::mem::replace(&mut handshake.is_queued, true) {
-            self.handshakes.queue.push_back(id);
+            match handshake.number.filter(|_| !is_answered) {
+                Some(number) => _ = self.handshakes.hellos.insert(number, id),
+                None => self.handshakes.queue.push_back(id),
+            }
         }
+        self.update_receive(id);
         true
     }
 
     /// Adds input to a handshake. Empty input stands for the peer's FIN.
     pub(super) fn queue_handshake_input(&mut self, id: ConnId, bytes: &[u8]) {
         let Some(handshake) = self.connections.usable(id).and_then(Connection::handshake) else { return };
-        handshake.may_be_plain &= bytes.first() != Some(&HANDSHAKE_RECORD);
         handshake.input.extend_from_slice(bytes);
-        if handshake.may_be_plain {
-            self.open_as_plain(id);
-        } else if handshake.input.len() > QUEUED_INPUT_MAX {
-            self.step_handshake(id);
-        } else {
+        if handshake.may_be_plain && bytes.first() == Some(&HANDSHAKE_RECORD) {
+            handshake.may_be_plain = false;
+            self.count_handshake(id);
+        }
+        if !self.open_as_plain(id) {
             self.queue_handshake(id);
         }
     }
@@ -207,26 +227,25 @@ impl<M> CoreContext<M> {
     /// Queues the events that give the connection and its first input to the owner.
     fn finish_handshake(&mut self, id: ConnId, opened: Option<Opened>, input: &[u8]) {
         let Some(conn) = self.connections.usable(id) else { return };
-        if conn.owner == Owner::Listener && self.lifecycle.is_finished() {
+        if conn.owner == Owner::Listener
+            && (self.lifecycle.is_finished() || self.lifecycle.is_shutting_down())
+        {
             return self.kill(id);
         }
         self.runtime_timers.set(RuntimeTimer::Connection(id), None);
-        conn.input.keep(input);
+        if !input.is_empty() {
+            conn.input.keep(input);
+        }
         conn.is_opening = true;
         self.pending.push_back(PendingEvent::HandshakeDone(id, opened));
-    }
-
-    /// Gives the handshakes in progress a last, short time to complete.
-    pub(crate) fn shorten_handshakes(&mut self) {
-        for id in Vec::from_iter(self.handshakes.accepted.values().copied()) {
-            self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + SHUTDOWN_TIMEOUT);
-        }
     }
 
     /// Processes the waiting input of a handshake.
     fn step_handshake(&mut self, id: ConnId) {
         let Some(conn) = self.connections.usable(id) else { return };
-        let Some(TlsLayer { stream, handshake: Some(handshake), .. }) = conn.tls.as_deref_mut() else {
+        let Some(TlsLayer { stream, handshake: Some(handshake), awaits_request, .. }) =
+            conn.tls.as_deref_mut()
+        else {
             return;
         };
         handshake.is_queued = false;
@@ -237,6 +256,7 @@ impl<M> CoreContext<M> {
             Ok(Status::Handshaking) if conn.read_half == ReadHalf::Open => {}
             Ok(Status::Handshaking) => self.disconnect(id, DisconnectReason::Reset),
             Ok(status @ (Status::Open | Status::PeerClosed)) => {
+                *awaits_request &= plaintext.is_empty();
                 let mut opened = handshake.opened.take();
                 if let Some(Opened::Accepted { identity, .. }) = &mut opened {
                     *identity = stream.session().identity;
@@ -250,6 +270,7 @@ impl<M> CoreContext<M> {
             }
         }
         self.mark_dirty(id);
+        self.update_receive(id);
     }
 
     /// Logs a TLS error and ends the connection, after sending the alert that gives the peer the reason.
@@ -288,7 +309,7 @@ impl<S: Service> Core<S> {
             return false;
         }
         let until = clock::instant() + TURN_BUDGET;
-        while let Some(id) = self.cx.handshakes.queue.pop_front() {
+        while let Some(id) = self.cx.handshakes.next() {
             self.cx.step_handshake(id);
             if clock::instant() >= until {
                 break;

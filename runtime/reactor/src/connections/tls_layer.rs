@@ -1,15 +1,17 @@
 //! The TLS state of a connection.
 //!
 //! A connection's output buffer always holds the bytes for the socket. With TLS, the owner's writes wait in a second
-//! buffer, and are encrypted when the connection is flushed. The writes of a turn therefore share one record, and a large
+//! buffer, and are encrypted when the connection is flushed. Small writes of a turn therefore share a record, and a large
 //! value is encrypted only as fast as the peer reads it.
 
 use super::output_buffer::OutputBuffer;
 use crate::tls::Stream;
 use machine::{Instant, Opened};
 
-/// Encryption pauses while this many encrypted bytes are unsent. This bounds the work for one connection in a turn.
+/// Encryption pauses while this many encrypted bytes are unsent.
 const ENCRYPTED_MAX: usize = 48 * 1024;
+/// A connection is not read while this much input waits for the next step of its handshake.
+const HANDSHAKE_INPUT_MAX: usize = 16 * 1024;
 
 pub(super) struct TlsLayer {
     pub(super) stream: Box<dyn Stream>,
@@ -17,6 +19,8 @@ pub(super) struct TlsLayer {
     pub(super) plaintext: OutputBuffer,
     /// `None` once the handshake is complete.
     pub(super) handshake: Option<Box<Handshake>>,
+    /// Whether the peer is a client that has not sent any application data yet.
+    pub(super) awaits_request: bool,
     has_sent_close: bool,
 }
 
@@ -35,19 +39,35 @@ pub(super) struct Handshake {
     pub(super) is_queued: bool,
 }
 
+impl Handshake {
+    pub(super) fn wants_input(&self) -> bool {
+        self.input.len() < HANDSHAKE_INPUT_MAX
+    }
+}
+
 impl TlsLayer {
     pub(super) fn new(stream: Box<dyn Stream>, handshake: Handshake) -> Box<Self> {
+        let awaits_request = matches!(handshake.opened, Some(Opened::Accepted { .. }));
         let handshake = Some(Box::new(handshake));
-        Box::new(Self { stream, plaintext: OutputBuffer::default(), handshake, has_sent_close: false })
+        Box::new(Self {
+            stream,
+            plaintext: OutputBuffer::default(),
+            handshake,
+            awaits_request,
+            has_sent_close: false,
+        })
     }
 
     /// Whether [`encrypt_into`](Self::encrypt_into) has work to do. `is_closing` is true if the owner will write no more.
     pub(super) fn has_output(&self, is_closing: bool) -> bool {
-        self.handshake.is_none() && !self.has_sent_close && (is_closing || self.plaintext.waiting() > 0)
+        self.handshake.is_none() && (self.plaintext.waiting() > 0 || (is_closing && !self.has_sent_close))
     }
 
     /// Encrypts waiting output. If `is_closing` is true, the `close_notify` alert follows the last byte.
     pub(super) fn encrypt_into(&mut self, output: &mut OutputBuffer, is_closing: bool) -> Result<(), String> {
+        if self.has_sent_close {
+            return Err("the service has written after closing the write side".into());
+        }
         while self.plaintext.waiting() > 0 && output.waiting() < ENCRYPTED_MAX {
             let bytes = self.plaintext.first_slice();
             let count = bytes.len().min(ENCRYPTED_MAX);

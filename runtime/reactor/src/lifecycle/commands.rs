@@ -7,13 +7,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) enum CoreCommand {
     CollectMetrics(MetricsRecipient),
     /// Another core's metrics, for the collection with this number.
     CollectedMetrics(u64, CoreId, Metrics),
-    /// Stop accepting, and report when no accept request is in flight.
-    StopAccepting,
+    /// Stop accepting, and report when no accept request is in flight. New TLS clients get at most the given time to
+    /// send their first request.
+    StopAccepting(Duration),
     /// Shut down by this deadline.
     ShutDown(Instant),
     /// Replace the deadline of the current shutdown with this earlier deadline.

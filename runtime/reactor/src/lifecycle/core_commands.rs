@@ -4,6 +4,7 @@ use super::commands::{CoreCommand, CoreReport};
 use super::fatal::ExitError;
 use super::{Exit, Phase, Shutdown, Work};
 use crate::context::{PendingEvent, deliver};
+use crate::timers::RuntimeTimer;
 use crate::turn::Core;
 use machine::{Event, Metrics, Service};
 
@@ -29,9 +30,9 @@ impl<S: Service> Core<S> {
             let sentence = "the process supervisor was killed, which also ended all child processes";
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(sentence)));
         }
-        if matches!(lifecycle.phase, Phase::StoppingAccept)
+        if let Phase::StoppingAccept(wait_until) = lifecycle.phase
             && self.cx.listeners.accepting == 0
-            && !self.cx.handshakes.has_accepted()
+            && (wait_until <= self.cx.now.at || !self.cx.connections.has_new_tls_client())
         {
             lifecycle.phase = Phase::NotAccepting;
             let _ = self.reports.send(CoreReport::NotAccepting);
@@ -64,10 +65,10 @@ impl<S: Service> Core<S> {
             CoreCommand::CollectedMetrics(number, core, metrics) => {
                 cx.add_collected(number, core, metrics);
             }
-            CoreCommand::StopAccepting => {
+            CoreCommand::StopAccepting(wait) => {
                 cx.stop_listening();
-                cx.shorten_handshakes();
-                cx.lifecycle.phase = Phase::StoppingAccept;
+                cx.runtime_timers.set(RuntimeTimer::Delivery, cx.now.at + wait);
+                cx.lifecycle.phase = Phase::StoppingAccept(cx.now.at + wait);
             }
             CoreCommand::ShutDown(by) => {
                 let now = cx.now.at;
@@ -112,7 +113,7 @@ impl<S: Service> Core<S> {
         lifecycle.exit = Exit::Stopping;
         // `StoppingAccept` also counts as shutting down, because a busy core may be stopped before it has reported
         // `NotAccepting`.
-        let was_shutting_down = matches!(lifecycle.phase, Phase::StoppingAccept | Phase::ShuttingDown(_));
+        let was_shutting_down = matches!(lifecycle.phase, Phase::StoppingAccept(_) | Phase::ShuttingDown(_));
         if was_shutting_down && lifecycle.work == Work::Unfinished {
             let _ = self.reports.send(CoreReport::Unfinished(self.cx.shard.core));
         }

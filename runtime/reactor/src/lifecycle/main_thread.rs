@@ -28,6 +28,9 @@ const GRACE: Duration = Duration::from_millis(200);
 /// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
 /// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.
 const ABANDON_MAX: Duration = Duration::from_secs(5);
+/// How long a shutdown waits for accepted TLS clients to finish their handshakes and send a request. Without this wait, a hot
+/// upgrade would close their connections as idle ones.
+const NEW_TLS_CLIENT_WAIT: Duration = Duration::from_millis(500);
 /// The interval at which certificate files are checked for changes.
 const CERTIFICATE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -286,7 +289,7 @@ impl<C: Clone> MainThread<'_, C> {
     /// Starts the first phase of a shutdown and returns the deadline. Cores are asked to finish only after all of them
     /// have stopped accepting. Otherwise an idle core could exit just before another core passes it a new connection.
     fn stop_accepting(&self, timeout: Duration) -> Instant {
-        self.command_all(|| CoreCommand::StopAccepting);
+        self.command_all(|| CoreCommand::StopAccepting(NEW_TLS_CLIENT_WAIT.min(timeout / 4)));
         self.end_within(timeout)
     }
 
