@@ -8,6 +8,7 @@ mod closing;
 mod connection;
 pub(crate) mod descriptor_table;
 mod dial;
+mod handshake_queue;
 mod input_buffer;
 mod output_buffer;
 mod peer_user;
@@ -22,6 +23,7 @@ use crate::io_uring::{Op, Tag};
 use crate::tls::Stream;
 use connection::{Connection, State};
 pub(crate) use connection::{Kind, Owner};
+pub(crate) use handshake_queue::Handshakes;
 pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
 use machine::{Address, ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
@@ -29,7 +31,6 @@ use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, BorrowedFd};
-pub(crate) use tls_handshakes::Handshakes;
 
 /// The maximum number and size of empty output buffers that are kept for reuse.
 const SPARE_BUFFERS_MAX: usize = 256;

@@ -5,12 +5,10 @@ use super::connection::{Connection, Owner, ReadHalf};
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::context::{CoreContext, PendingEvent};
 use crate::timers::{RuntimeTimer, clock};
-use crate::tls::{LinkTls, Provider, Purpose, Status};
+use crate::tls::{Purpose, Status};
 use crate::turn::Core;
-use machine::{ConnId, DisconnectReason, Instant, Metrics, Opened, Service, TlsRole};
+use machine::{ConnId, DisconnectReason, Opened, Service, TlsRole};
 use socket2::SockRef;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A turn starts no further handshake step after it has spent this long on handshakes.
@@ -19,112 +17,6 @@ const TURN_BUDGET: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The content type of a handshake record, which is the first byte that every TLS client sends.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// A core logs each reason for a failure once in this interval, and at most [`WARNINGS_MAX`] reasons.
-const WARN_EVERY: Duration = Duration::from_secs(60);
-const WARNINGS_MAX: usize = 16;
-
-pub(crate) struct Handshakes {
-    provider: Option<Arc<dyn Provider>>,
-    /// The clients whose hello has not been answered, by their number.
-    hellos: BTreeMap<u64, ConnId>,
-    /// The other handshakes that can take a step. They go first, so that new clients cannot starve them.
-    queue: VecDeque<ConnId>,
-    /// The accepted connections whose handshake is incomplete, by their number.
-    accepted: BTreeMap<u64, ConnId>,
-    accepted_max: usize,
-    /// The reasons that were logged recently, with the time of the warning.
-    warnings: BTreeMap<String, Instant>,
-    warn: fn(&str),
-    completed: u64,
-    failed: u64,
-    evicted: u64,
-}
-
-impl Handshakes {
-    pub(crate) fn new(provider: Option<Arc<dyn Provider>>, cores: u16, warn: fn(&str)) -> Self {
-        Self {
-            accepted_max: provider
-                .as_ref()
-                .map_or(0, |provider| provider.handshakes_max())
-                .div_ceil(cores.into()),
-            hellos: BTreeMap::new(),
-            provider,
-            queue: VecDeque::new(),
-            accepted: BTreeMap::new(),
-            warnings: BTreeMap::new(),
-            warn,
-            completed: 0,
-            failed: 0,
-            evicted: 0,
-        }
-    }
-
-    pub(crate) fn can_accept(&self) -> bool {
-        self.provider.as_ref().is_some_and(|provider| provider.can_accept())
-    }
-
-    pub(crate) fn link_tls(&self) -> LinkTls {
-        self.provider.as_ref().map_or(LinkTls::Off, |provider| provider.link_tls())
-    }
-
-    pub(crate) fn has_work(&self) -> bool {
-        !self.queue.is_empty() || !self.hellos.is_empty()
-    }
-
-    /// Returns the handshake to advance next. Near the limit, the newest hello is answered first, because the oldest
-    /// clients would be dropped before they could finish.
-    fn next(&mut self) -> Option<ConnId> {
-        let is_overloaded = self.hellos.len() > self.accepted_max / 2;
-        self.queue.pop_front().or_else(|| {
-            let hello = if is_overloaded { self.hellos.pop_last() } else { self.hellos.pop_first() };
-            hello.map(|(_, id)| id)
-        })
-    }
-
-    /// Removes and returns the connection's handshake, if one is in progress.
-    fn take(&mut self, conn: &mut Connection) -> Option<Box<Handshake>> {
-        let handshake = conn.tls.as_mut()?.handshake.take()?;
-        if let Some(number) = handshake.number {
-            self.accepted.remove(&number);
-            self.hellos.remove(&number);
-        }
-        Some(handshake)
-    }
-
-    /// Frees the TLS state of a connection that has ended, including its unencrypted output.
-    pub(super) fn discard_tls(&mut self, conn: &mut Connection) {
-        self.failed += u64::from(self.take(conn).is_some() && conn.fd.is_some());
-        conn.tls = None;
-    }
-
-    /// Writes this core's metrics. One core also writes those of the certificates.
-    pub(crate) fn write_metrics(&self, with_certificates: bool, into: &mut Metrics) {
-        for (name, help, count) in [
-            ("reactor_tls_handshakes_total", "completed TLS handshakes", self.completed),
-            (
-                "reactor_tls_handshakes_failed_total",
-                "connections that ended during their TLS handshake",
-                self.failed,
-            ),
-            (
-                "reactor_tls_handshakes_evicted_total",
-                "TLS handshakes dropped because too many were in progress",
-                self.evicted,
-            ),
-        ] {
-            into.counter(name, help, count);
-        }
-        let in_progress = self.accepted.len() as i64;
-        into.gauge(
-            "reactor_tls_handshakes_in_progress",
-            "clients whose TLS handshake is incomplete",
-            in_progress,
-        );
-        if with_certificates && let Some(provider) = &self.provider {
-            provider.metrics(into);
-        }
-    }
-}
 
 impl<M> CoreContext<M> {
     /// Adds TLS to a connection. If that is impossible, the connection fails, and this returns false.
@@ -159,14 +51,7 @@ impl<M> CoreContext<M> {
     /// one, so that clients that never finish cannot lock out the others.
     fn count_handshake(&mut self, id: ConnId) {
         let Some(handshake) = self.connections.usable(id).and_then(Connection::handshake) else { return };
-        let accepted = &mut self.handshakes.accepted;
-        let number = accepted.last_key_value().map_or(0, |(last, _)| last + 1);
-        handshake.number = Some(number);
-        accepted.insert(number, id);
-        if accepted.len() > self.handshakes.accepted_max
-            && let Some((_, &oldest)) = accepted.first_key_value()
-        {
-            self.handshakes.evicted += 1;
+        if let Some(oldest) = self.handshakes.admit(id, handshake) {
             self.kill(oldest);
         }
     }
@@ -189,12 +74,7 @@ impl<M> CoreContext<M> {
         let Some(conn) = self.connections.usable(id) else { return false };
         let is_answered = conn.sent_bytes > 0;
         let Some(handshake) = conn.handshake() else { return false };
-        if !std::mem::replace(&mut handshake.is_queued, true) {
-            match handshake.number.filter(|_| !is_answered) {
-                Some(number) => _ = self.handshakes.hellos.insert(number, id),
-                None => self.handshakes.queue.push_back(id),
-            }
-        }
+        self.handshakes.enqueue(id, handshake, is_answered);
         self.update_receive(id);
         true
     }
@@ -275,7 +155,9 @@ impl<M> CoreContext<M> {
 
     /// Logs a TLS error and ends the connection, after sending the alert that gives the peer the reason.
     pub(super) fn fail_tls(&mut self, id: ConnId, why: String) {
-        self.warn_of_tls_failure(id, why);
+        let peer =
+            self.connections.socket(id).and_then(|fd| SockRef::from(&fd).peer_addr().ok()?.as_socket());
+        self.handshakes.warn_of_failure(self.now.at, peer, why);
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         self.handshakes.discard_tls(conn);
         if conn.owner == Owner::Listener {
@@ -287,18 +169,6 @@ impl<M> CoreContext<M> {
             let _ = SockRef::from(fd).send_with_flags(conn.output.first_slice(), flags);
         }
         self.disconnect(id, DisconnectReason::Untrusted);
-    }
-
-    fn warn_of_tls_failure(&mut self, id: ConnId, why: String) {
-        let warnings = &mut self.handshakes.warnings;
-        warnings.retain(|_, at| self.now.at.since(*at) < WARN_EVERY);
-        if warnings.len() < WARNINGS_MAX && !warnings.contains_key(&why) {
-            let peer =
-                self.connections.socket(id).and_then(|fd| SockRef::from(&fd).peer_addr().ok()?.as_socket());
-            let peer = peer.map_or_else(String::new, |peer| format!(" with {peer}"));
-            (self.handshakes.warn)(&format!("a TLS connection{peer} failed: {why}"));
-            warnings.insert(why, self.now.at);
-        }
     }
 }
 

@@ -1,0 +1,150 @@
+//! The TLS handshakes that are in progress on a core: their order, their limit and their statistics.
+
+use super::connection::Connection;
+use super::tls_layer::Handshake;
+use crate::tls::{LinkTls, Provider};
+use machine::{ConnId, Instant, Metrics};
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A core logs each reason for a failure once in this interval, and at most [`WARNINGS_MAX`] reasons.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+const WARNINGS_MAX: usize = 16;
+
+pub(crate) struct Handshakes {
+    pub(super) provider: Option<Arc<dyn Provider>>,
+    /// The clients whose hello has not been answered, by their number.
+    hellos: BTreeMap<u64, ConnId>,
+    /// The other handshakes that can take a step. They go first, so that new clients cannot starve them.
+    queue: VecDeque<ConnId>,
+    /// The accepted connections whose handshake is incomplete, by their number.
+    accepted: BTreeMap<u64, ConnId>,
+    accepted_max: usize,
+    /// The reasons that were logged recently, with the time of the warning.
+    warnings: BTreeMap<String, Instant>,
+    warn: fn(&str),
+    pub(super) completed: u64,
+    failed: u64,
+    evicted: u64,
+}
+
+impl Handshakes {
+    pub(crate) fn new(provider: Option<Arc<dyn Provider>>, cores: u16, warn: fn(&str)) -> Self {
+        Self {
+            accepted_max: provider
+                .as_ref()
+                .map_or(0, |provider| provider.handshakes_max())
+                .div_ceil(cores.into()),
+            hellos: BTreeMap::new(),
+            provider,
+            queue: VecDeque::new(),
+            accepted: BTreeMap::new(),
+            warnings: BTreeMap::new(),
+            warn,
+            completed: 0,
+            failed: 0,
+            evicted: 0,
+        }
+    }
+
+    pub(crate) fn can_accept(&self) -> bool {
+        self.provider.as_ref().is_some_and(|provider| provider.can_accept())
+    }
+
+    pub(crate) fn link_tls(&self) -> LinkTls {
+        self.provider.as_ref().map_or(LinkTls::Off, |provider| provider.link_tls())
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        !self.queue.is_empty() || !self.hellos.is_empty()
+    }
+
+    /// Counts a new client. If that exceeds the limit, returns the oldest client, which the caller must drop.
+    pub(super) fn admit(&mut self, id: ConnId, handshake: &mut Handshake) -> Option<ConnId> {
+        let number = self.accepted.last_key_value().map_or(0, |(last, _)| last + 1);
+        handshake.number = Some(number);
+        self.accepted.insert(number, id);
+        if self.accepted.len() <= self.accepted_max {
+            return None;
+        }
+        self.evicted += 1;
+        self.accepted.values().next().copied()
+    }
+
+    /// Schedules a step of the handshake. `is_answered` is true if this end has already sent something.
+    pub(super) fn enqueue(&mut self, id: ConnId, handshake: &mut Handshake, is_answered: bool) {
+        if std::mem::replace(&mut handshake.is_queued, true) {
+            return;
+        }
+        if !is_answered && let Some(number) = handshake.number {
+            self.hellos.insert(number, id);
+        } else {
+            self.queue.push_back(id);
+        }
+    }
+
+    /// Returns the handshake to advance next. Near the limit, the newest hello is answered first, because the oldest
+    /// clients would be dropped before they could finish.
+    pub(super) fn next(&mut self) -> Option<ConnId> {
+        let is_overloaded = self.hellos.len() > self.accepted_max / 2;
+        self.queue.pop_front().or_else(|| {
+            let hello = if is_overloaded { self.hellos.pop_last() } else { self.hellos.pop_first() };
+            hello.map(|(_, id)| id)
+        })
+    }
+
+    /// Removes and returns the connection's handshake, if one is in progress.
+    pub(super) fn take(&mut self, conn: &mut Connection) -> Option<Box<Handshake>> {
+        let handshake = conn.tls.as_mut()?.handshake.take()?;
+        if let Some(number) = handshake.number {
+            self.accepted.remove(&number);
+            self.hellos.remove(&number);
+        }
+        Some(handshake)
+    }
+
+    /// Frees the TLS state of a connection that has ended, including its unencrypted output.
+    pub(super) fn discard_tls(&mut self, conn: &mut Connection) {
+        self.failed += u64::from(self.take(conn).is_some() && conn.fd.is_some());
+        conn.tls = None;
+    }
+
+    pub(super) fn warn_of_failure(&mut self, now: Instant, peer: Option<SocketAddr>, why: String) {
+        self.warnings.retain(|_, at| now.since(*at) < WARN_EVERY);
+        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains_key(&why) {
+            let peer = peer.map_or_else(String::new, |peer| format!(" with {peer}"));
+            (self.warn)(&format!("a TLS connection{peer} failed: {why}"));
+            self.warnings.insert(why, now);
+        }
+    }
+
+    /// Writes this core's metrics. One core also writes those of the certificates.
+    pub(crate) fn write_metrics(&self, with_certificates: bool, into: &mut Metrics) {
+        for (name, help, count) in [
+            ("reactor_tls_handshakes_total", "completed TLS handshakes", self.completed),
+            (
+                "reactor_tls_handshakes_failed_total",
+                "connections that ended during their TLS handshake",
+                self.failed,
+            ),
+            (
+                "reactor_tls_handshakes_evicted_total",
+                "TLS handshakes dropped because too many were in progress",
+                self.evicted,
+            ),
+        ] {
+            into.counter(name, help, count);
+        }
+        let in_progress = self.accepted.len() as i64;
+        into.gauge(
+            "reactor_tls_handshakes_in_progress",
+            "clients whose TLS handshake is incomplete",
+            in_progress,
+        );
+        if with_certificates && let Some(provider) = &self.provider {
+            provider.metrics(into);
+        }
+    }
+}
