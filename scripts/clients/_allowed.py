@@ -160,6 +160,10 @@ def too_large_for_redis(theirs, ours, _):
     return isinstance(theirs, Error) and b"transient memory for LCS" in theirs and not isinstance(ours, Error)
 
 
+def same_first_sentence(theirs, ours, _):
+    return type(theirs) is type(ours) and theirs.split(b".")[0] == ours.split(b".")[0]
+
+
 def lines_of_help(theirs, ours, _):
     return both_lists(theirs, ours) and theirs[0] == ours[0] and all(type(line) is bytes for line in ours)
 
@@ -328,6 +332,7 @@ TABLE = [
     Allowed(["role"], same_role, "the replication offset is the server's own"),
     Allowed(["latency|histogram"], no_histograms, "no histograms are kept"),
     Allowed(["lcs"], too_large_for_redis, "the limit of dht does not depend on proto-max-bulk-len"),
+    Allowed(["acl|load", "acl|save"], same_first_sentence, "the advice names an option of dht"),
     Allowed(["object|refcount"], both_integers, "Redis shares small integers"),
     Allowed(["latency|doctor", "memory|doctor", "memory|malloc-stats"], both_texts, "the reports are the server's own"),
     Allowed([name for name in COMMANDS if name.endswith("|help")], lines_of_help, "the subcommands differ"),

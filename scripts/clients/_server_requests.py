@@ -1,19 +1,28 @@
 """Generators of arguments for administrative commands, in the form that _data_requests.py describes."""
 
 WITHOUT_ARGUMENTS = """
-    acl|whoami asking bgrewriteaof client|getredir client|trackinginfo client|unpause cluster|info cluster|links
+    acl|cat acl|load acl|save acl|users acl|whoami
+    asking bgrewriteaof client|getredir client|trackinginfo client|unpause cluster|info cluster|links
     cluster|myid cluster|nodes cluster|shards cluster|slots config|rewrite latency|doctor latency|latest memory|doctor
     memory|malloc-stats memory|purge memory|stats module|list readonly readwrite role
     discard exec multi unwatch
 """.split()  # noqa: SIM905
 CONTAINERS = ["acl", "client", "cluster", "config", "function", "latency", "memory", "module", "object", "slowlog"]
-WITH_HELP = ["client", "cluster", "command", "config", "latency", "memory", "object", "slowlog"]
+WITH_HELP = ["acl", "client", "cluster", "command", "config", "latency", "memory", "object", "slowlog"]
 # These requests are refused or change nothing. Any other arguments could pause the reference server or make it a
 # replica.
-EXACT = ["client|pause", "client|tracking", "replicaof", "slaveof"]
+EXACT = ["acl|setuser", "acl|log", "acl|list", "acl|genpass", "client|pause", "client|tracking", "replicaof", "slaveof"]
 
 ADMINISTRATION = {
     **{name: lambda m: [] for name in [*WITHOUT_ARGUMENTS, *CONTAINERS, *(f"{name}|help" for name in WITH_HELP)]},
+    # These requests change no user. compare_acl.py compares the others.
+    "acl|deluser": lambda m: [m.one(b"nobody", b"default")],
+    "acl|dryrun": lambda m: [m.one(b"nobody", b"default"), m.one("GET", "NOSUCH"), m.key()],
+    "acl|genpass": lambda m: [m.one("0", "4097", "abc")],
+    "acl|getuser": lambda m: [b"nobody"],
+    "acl|list": lambda m: ["NOSUCH"],
+    "acl|log": lambda m: [m.one("RESET", "0", "-1", "abc")],
+    "acl|setuser": lambda m: [b"nobody", m.one("NOSUCH", "+NOSUCH", "#0", "(+get")],
     "watch": lambda m: m.keys(),
     "client|caching": lambda m: [m.one("YES", "NO")],
     "client|no-touch": lambda m: [m.one("ON", "OFF", "MAYBE")],

@@ -213,7 +213,25 @@ def test_startup_fails_if_the_data_cannot_be_loaded():
 def test_user_lines_do_not_turn_off_a_password_of_the_command_line():
     with directory() as home:
         conf = SOCKET_ONLY + "user app on >apples ~* +@all\n"
-        Dht(home, conf, "--requirepass", "secret").check_refusal(2, "would turn off --requirepass")
+        with Dht(home, conf, "--requirepass", "secret") as dht, raises(redis.AuthenticationError, ""):
+            dht.client().get("key")
+        conf += "user default on nopass ~* +@all\n"
+        Dht(home, conf, "--requirepass", "secret").check_refusal(2, "would turn off requirepass")
+
+
+def test_invalid_users_are_refused():
+    with directory() as home:
+        for lines, message in [
+            ("user default off", "no client could authenticate"),
+            ("user default on ~* +@all", "no client could authenticate"),
+            ("requirepass a\nuser default on nopass ~* +@all", "turn off requirepass"),
+            ("user ann on #12 ~* +@all", "exactly 64 characters"),
+            ("user ann on >a ~* +@all -flushal", "'-flushal'"),
+            ("user ann on >a ~* +@all db=1", "Syntax error"),
+            ("user ann\naclfile users.acl", "cannot be combined"),
+            ("aclfile missing.acl", "missing.acl"),
+        ]:
+            Dht(home, f"{SOCKET_ONLY}{lines}\n").check_refusal(2, message)
 
 
 def test_an_export_from_the_port_of_one_core_warns_that_it_is_partial():

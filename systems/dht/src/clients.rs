@@ -4,6 +4,7 @@ pub(crate) mod client_info;
 mod client_limits;
 mod follower_waits;
 mod forwarding;
+mod logins;
 mod pace;
 mod pause;
 pub(crate) mod pipe;
@@ -19,8 +20,9 @@ pub(crate) mod tracking;
 mod waiting_replies;
 mod waits;
 
+use crate::acl::table::UserTable;
+use crate::acl::user::PasswordHash;
 use crate::commands::server_command::{ClientFilter, Pause};
-use crate::config::auth::DEFAULT;
 use crate::config::{Config, Limits};
 use crate::execution::transaction::WatchedKeys;
 use crate::message::{DhtContext, Message};
@@ -39,6 +41,7 @@ use session::Session;
 use sessions::Sessions;
 use state::table::Object;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tracking::Tracking;
 
 /// A blocked client is paused only once it has sent this many further bytes. Until then, a disconnect is noticed at once.
@@ -59,7 +62,8 @@ pub(crate) enum Port {
 pub(crate) struct Clients {
     shard: ShardInfo,
     pub(crate) limits: Limits,
-    must_authenticate: bool,
+    /// The users that the sessions refer to.
+    pub(crate) users: Arc<UserTable>,
     sessions: Sessions,
     pub(crate) writer: ReplyWriter,
     pub(crate) counts: ClientCounts,
@@ -87,7 +91,7 @@ impl Clients {
         Self {
             shard,
             limits: config.limits,
-            must_authenticate: !config.users.is_open(),
+            users: config.users.table().into(),
             sessions: Sessions::default(),
             writer: ReplyWriter::default(),
             counts: ClientCounts::new(shard),
@@ -127,7 +131,8 @@ impl Clients {
             id: self.accepted * cores + u64::from(self.shard.core.0) + 1,
             address,
             listener,
-            user: DEFAULT.into(),
+            user: self.users.default_user().clone(),
+            password: PasswordHash::default(),
             name: Box::default(),
             library: Box::default(),
             library_version: Box::default(),
@@ -137,9 +142,7 @@ impl Clients {
         };
         self.accepted += 1;
         let mut session = Session::new(conn, info, port, &self.limits);
-        if self.must_authenticate {
-            session.require_authentication(true);
-        }
+        session.log_out(&self.users);
         self.sessions.insert(session);
         self.publish_count(cx);
         true

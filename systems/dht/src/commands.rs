@@ -4,6 +4,8 @@
 //! not know which core executes it, or whether it is part of a transaction. A command about the connection or the server is parsed
 //! into a [`ServerCommand`](server_command::ServerCommand), which the service carries out.
 
+mod acl;
+pub(crate) mod acl_rules;
 pub(crate) mod args;
 pub(crate) mod attempt;
 mod bitmaps;
@@ -23,6 +25,7 @@ mod lcs;
 mod lists;
 mod long_replies;
 pub(crate) mod needs;
+pub(crate) mod permissions;
 mod pops;
 mod pubsub;
 mod random_elements;

@@ -1,5 +1,6 @@
 //! The configuration, the same on every core. `systems/serve` reads it from the command line and the environment.
 
+pub(crate) mod access_control;
 pub mod auth;
 pub(crate) mod encoding_parameters;
 pub(crate) mod eviction_policy;

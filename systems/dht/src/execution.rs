@@ -31,7 +31,9 @@ mod survey;
 mod tracked_requests;
 mod tracking;
 pub(crate) mod transaction;
+mod users;
 
+use crate::acl::table::UserTable;
 use crate::cluster::Cluster;
 use crate::commands::request::Request;
 use crate::commands::row::{DENYOOM, WRITE};
@@ -69,6 +71,7 @@ use scripts::Scripts;
 use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
+use std::sync::Arc;
 use survey::Surveys;
 use tracked_requests::execute_tracked;
 use transaction::{Admission, Transaction};
@@ -85,6 +88,10 @@ pub(crate) struct Engine {
     store: Option<Box<Store>>,
     /// The store's statistics as they were when it was last lent.
     lent_stats: StoreStats,
+    /// The users of the store.
+    pub(crate) users: Arc<UserTable>,
+    /// The latest users come from the log of a leader, so clients may have logged in with outdated ones.
+    pub(crate) were_users_outdated: bool,
     journal: Journal,
     /// The time that commands see. It never goes back.
     now: WallTime,
@@ -136,6 +143,8 @@ impl Engine {
             store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
             lent_stats: StoreStats::default(),
             cluster,
+            users: Arc::default(),
+            were_users_outdated: false,
             journal,
             now: WallTime::default(),
             locks: Locks::default(),
@@ -211,7 +220,9 @@ impl Engine {
             store.hll_sparse_max = self.encoding.hll_sparse_max();
             store.stream_chunk_max = self.encoding.stream_chunk_max();
             store.programs.interpreter.set_memory_max(self.settings.script_memory_max);
+            store.users.grants_all_channels = self.settings.grants_all_channels;
         }
+        self.copy_users();
     }
 
     /// Must be called at the start of every event that may execute a command.
@@ -332,7 +343,11 @@ impl Engine {
             Shipment::Directive(directive) => self.on_directive(directive, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Topic(change) => self.on_topic_change(from, change),
-            Shipment::Event(_) | Shipment::Tracking(_) | Shipment::Export(..) | Shipment::Blocked(..) => {
+            Shipment::Event(_)
+            | Shipment::Tracking(_)
+            | Shipment::Export(..)
+            | Shipment::Blocked(..)
+            | Shipment::Acl(_) => {
                 unreachable!("the service receives these shipments")
             }
         }

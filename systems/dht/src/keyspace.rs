@@ -36,6 +36,8 @@ mod strings;
 pub(crate) mod tracked_keys;
 mod tracking;
 mod undo;
+pub(crate) mod user_store;
+mod users;
 pub(crate) mod waiters;
 mod watches;
 

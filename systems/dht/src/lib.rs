@@ -12,12 +12,13 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `config`, `membership`, `values`, `keyspace`,
-//! `rdb`, `commands`, `stats`, `message`, `log`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows about sockets,
-//! threads, clocks or files.
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `values`,
+//! `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows
+//! about sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 
+mod acl;
 mod clients;
 mod cluster;
 mod commands;
@@ -36,6 +37,7 @@ mod stats;
 mod timer;
 mod values;
 
+pub use config::access_control::{AccessControl, AclFile};
 pub use config::eviction_policy::EvictionPolicy;
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;

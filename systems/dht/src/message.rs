@@ -1,6 +1,7 @@
 //! The control messages between cores. Requests, replies, values and effects travel as parcels instead
 //! ([`Shipment`](crate::execution::outbox::Shipment)), because they are moved and not copied.
 
+use crate::acl::log::AclLogEntry;
 use crate::commands::server_command::Query;
 use crate::membership::view::View;
 use crate::protocol::errors::StorageError;
@@ -62,6 +63,7 @@ pub enum QueryResult {
     View(Option<Box<View>>),
     /// The runtime's counters, which the asking core collects itself.
     Runtime(Box<RuntimeStats>),
+    AclLog(Vec<AclLogEntry>),
 }
 
 /// The client load of the sending core.

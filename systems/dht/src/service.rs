@@ -2,6 +2,7 @@
 
 mod access;
 mod acknowledgements;
+mod acl_commands;
 mod blocking;
 mod deliveries;
 mod dispatch;
@@ -11,6 +12,7 @@ mod framed;
 mod health;
 mod invalidations;
 mod pause;
+mod permissions;
 mod pipes;
 mod preamble;
 mod pubsub;
@@ -26,10 +28,13 @@ mod tracking;
 mod transactions;
 pub(crate) mod with_settings;
 
+use crate::acl::failed_logins::FailedLogins;
+use crate::acl::log::AclLog;
 use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
 use crate::commands::server_command::Query;
 use crate::config::Config;
+use crate::config::access_control::AccessControl;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
 use crate::config::settings::Settings;
@@ -46,6 +51,7 @@ use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
 use access::Access;
+use acl_commands::ACL_FILE_WORK;
 use encrypted_pipes::{OpeningPipes, UPGRADE};
 use exports::Exports;
 use invalidations::InvalidationDelivery;
@@ -70,6 +76,9 @@ pub struct Dht {
     replication: Option<Replication>,
     access: Access,
     opening_pipes: OpeningPipes,
+    acl: AccessControl,
+    acl_log: AclLog,
+    failed_logins: FailedLogins,
     tls: TlsSetup,
     /// The sources of Sentinel's events for plain clients and for TLS clients, which get different addresses.
     announcer: Announcer,
@@ -115,12 +124,18 @@ impl Service for Dht {
         if !config.nodes.is_empty() {
             config.limits.databases = 1;
         }
+        let acl = AccessControl::new(&config.users);
+        let mut engine = Engine::new(&config, shard, cx.seed());
+        engine.configure_users(acl.users.clone(), false);
         Self {
             shard,
             settings: Settings::default(),
             replication: None,
             access: Access::default(),
             opening_pipes: OpeningPipes::default(),
+            acl,
+            acl_log: AclLog::default(),
+            failed_logins: FailedLogins::default(),
             tls: TlsSetup::default(),
             announcer: Announcer::default(),
             tls_announcer: Announcer::default(),
@@ -129,7 +144,7 @@ impl Service for Dht {
             unix_socket: Box::default(),
             encoding: EncodingParameters::default(),
             clients: Clients::new(shard, &config),
-            engine: Engine::new(&config, shard, cx.seed()),
+            engine,
             nodes: NodeConnections::new(&config),
             queries: Slab::new(),
             scripts: ScriptBatch::default(),
@@ -151,6 +166,8 @@ impl Service for Dht {
         self.snapshots.info.last_second = cx.wall_time().millis() / 1000;
         self.engine.start(&self.config, self.replication.as_ref(), cx);
         self.apply_limits(cx);
+        self.refresh_users(cx);
+        self.warn_of_overridden_users();
         let mut listen = |at| cx.listen(Address::Ip(at));
         if let Some(at) = self.config.resp {
             listen(at);
@@ -295,6 +312,7 @@ impl Service for Dht {
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
         self.engine.advance_time(cx.wall_time());
         match ticket {
+            ACL_FILE_WORK => self.on_acl_file_work_done(result, cx),
             CHECK_WORK => self.engine.on_check_work_done(result),
             _ => self.engine.on_long_script_done(result, cx),
         }
@@ -316,6 +334,7 @@ impl Service for Dht {
         self.deliver_own_shipments(cx);
         self.announce_topics();
         self.engine.end_turn(cx);
+        self.refresh_users(cx);
         self.end_access_turn(cx);
         self.clients.publish_count(cx);
         self.continue_shutdown(cx);
@@ -447,7 +466,10 @@ impl Dht {
     /// Gives the limits, which may have changed, to the parts that enforce them.
     fn apply_limits(&mut self, cx: &mut impl DhtContext) {
         self.engine.configure(&self.config.limits, &self.settings, self.encoding);
-        self.engine.replica.iter_mut().for_each(|replica| replica.set_options(&self.config, &self.settings));
+        self.engine
+            .replica
+            .iter_mut()
+            .for_each(|replica| replica.set_options(&self.config, &self.settings, self.acl.is_open()));
         self.clients.limits = self.config.limits;
         self.clients.arm_idle_timer(cx);
     }

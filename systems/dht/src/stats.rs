@@ -13,6 +13,7 @@ pub(crate) mod runtime_stats;
 pub(crate) mod slow_request;
 pub(crate) mod slowlog;
 
+use crate::acl::denial::Denial;
 use crate::commands::request::Request;
 use crate::commands::row::{Command, FAST, Handler};
 use crate::commands::table::COMMANDS;
@@ -37,6 +38,8 @@ pub(crate) struct Stats {
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: LatencyMonitor,
+    /// The commands that running scripts were denied, each with the script's client.
+    pub(crate) script_denials: Vec<(ConnId, Denial)>,
     /// The total bytes read and sent at the end of the last event.
     bytes_until: (u64, u64),
 }
@@ -50,6 +53,7 @@ impl Stats {
             slow_request: SlowRequest::new(),
             slowlog: Slowlog::new(shard),
             latency: LatencyMonitor::default(),
+            script_denials: Vec::new(),
             bytes_until: (0, 0),
         }
     }
@@ -75,6 +79,8 @@ impl Stats {
         stats.overfull_closed += before.overfull_closed;
         stats.forwarded_to_core += before.forwarded_to_core;
         stats.rejected += before.rejected;
+        stats.limited_logins += before.limited_logins;
+        stats.denied.iter_mut().zip(before.denied).for_each(|(count, earlier)| *count += earlier);
         stats
     }
 

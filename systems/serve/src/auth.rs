@@ -62,7 +62,7 @@ pub(crate) fn read_file<T>(
 
 /// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes the second form. No other
 /// encoding is guessed, because a wrong guess would change the passwords.
-fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();

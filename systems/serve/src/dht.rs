@@ -1,5 +1,6 @@
 //! The `dht` program: its options and its startup sequence.
 
+mod acl;
 pub mod check;
 pub mod client;
 mod cluster;
@@ -19,8 +20,8 @@ use crate::doctor::{self, Start};
 use crate::logs::{self, Level};
 use crate::options::{self, Common};
 use crate::ports::{Guard, Ports};
-use ::dht::auth::Users;
 use ::dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits};
+use acl::AclOptions;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use exchange::import::first_start::RedisFiles;
 use limits::LimitOptions;
@@ -85,35 +86,18 @@ struct Serve {
     limits: LimitOptions,
     #[command(flatten)]
     redis: RedisOptions,
+    #[command(flatten)]
+    acl: AclOptions,
 }
 
 impl Serve {
-    /// Returns the users from `--auth-file`, or from the redis.conf if that option is not given.
-    fn users(&self) -> Result<Users, ExitError> {
-        let mut users = self.limits.users()?;
-        if self.limits.auth_file.is_none() {
-            self.redis.add_users(&mut users)?;
-            let has_password = self.limits.requirepass.as_ref().is_some_and(|password| !password.is_empty());
-            if has_password && users.is_open() {
-                return Err(ExitError::misuse(
-                    "the `user` lines leave the default user without a password, which would turn off --requirepass; \
-                     set requirepass in the configuration file instead"
-                        .to_owned(),
-                ));
-            }
-        } else if self.limits.requirepass.is_some() || self.redis.acl_users.is_some() {
-            logs::say(Level::Warn, "--auth-file replaces the configuration's requirepass and user lines");
-        }
-        Ok(users)
-    }
-
     /// Refuses options that contradict each other. `is_on_ring` is true if this node shares the keys with others.
     fn check(&self, has_nodes: bool, is_on_ring: bool) -> Result<(), ExitError> {
         let conflict = if is_on_ring && self.cluster_enabled == Some(false) {
             "--placement ring redirects clients to the node that has a key, and only cluster clients follow: leave \
              out --cluster-enabled no"
-        } else if is_on_ring && self.redis.acl_users.is_some() && self.limits.auth_file.is_none() {
-            "nodes cannot authenticate to each other with `user` lines: use --auth-file"
+        } else if is_on_ring && self.acl.defines_users() && self.limits.auth_file.is_none() {
+            "nodes cannot authenticate to each other with `user` lines or an ACL file: use --auth-file"
         } else if (has_nodes || self.cluster.prompt) && !self.ports.has_tcp() {
             "--nodes and --prompt need TCP, which --port none turns off"
         } else {
@@ -216,8 +200,10 @@ pub fn main() -> ! {
 fn serve(args: &Serve) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let users = args.users()?;
-    let (mut ports, guard) = (Ports::new(common), Guard::Token(!users.is_open()));
+    let users = args.limits.users()?;
+    let settings = args.acl.settings(args.redis.settings());
+    let acl = args.acl.access_control(&args.limits, &users, &settings)?;
+    let (mut ports, guard) = (Ports::new(common), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
     }
@@ -283,7 +269,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         warn: Some(|sentence| logs::say(Level::Warn, sentence)),
     };
     let resp_addresses = [&[listeners.resp], &config.core_ports[..]].concat();
-    let mut config = FullConfig::new(config, args.redis.settings());
+    let mut config = FullConfig::new(config, settings);
+    config.acl = Some(acl);
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
     let prompt_tls =

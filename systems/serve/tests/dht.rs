@@ -30,6 +30,7 @@ fn matches_every_transcript() {
         ("transactions.txt", include_str!("../../dht/transcripts/transactions.txt")),
         ("pubsub.txt", include_str!("../../dht/transcripts/pubsub.txt")),
         ("frames.txt", include_str!("../../dht/transcripts/frames.txt")),
+        ("acl.txt", include_str!("../../dht/transcripts/acl.txt")),
         ("watch.txt", include_str!("../../dht/transcripts/watch.txt")),
     ] {
         let server = start(&[]);

@@ -25,6 +25,7 @@ const TABLE: &[Layers] = &[
         parts: &[
             "protocol",
             "timer",
+            "acl",
             "config",
             "membership",
             "values",

@@ -1,9 +1,11 @@
 //! The client details that CLIENT LIST shows, and the filters of CLIENT LIST and CLIENT KILL.
 
+use crate::acl::user::{PasswordHash, User};
 use crate::commands::row::Command;
 use crate::commands::server_command::ClientFilter;
 use machine::{Address, Instant};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// Rarely used information about a client.
 #[derive(Debug)]
@@ -13,7 +15,9 @@ pub(crate) struct ClientInfo {
     pub(crate) address: Address,
     /// The address of the listener.
     pub(crate) listener: Option<SocketAddr>,
-    pub(crate) user: Box<str>,
+    pub(crate) user: Arc<User>,
+    /// The password with which the client has logged in. A follower presents it to the leader.
+    pub(crate) password: PasswordHash,
     /// The name from CLIENT SETNAME. The library's name and version come from CLIENT SETINFO.
     pub(crate) name: Box<[u8]>,
     pub(crate) library: Box<[u8]>,
@@ -60,6 +64,6 @@ impl ClientInfo {
             && filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id))
             && is_text(&filter.address, self.address.to_string())
             && is_text(&filter.listener, self.listener.map_or_else(String::new, |at| at.to_string()))
-            && filter.user.as_ref().is_none_or(|user| **user == *self.user)
+            && filter.user.as_ref().is_none_or(|user| **user == *self.user.name)
     }
 }

@@ -17,7 +17,6 @@ use crate::commands::request::RequestTracking;
 use crate::commands::row::Command;
 use crate::commands::server_command::{Acknowledgements, ClientFilter, ReplyMode, SyncOptions};
 use crate::config::Limits;
-use crate::config::auth::DEFAULT;
 use crate::execution::transaction::{Queued, WatchedKeys};
 use crate::keyspace::directory::TopicKind;
 use crate::keyspace::waiters::{WaitToken, Waiter};
@@ -75,6 +74,8 @@ pub(crate) struct Session {
     /// The client has to authenticate before it can do anything else. Changed by
     /// [`require_authentication`](Self::require_authentication).
     pub(crate) must_authenticate: bool,
+    /// The user has rules, so each request must be checked.
+    pub(crate) is_restricted: bool,
     /// The selected database.
     pub(crate) database: u8,
     pub(crate) multi: Option<Box<Multi>>,
@@ -203,6 +204,7 @@ impl Session {
             is_node: false,
             is_at_core_port: port == Port::Core,
             must_authenticate: false,
+            is_restricted: false,
             database: 0,
             multi: None,
             deferred: None,
@@ -246,10 +248,10 @@ impl Session {
         (reader.is_at_start() && !self.must_authenticate).then(|| reader.limits())
     }
 
-    /// Whether requests run normally: the client is authenticated, is not in MULTI, has no subscription, and has replies turned on.
+    /// Whether requests run normally: the client has full access, is not in MULTI, has no subscription, and has replies turned on.
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
-        !self.must_authenticate
+        !(self.must_authenticate | self.is_restricted)
             && (self.multi.is_none() & self.subscriptions.is_none() & !self.has_caching)
             && self.reply_mode == ReplyMode::On
     }
@@ -361,20 +363,13 @@ impl Session {
         }
     }
 
-    pub(crate) fn authenticated(&mut self, user: &str) {
-        self.info.user = user.into();
-        self.require_authentication(false);
-    }
-
-    /// Executes RESET, which restores the state of a new connection.
-    pub(crate) fn reset(&mut self, must_authenticate: bool) {
+    /// Executes RESET, which restores the state of a new connection. The caller resets the user.
+    pub(crate) fn reset(&mut self) {
         self.database = 0;
         self.accepts_stale_reads = false;
         self.set_version(Version::Two);
         self.reply_mode = ReplyMode::On;
         self.info.name = Box::default();
-        self.info.user = DEFAULT.into();
-        self.require_authentication(must_authenticate);
     }
 
     /// Starts an event with `input` bytes, including those that the previous event left unread.
@@ -564,7 +559,7 @@ impl Session {
             self.waiting.pieces(),
             self.waiting.bytes(),
             self.memory(),
-            info.user,
+            info.user.name,
             text(&info.library),
             text(&info.library_version),
             self.replies.len(),

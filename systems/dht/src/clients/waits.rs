@@ -129,7 +129,12 @@ impl Clients {
 
     /// Ends the wait of a blocked client as if it had timed out, or with an error. Returns false if the client is not blocked, is paused,
     /// or is being served.
-    fn interrupt_wait(&mut self, conn: ConnId, error: Option<Error>, cx: &mut impl Context) -> bool {
+    pub(crate) fn interrupt_wait(
+        &mut self,
+        conn: ConnId,
+        error: Option<Error>,
+        cx: &mut impl Context,
+    ) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
         let is_ended = session.wait.as_ref().is_some_and(|wait| {
             wait.has_blocked() && wait.awaited != Awaited::EndOfPause && wait.token.take()

@@ -1,5 +1,6 @@
 //! The commands about connections: AUTH, HELLO, CLIENT and others.
 
+use crate::acl::user::WORD_MAX;
 use crate::commands::args::Args;
 use crate::commands::help;
 use crate::commands::row::*;
@@ -7,7 +8,6 @@ use crate::commands::server_command::{
     ClientCommand, ClientFilter, Credentials, Hello, Query, ReplyMode, ServerCommand,
 };
 use crate::commands::tracking::{self, TrackingCommand};
-use crate::config::auth::WORD_MAX;
 use crate::protocol::errors::{Error, Result, shown};
 use wire::resp::{Version, integer};
 

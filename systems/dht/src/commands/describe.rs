@@ -17,8 +17,8 @@ use wire::resp::Writer;
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.
-const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast slow \
-    blocking dangerous connection transaction scripting";
+pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin \
+    fast slow blocking dangerous connection transaction scripting";
 
 /// Writes the reply to COMMAND or to one of its subcommands.
 pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
@@ -46,7 +46,7 @@ pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
     Ok(())
 }
 
-fn all() -> impl Iterator<Item = &'static Command> {
+pub(super) fn all() -> impl Iterator<Item = &'static Command> {
     top_level().flat_map(|command| [command].into_iter().chain(subcommands(command)))
 }
 
@@ -134,7 +134,7 @@ fn write_search(kind: &str, keyword: Option<&str>, numbers: &[(&str, i64)], into
     }
 }
 
-fn categories(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
+pub(super) fn categories(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
     CATEGORIES.split(' ').filter(|category| {
         command.categories.unwrap_or_default().contains(category)
             || match *category {
@@ -208,7 +208,7 @@ fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result 
 }
 
 /// Returns how a request uses a key. For SET, BITFIELD and DELEX, this depends on the options.
-fn usage(command: &Command, spec: &KeySpec, words: &[&[u8]]) -> &'static str {
+pub(super) fn usage(command: &Command, spec: &KeySpec, words: &[&[u8]]) -> &'static str {
     let has = |option: &str| {
         let options = &words[command.arity.unsigned_abs().into()..];
         options.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()))

@@ -1,6 +1,7 @@
 //! Classifies requests for a replicated node: which node can answer a request, and what state the request leaves on the connection.
 
 use crate::commands::row::{Command, Handler, READONLY};
+use crate::config::parameters::new_password;
 
 /// The name of the hidden command that begins a pipe. It has no row in the table of commands.
 pub(crate) const PIPE_COMMAND: &[u8] = b"DHT.PIPE";
@@ -75,6 +76,8 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         "quit" | "reset" => (Need::NoPipe, Change::None),
         "auth" | "hello" | "select" | "client|setname" | "client|setinfo" | "readonly" | "readwrite"
         | "replconf" => (Need::Nothing, Change::Setting),
+        "acl|load" | "acl|save" => (Need::Lease, Change::None),
+        "config|set" if new_password(&words[2..]).is_some() => (Need::Lease, Change::None),
         "sync" => (Need::RecentData, Change::None),
         "multi" => (Need::Leader, Change::Multi),
         "exec" => (Need::Lease, Change::EndOfMulti),
@@ -110,6 +113,11 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         | "replication|transfer" => (Need::Leader, Change::None),
         _ => (Need::Nothing, Change::None),
     }
+}
+
+/// Whether a request has credentials.
+pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
+    matches!(command.name, "auth" | "hello") && words.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"))
 }
 
 /// Whether a channel or a pattern stands for Sentinel's events. The pattern `*` does so only for a client that has sent SENTINEL.

@@ -23,8 +23,6 @@ const NO_ISSUES: &str = "Sam, I detected no issues in this instance: what keys, 
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "server", categories: &[], commands: &[
-    container("acl", "Inspects users."),
-    on_server("acl|whoami", 2, NOSCRIPT | ANY_STATE, |_| Ok(ServerCommand::WhoAmI), "Returns the user of the connection."),
     on_server("bgrewriteaof", 1, SNAPSHOT, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::BgRewriteAof)),
         "Starts a snapshot, which replaces the log written so far."),
     on_server("bgsave", -1, SNAPSHOT, bgsave, "Starts a snapshot."),

@@ -28,7 +28,7 @@ pub(crate) enum ServerCommand<'r> {
     SetReplyMode(ReplyMode),
     Tracking(TrackingCommand),
     FunctionStats,
-    WhoAmI,
+    Acl(AclCommand),
     Multi,
     Exec,
     Discard,
@@ -73,6 +73,19 @@ pub(crate) enum ServerCommand<'r> {
     KillScript {
         is_function: bool,
     },
+}
+
+/// A subcommand of ACL that does not run on the stores.
+#[derive(Debug)]
+pub(crate) enum AclCommand {
+    WhoAmI,
+    /// The reply to ACL CAT.
+    Names(Vec<&'static str>),
+    GeneratePassword {
+        digits: usize,
+    },
+    Load,
+    Save,
 }
 
 /// A change of a replicated cluster that the operator requests.
@@ -256,6 +269,9 @@ pub enum Query {
     ChangeCluster(ClusterChange),
     /// ROLE, which only core 0 answers.
     Role,
+    /// The newest entries of the ACL LOG, at most this many.
+    AclLog(u64),
+    ResetAclLog,
 }
 
 impl Query {

@@ -3,7 +3,7 @@
 //! A BY or GET pattern builds key names from the sorted elements. These keys are not known in advance, so a request with such a pattern
 //! borrows the stores of all cores.
 
-mod options;
+pub(super) mod options;
 
 use crate::commands::args::Args;
 use crate::commands::row::*;

@@ -2,8 +2,8 @@
 
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB, REPLICATED};
 use crate::commands::{
-    bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys, lcs,
-    lists, pubsub, restore, scan, scripts, sentinel, server, sets, sort, sorted_sets, streams, strings,
+    acl, bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys,
+    lcs, lists, pubsub, restore, scan, scripts, sentinel, server, sets, sort, sorted_sets, streams, strings,
     transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
@@ -30,6 +30,7 @@ const FAMILIES: &[Family] = &[
     pubsub::FAMILY,
     connection::FAMILY,
     cluster::FAMILY,
+    acl::FAMILY,
     server::FAMILY,
     sentinel::FAMILY,
     scripts::FAMILY,

@@ -1,18 +1,14 @@
-//! Users and passwords, as checked by AUTH, HELLO and framed text.
+//! Users with passwords and full access, as `--auth-file` defines them.
 //!
 //! Credentials are compared in constant time with those of every user, so the timing of a refusal reveals nothing.
 //! Passwords never appear in logs or in `Debug` output.
 
+use crate::acl::table::UserTable;
+use crate::acl::user::{self, DEFAULT, PasswordHash, WORD_MAX};
 use core::fmt;
 use core::hint::black_box;
 use sha2::{Digest as _, Sha256};
 use wire::auth::{self, Credential, is_same};
-
-/// The user of a client that gives only a password.
-pub(crate) const DEFAULT: &str = "default";
-
-/// The maximum length of a user name or password, in bytes.
-pub(crate) const WORD_MAX: usize = 1024;
 
 #[derive(Clone, PartialEq, Eq)]
 struct User {
@@ -86,12 +82,21 @@ impl Users {
         Ok(())
     }
 
-    /// Checks credentials in the format of a line for [`read`](Self::read), as framed text sends them. Returns the
-    /// user's name.
-    pub(crate) fn check_line(&self, line: &[u8]) -> Option<Box<str>> {
-        let found = auth::read(str::from_utf8(line).ok()?).ok()?;
-        let name = found[0].name.unwrap_or(DEFAULT);
-        self.check(name.as_bytes(), found[0].secret.as_bytes()).then(|| name.into())
+    /// Converts the users into ACL users. If passwords are required but the default user has none, that user is disabled.
+    pub(crate) fn table(&self) -> UserTable {
+        let mut table = UserTable::default();
+        let mut default = user::User::unrestricted(DEFAULT);
+        (default.is_enabled, default.accepts_any_password) = (self.is_open(), self.is_open());
+        table.insert(default.into());
+        for entry in self.all.iter().filter(|entry| !self.is_open() || &*entry.name != DEFAULT) {
+            let known = table.get(&*entry.name).map(|known| user::User::clone(known));
+            let mut user = known.unwrap_or_else(|| user::User::unrestricted(&entry.name));
+            let hash = entry.secret[..].try_into().ok().filter(|_| entry.is_hashed);
+            user.add_password(hash.map_or_else(|| PasswordHash::of(&entry.secret), PasswordHash));
+            user.is_enabled = true;
+            table.insert(user.into());
+        }
+        table
     }
 
     /// Returns the first plain-text credentials as a line. This node sends them to other nodes, which have the same
@@ -109,10 +114,6 @@ impl Users {
         self.all.is_empty() || self.allows_anonymous
     }
 
-    pub(crate) fn has(&self, name: &str) -> bool {
-        (self.is_open() && name == DEFAULT) || self.all.iter().any(|user| &*user.name == name)
-    }
-
     /// Returns whether `secret` is a password of the user `name`. The time that it takes does not depend on the result.
     #[must_use]
     pub fn check(&self, name: &[u8], secret: &[u8]) -> bool {
@@ -123,6 +124,12 @@ impl Users {
             black_box(found | is_match)
         })
     }
+}
+
+/// Splits a line of the format of [`Users::read`], as framed text sends it, into a user name and a password.
+pub(crate) fn split_line(line: &[u8]) -> Option<(&str, &str)> {
+    let found = auth::read(str::from_utf8(line).ok()?).ok()?;
+    Some((found[0].name.unwrap_or(DEFAULT), found[0].secret))
 }
 
 #[cfg(test)]
@@ -146,14 +153,18 @@ mod tests {
             ("bob", "sesame", false),
         ] {
             assert_eq!(users.check(name.as_bytes(), secret.as_bytes()), expected, "{name} {secret}");
+            let hash = PasswordHash::of(secret.as_bytes());
+            assert_eq!(
+                users.table().authenticate(name.as_bytes(), hash).is_some(),
+                expected,
+                "{name} {secret}"
+            );
         }
-        assert!(users.has("alice") && users.has("default") && !users.has("bob") && !users.is_open());
-        assert_eq!(users.check_line(b"alice:open:wide").as_deref(), Some("alice"));
-        assert_eq!(users.check_line(b"sesame").as_deref(), Some(DEFAULT));
-        assert_eq!(users.check_line(&users.first_line().expect("a user exists")).as_deref(), Some(DEFAULT));
-        for wrong in ["alice:sesame", "sesam", "", "#", "alice:"] {
-            assert!(users.check_line(wrong.as_bytes()).is_none(), "{wrong}");
-        }
+        assert!(!users.is_open() && !users.table().is_open());
+        assert_eq!(split_line(b"alice:open:wide"), Some(("alice", "open:wide")));
+        assert_eq!(split_line(b"sesame"), Some((DEFAULT, "sesame")));
+        assert_eq!(split_line(&users.first_line().expect("a user exists")), Some((DEFAULT, "sesame")));
+        assert_eq!([split_line(b""), split_line(b"#")], [None, None]);
         assert_eq!(format!("{users:?}"), "3 users");
     }
 
@@ -165,6 +176,6 @@ mod tests {
             let error = Users::read(text).expect_err(text);
             assert!(error.contains(words), "{text:?}: {error}");
         }
-        assert!(Users::default().is_open() && Users::default().has("default"));
+        assert!(Users::default().is_open() && Users::default().table().is_open());
     }
 }

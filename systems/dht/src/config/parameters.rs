@@ -33,6 +33,9 @@ pub enum ConfigChange {
     ScriptMemoryMax(u64),
     KeyspaceEvents(KeyspaceEvents),
     TrackedKeysMax(u64),
+    GrantsAllChannels(bool),
+    AclLogMax(u32),
+    FailedLoginsMax(u32),
     Encoding { index: u8, value: i64 },
 }
 
@@ -58,6 +61,9 @@ impl ConfigChange {
             Self::ScriptMemoryMax(value) => settings.script_memory_max = value as usize,
             Self::KeyspaceEvents(value) => settings.keyspace_events = value,
             Self::TrackedKeysMax(value) => settings.tracked_keys_max = value as usize,
+            Self::GrantsAllChannels(value) => settings.grants_all_channels = value,
+            Self::AclLogMax(value) => settings.acl_log_max = value,
+            Self::FailedLoginsMax(value) => settings.failed_logins_max = value,
             Self::Encoding { index, value } => encoding.set(index, value),
         }
     }
@@ -76,7 +82,7 @@ const FIXED: &[(&str, &str)] = &[
 
 /// Parameters that CONFIG SET refuses with any value. CONFIG GET does not report all of them.
 const IMMUTABLE: &[&str] =
-    &["bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "requirepass", "unixsocket"];
+    &["aclfile", "bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "unixsocket"];
 
 /// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
 pub(crate) fn all(
@@ -90,6 +96,11 @@ pub(crate) fn all(
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
     let tcp = config.resp.filter(|at| at.port() != 0);
     let mut all = vec![
+        (
+            "acl-pubsub-default",
+            if settings.grants_all_channels { "allchannels" } else { "resetchannels" }.into(),
+        ),
+        ("acllog-max-len", settings.acl_log_max.to_string()),
         ("appendfsync", if config.durability == Durability::Sync { "always" } else { "everysec" }.into()),
         ("appendonly", yes_or_no(config.durability != Durability::Memory)),
         ("bind", tcp.map_or_else(String::new, |at| at.ip().to_string())),
@@ -99,6 +110,7 @@ pub(crate) fn all(
         ("databases", limits.databases.to_string()),
         ("latency-monitor-threshold", limits.latency_ms.to_string()),
         ("lua-time-limit", settings.script_busy_after.as_millis().to_string()),
+        ("max-failed-logins", settings.failed_logins_max.to_string()),
         ("maxclients", limits.clients_max.to_string()),
         ("maxmemory", limits.memory_max.to_string()),
         ("maxmemory-clients", limits.clients_memory.to_string()),
@@ -122,9 +134,19 @@ pub(crate) fn all(
     all
 }
 
+/// Returns the value of `requirepass` among the arguments of CONFIG SET. It changes a user, so it is not a [`ConfigChange`].
+pub(crate) fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
+    words
+        .as_chunks()
+        .0
+        .iter()
+        .find_map(|[name, value]| name.eq_ignore_ascii_case(b"requirepass").then_some(*value))
+}
+
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
 pub(crate) fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result<Vec<ConfigChange>> {
-    let known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
+    let mut known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
+    known.push(("requirepass", String::new()));
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a name repeats it as given. An error about a value uses the lowercase name.
@@ -169,6 +191,19 @@ fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result
         return Ok(Some(ConfigChange::Encoding { index, value }));
     }
     Ok(Some(match name {
+        "requirepass" => return Ok(None),
+        "acl-pubsub-default" => match &*text.to_ascii_lowercase() {
+            "allchannels" => ConfigChange::GrantsAllChannels(true),
+            "resetchannels" => ConfigChange::GrantsAllChannels(false),
+            _ => {
+                return Err(failed(
+                    name,
+                    "argument(s) must be one of the following: allchannels, resetchannels",
+                ));
+            }
+        },
+        "acllog-max-len" => ConfigChange::AclLogMax(number(name, value, 0, Settings::ACL_LOG_MAX)?),
+        "max-failed-logins" => ConfigChange::FailedLoginsMax(number(name, value, 0, u32::MAX)?),
         "maxclients" => ConfigChange::ClientsMax(number(name, value, 1, u32::MAX)?),
         "timeout" => ConfigChange::IdleMaxS(number(name, value, 0, i32::MAX as u32)?),
         "slowlog-log-slower-than" => ConfigChange::SlowUs(number(name, value, -1, i64::MAX)?),

@@ -1,6 +1,7 @@
 //! The settings that were added after [`Config`] and [`Limits`](super::Limits) were released. Those two structs cannot get new fields.
 
 use crate::config::Config;
+use crate::config::access_control::AccessControl;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::replication::Replication;
 use crate::config::tls::TlsSetup;
@@ -18,13 +19,15 @@ pub struct FullConfig {
     pub tls: TlsSetup,
     /// Present if the node is a member of a replicated cluster.
     pub replication: Option<Replication>,
+    /// The users with their permissions. If it is present, clients are authenticated with it instead of with [`Config::users`].
+    pub acl: Option<AccessControl>,
 }
 
 impl FullConfig {
     /// Combines the two parts.
     #[must_use]
     pub fn new(base: Config, settings: Settings) -> Self {
-        Self { base, settings, tls: TlsSetup::default(), replication: None }
+        Self { base, settings, tls: TlsSetup::default(), replication: None, acl: None }
     }
 }
 
@@ -46,9 +49,18 @@ pub struct Settings {
     /// The maximum number of keys that the node tracks for client-side caches (`tracking-table-max-keys`). Each core has an equal share,
     /// and invalidates keys when it exceeds that share. Zero means no limit. The default is 1,000,000.
     pub tracked_keys_max: usize,
+    /// Whether new users and selectors may use all channels (`acl-pubsub-default`). The default is false.
+    pub grants_all_channels: bool,
+    /// The maximum number of entries in the ACL LOG (`acllog-max-len`). The default is 128.
+    pub acl_log_max: u32,
+    /// After this many failed logins as one user from one address within a minute, that pair cannot log in for the rest of the minute
+    /// (`max-failed-logins`). Zero means no limit. The default is 200.
+    pub failed_logins_max: u32,
 }
 
 impl Settings {
+    /// The largest value of `acllog-max-len`. An entry usually takes less than 1 KiB.
+    pub const ACL_LOG_MAX: u32 = 4096;
     /// The largest value of `script-time-limit`, in milliseconds.
     pub const SCRIPT_TIME_MS_MAX: u64 = i32::MAX as u64;
     /// The smallest value of `script-memory-limit`, in bytes. Lua's own libraries already use part of this memory.
@@ -63,6 +75,9 @@ impl Default for Settings {
             script_memory_max: 1 << 30,
             keyspace_events: KeyspaceEvents::default(),
             tracked_keys_max: 1_000_000,
+            grants_all_channels: false,
+            acl_log_max: 128,
+            failed_logins_max: 200,
         }
     }
 }

@@ -24,6 +24,7 @@ impl Engine {
     /// Executes a transaction at its last stop, and releases all its stops.
     pub(super) fn finish(&mut self, mut transaction: Box<Transaction>) {
         self.advance_time(transaction.now);
+        transaction.writes |= transaction.changes_users && self.replicated.is_some();
         // Evict before the borrowed keys are inserted into this core's store, because eviction must never choose one of them.
         if transaction.may_write() {
             let needs_memory = transaction.needs_memory || transaction.has_scripts;
@@ -112,6 +113,7 @@ impl Engine {
                 admission: &transaction.admission,
                 scope: (!transaction.has_all_stores(self.shard)).then_some(&holds),
                 control: None,
+                user: transaction.user.as_deref(),
                 budget: *budget,
                 warn: self.scripts.warn,
                 call_reply: &mut self.scripts.call_reply,
@@ -126,6 +128,7 @@ impl Engine {
 
     /// Sends a buffer of replies to the transaction's client. The replies from `start` on are new, and may have to wait for the log.
     pub(super) fn send_replies(&mut self, transaction: &Transaction, mut buffer: Buffer, start: Mark) {
+        self.report_script_denials(transaction.home);
         if transaction.access == Access::Store {
             self.journal.observe_all();
         }
@@ -157,6 +160,7 @@ impl Engine {
             self.release(Release { stop, now: self.now, has_changed, snapshot, wakes }, transaction.access);
         }
         self.store = Some(own);
+        self.copy_users();
         core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
         lock.into_iter().for_each(|lock| self.locks.release(lock));
         if let Some((retry, script)) = retry {

@@ -79,6 +79,7 @@ impl Engine {
                     admission: &transaction.admission,
                     scope: None,
                     control: Some(control),
+                    user: transaction.user.as_deref(),
                     budget: 0,
                     warn,
                     call_reply: &mut Buffer::default(),
@@ -122,6 +123,7 @@ impl Engine {
         }
         self.journal.merge(journal);
         self.stats.merge(&stats.counters);
+        self.stats.script_denials.extend(stats.script_denials);
         let Collected { transaction, stores, .. } = &mut collected;
         let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
         let start = buffer.end();

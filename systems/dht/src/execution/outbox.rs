@@ -1,5 +1,8 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
+use crate::acl::denial::Denial;
+use crate::acl::failed_logins::LoginSource;
+use crate::acl::log::AclLogEntry;
 use crate::commands::tracking::TrackingOptions;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Release, Transaction};
@@ -39,6 +42,7 @@ pub(crate) enum Shipment {
     /// The number of the sender's subscribers to a topic has changed.
     Topic(TopicChange),
     Tracking(Box<TrackingMessage>),
+    Acl(Box<AclEvent>),
     Log(LogInput),
     Directive(Directive),
     /// The leader's checksum includes the effects of all earlier batches, and of no later batch.
@@ -48,6 +52,16 @@ pub(crate) enum Shipment {
     },
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
+}
+
+/// A message between cores about denied access.
+#[derive(Debug)]
+pub(crate) enum AclEvent {
+    FailedLogin(LoginSource),
+    /// A script of one of the receiver's clients has called a forbidden command.
+    DeniedInScript(ConnId, Denial),
+    /// An entry for the ACL LOG, which the receiver keeps.
+    Log(AclLogEntry),
 }
 
 /// A message between cores about CLIENT TRACKING.
@@ -144,6 +158,11 @@ impl Shipment {
                 }
                 Self::Directive(directive) => directive.bytes(),
                 Self::Event(event) => event.bytes(),
+                Self::Acl(event) => match &**event {
+                    AclEvent::Log(entry) => entry.bytes(),
+                    AclEvent::DeniedInScript(_, denial) => denial.object.len(),
+                    AclEvent::FailedLogin(_) => 0,
+                },
                 Self::Topic(change) => change.name.len(),
                 Self::Release(_)
                 | Self::EndStrictOrder

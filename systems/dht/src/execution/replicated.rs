@@ -13,10 +13,11 @@ use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
 use crate::protocol::errors::StorageError;
-use crate::replication::directive::Directive;
+use crate::replication::directive::{Directive, STALENESS_MAX};
 use core::time::Duration;
 use machine::Instant;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The clock that commands use is advanced to the times in the leaders' entries, so that it never goes back after a failover. This constant
 /// limits how far it may get ahead of this machine's clock. Without the limit, one leader with a date in the future would stop expiry in
@@ -73,7 +74,7 @@ enum Renewal {
 
 impl Replicated {
     /// The term in which this core executes writes, or 0 on a follower.
-    pub(super) fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         match self.role {
             Role::Following => 0,
             Role::Leading { term } | Role::Pausing { term, .. } => term,
@@ -89,6 +90,15 @@ impl Replicated {
     /// Whether this core is a follower whose data are recent enough for a READONLY request that has arrived by `now`.
     pub(crate) fn may_read_stale(&mut self, now: Instant) -> bool {
         self.role == Role::Following && self.use_lease(now)
+    }
+
+    /// Whether this follower has applied every write that was acknowledged before `moment`. If that is unknown, it asks the leader.
+    pub(crate) fn has_writes_until(&mut self, moment: Instant) -> bool {
+        let is_current = self.lease.until >= moment + STALENESS_MAX;
+        if !is_current && self.lease.renewal == Renewal::Unneeded {
+            self.lease.renewal = Renewal::Needed;
+        }
+        is_current
     }
 
     #[inline]
@@ -132,7 +142,10 @@ impl Engine {
     pub(crate) fn enable_replication(&mut self, config: &Replication) {
         self.recovery.tail_bytes = if self.shard.core == SEQUENCER { config.tail_bytes } else { 0 };
         self.replicated = Some(Box::default());
-        self.store.iter_mut().for_each(|store| store.programs.are_scripts_replicated = true);
+        if let Some(store) = &mut self.store {
+            store.programs.are_scripts_replicated = true;
+            store.users.is_replicated = true;
+        }
         self.apply_role();
     }
 
@@ -237,6 +250,8 @@ impl Engine {
                     if apply_on_follower(&effects, store).is_none() {
                         cx.fail("the leader has sent changes that this version does not recognize: upgrade this node");
                     }
+                    self.were_users_outdated |= !Arc::ptr_eq(&store.users.table, &self.users);
+                    self.copy_users();
                     self.journal.changes += u64::from(!effects.is_empty());
                     self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));
                 }

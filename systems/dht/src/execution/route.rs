@@ -2,7 +2,9 @@
 
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
-use crate::commands::row::{DENYOOM, Handler, IRREVERSIBLE, PUBSUB, READONLY, Reach, StoreOf, WRITE};
+use crate::commands::row::{
+    CHANGES_USERS, DENYOOM, Handler, IRREVERSIBLE, PUBSUB, READONLY, Reach, StoreOf, WRITE,
+};
 use crate::config::Limits;
 use crate::execution::locks::Access;
 use crate::execution::transaction::{
@@ -43,6 +45,8 @@ impl Transaction {
             needs_memory: false,
             has_server_commands: false,
             has_scripts: false,
+            user: None,
+            changes_users: false,
             publishes: false,
             scripts_may_write: false,
             needs_thread: false,
@@ -183,6 +187,7 @@ impl Transaction {
     fn add(&mut self, request: &Request<'_>, loans: &mut Vec<Loan>, router: Router<'_>) {
         let command = request.command;
         self.writes |= command.has(WRITE);
+        self.changes_users |= command.has(CHANGES_USERS);
         self.publishes |= command.has(PUBSUB);
         self.needs_memory |= command.has(DENYOOM);
         let needs_stores = match command.handler {

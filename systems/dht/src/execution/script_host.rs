@@ -4,13 +4,14 @@
 //! that is not enough, it is interrupted with a [`Retry`], and its caller rolls back its changes and runs it again.
 
 use super::call;
+use crate::acl::user::User;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
 use crate::commands::row::*;
 use crate::commands::scripts::parse_sha;
 use crate::commands::server_command::{Query, ServerCommand};
 use crate::commands::stateless::{NOT_FROM_SCRIPT, write_stateless};
-use crate::commands::table;
+use crate::commands::{permissions, table};
 use crate::config::Limits;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Admission, Retry};
@@ -32,6 +33,8 @@ const CALL_COST: u64 = 100;
 const BYTES_PER_INSTRUCTION: usize = 8;
 /// The maximum capacity that the buffer for the replies of called commands keeps between scripts.
 const REPLY_CAPACITY_MAX: usize = 64 * 1024;
+/// The maximum number of denials that one script or transaction adds to the ACL LOG and to the counters.
+const DENIALS_MAX: usize = 128;
 
 const UNKNOWN_COMMAND: Error = Error::new("ERR Unknown Redis command called from script");
 const WRONG_ARITY: Error = Error::new("ERR Wrong number of args calling Redis command from script");
@@ -41,6 +44,8 @@ pub(super) struct Environment<'a> {
     pub(super) limits: &'a Limits,
     pub(super) stats: &'a mut Stats,
     pub(super) admission: &'a Admission,
+    /// The user of the client, unless it may do everything.
+    pub(super) user: Option<&'a User>,
     /// Returns whether a key is available. It is `None` if the keyspace has the stores of all cores.
     pub(super) scope: Option<&'a dyn Fn(&[u8]) -> bool>,
     /// The state that is shared with the cores. It is present only on a pool thread, where a script is never retried.
@@ -84,6 +89,7 @@ impl Environment<'_> {
                 Stop::Error(error) => Err(error),
                 Stop::Retry(reason) => {
                     retry = Some(reason);
+                    self.stats.script_denials.clear();
                     Ok(())
                 }
             })
@@ -244,6 +250,9 @@ impl ScriptHost<'_, '_, '_> {
         if command.has(NOSCRIPT) {
             return Err(NOT_FROM_SCRIPT);
         }
+        if let Some(user) = self.environment.user {
+            self.check_permission(user, command, words)?;
+        }
         if self.is_read_only && command.has(WRITE | MAY_REPLICATE) {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
@@ -266,6 +275,18 @@ impl ScriptHost<'_, '_, '_> {
             self.ignores_memory_limit = true;
         }
         Ok(())
+    }
+
+    fn check_permission(&mut self, user: &User, command: &Command, words: &[&[u8]]) -> Result {
+        let Err(denial) = permissions::check(user, command, words) else {
+            return permissions::check_sort_patterns(user, command, words);
+        };
+        let error = denial.error("ERR ACL failure in script:");
+        let denials = &mut self.environment.stats.script_denials;
+        if denials.len() < DENIALS_MAX {
+            denials.push((self.request.reply_to.conn, denial));
+        }
+        Err(error)
     }
 
     /// Interrupts the script if this attempt cannot make the call.
@@ -354,7 +375,9 @@ impl Host for ScriptHost<'_, '_, '_> {
 
     fn is_permitted(&mut self, words: &[&[u8]]) -> core::result::Result<bool, &'static str> {
         match resolve(words) {
-            Ok(_) => Ok(true),
+            Ok(command) => {
+                Ok(self.environment.user.is_none_or(|user| permissions::check(user, command, words).is_ok()))
+            }
             Err(error) if error == UNKNOWN_COMMAND => Err("Invalid command passed to redis.acl_check_cmd()"),
             Err(_) => Err("Wrong number of args for redis.acl_check_cmd()"),
         }

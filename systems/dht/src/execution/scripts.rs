@@ -1,6 +1,7 @@
 //! Scripts on this core: the fast path, and what the core has learned about the scripts that use undeclared keys.
 
 use super::Engine;
+use crate::acl::user::User;
 use crate::commands::request::Request;
 use crate::commands::row::{ProgramName, READONLY};
 use crate::execution::script_host::{BUDGET, Environment};
@@ -31,6 +32,7 @@ impl Engine {
         &mut self,
         request: &Request<'_>,
         name: ProgramName,
+        user: Option<&User>,
         into: &mut Buffer,
     ) -> Result<bool, Retry> {
         self.surveys.record(request);
@@ -46,6 +48,7 @@ impl Engine {
             admission: &admission,
             scope: (self.shard.cores > 1).then_some(&is_own),
             control: None,
+            user,
             budget: BUDGET,
             warn: self.scripts.warn,
             call_reply: &mut self.scripts.call_reply,
@@ -62,6 +65,7 @@ impl Engine {
             keyspace.roll_back();
             into.truncate(start);
         }
+        self.report_script_denials(self.shard.core);
         let must_wait = self.end_direct_execution();
         result.map(|_| must_wait)
     }

@@ -4,7 +4,7 @@
 use super::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
-use crate::keyspace::effect::{Effect, write_library};
+use crate::keyspace::effect::{Effect, users, write_library};
 use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
@@ -61,8 +61,11 @@ impl SnapshotCopy {
 
 fn begin_copy(store: &mut Store) {
     let mut output = Effects::default();
-    // All stores have the same libraries and scripts, so only the first one copies them.
+    // All stores have the same users, libraries and scripts, so only the first one copies them.
     if store.core == SEQUENCER {
+        if let Some(changes) = store.users.snapshot() {
+            Effect::ChangeUsers(&users::encode(&changes)).write(&mut output.effects);
+        }
         store.programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
         store
             .programs

@@ -4,6 +4,7 @@
 //! command needs all keys. The last core executes the ordinary command functions, logs their effects, and sends each loan back in a
 //! [`Release`]. So there is one mechanism for MGET, RENAME, FLUSHALL and EXEC, and a crash can never leave one of them partly applied.
 
+use crate::acl::user::User;
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{Flags, INTERNAL};
@@ -19,6 +20,7 @@ use machine::id::Key;
 use machine::{CoreId, Instant, ShardInfo, WallTime};
 use state::Slot;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The keys that a client watches, each with its database.
 pub(crate) type WatchedKeys = BTreeSet<(u8, Box<[u8]>)>;
@@ -54,6 +56,9 @@ pub(crate) struct Transaction {
     /// The transaction contains connection or server commands, so its reply is assembled on the client's core.
     pub(super) has_server_commands: bool,
     pub(super) has_scripts: bool,
+    /// The user whose rules restrict the commands of scripts, if any.
+    pub(crate) user: Option<Arc<User>>,
+    pub(super) changes_users: bool,
     /// A command outside scripts may publish a message.
     pub(super) publishes: bool,
     pub(super) scripts_may_write: bool,
@@ -206,9 +211,13 @@ impl UndeclaredKeys {
 impl Transaction {
     /// Whether the client's further requests must wait until this transaction has been executed. Otherwise they could overtake the
     /// transaction at a later stop or in a script's second attempt. They could also overtake its published messages, or depend on one of
-    /// its connection commands.
+    /// its connection commands or on a user that it changes.
     pub(crate) fn blocks_client(&self) -> bool {
-        self.stops.len() > 1 || self.has_server_commands || self.has_scripts || self.publishes
+        self.stops.len() > 1
+            || self.has_server_commands
+            || self.has_scripts
+            || self.publishes
+            || self.changes_users
     }
 
     /// Returns the reply address of the transaction's client. The transaction must have a client.

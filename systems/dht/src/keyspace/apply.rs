@@ -59,6 +59,9 @@ fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, 
                 .into(),
             ),
             Effect::FlushScripts => keyspace.flush_scripts(),
+            Effect::ChangeUsers(encoded) => effect::users::decode(encoded)?
+                .iter()
+                .for_each(|change| keyspace.stores[0].users.apply(change)),
             effect => key.map_or(Some(()), |key| apply_to_key(effect, key, &mut keyspace))?,
         }
     }
@@ -97,7 +100,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,
         Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
-        Effect::AddScript(_) | Effect::FlushScripts => return None,
+        Effect::AddScript(_) | Effect::FlushScripts | Effect::ChangeUsers(_) => return None,
     }
     Some(())
 }

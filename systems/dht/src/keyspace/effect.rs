@@ -8,6 +8,7 @@ pub(crate) mod libraries;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod streams;
+pub(crate) mod users;
 
 use crate::values::ValueRef;
 use crate::values::hash::Field;
@@ -73,6 +74,8 @@ pub(crate) enum Effect<'a> {
     /// Adds the script with this source code. Scripts are logged only on a replicated node.
     AddScript(&'a [u8]),
     FlushScripts,
+    /// Applies [encoded](users::encode) changes of the users, which are logged only on a replicated node.
+    ChangeUsers(&'a [u8]),
 }
 
 // These numbers are stored on disk, so they never change.
@@ -96,6 +99,7 @@ const REMOVE_LIBRARY: u8 = 65;
 const FLUSH_LIBRARIES: u8 = 66;
 const ADD_SCRIPT: u8 = 67;
 const FLUSH_SCRIPTS: u8 = 68;
+const CHANGE_USERS: u8 = 69;
 
 impl<'a> Effect<'a> {
     /// Always inlined, because most callers know the variant.
@@ -137,6 +141,7 @@ impl<'a> Effect<'a> {
             Self::FlushLibraries => into.push(FLUSH_LIBRARIES),
             Self::AddScript(body) => write(&[ADD_SCRIPT], &[], &[body], into),
             Self::FlushScripts => into.push(FLUSH_SCRIPTS),
+            Self::ChangeUsers(encoded) => write(&[CHANGE_USERS], &[], &[encoded], into),
         }
     }
 
@@ -174,6 +179,7 @@ impl<'a> Effect<'a> {
             FLUSH_LIBRARIES => Self::FlushLibraries,
             ADD_SCRIPT => Self::AddScript(reader.bytes()?),
             FLUSH_SCRIPTS => Self::FlushScripts,
+            CHANGE_USERS => Self::ChangeUsers(reader.bytes()?),
             kind @ 16..=19 => Self::OnSet(SetEffect::read(kind, &mut reader)?),
             kind @ 20..=31 => Self::OnSortedSet(SortedSetEffect::read(kind, &mut reader)?),
             kind @ 32..=63 => Self::OnStream(StreamEffect::read(kind, &mut reader)?),
@@ -249,6 +255,7 @@ mod tests {
             Effect::FlushLibraries,
             Effect::AddScript(b"return 1"),
             Effect::FlushScripts,
+            Effect::ChangeUsers(b"encoded"),
         ];
         for effect in effects {
             let mut bytes = Vec::new();

@@ -9,6 +9,7 @@ use crate::keyspace::field_expiries::FieldExpiries;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
 use crate::keyspace::tracked_keys::TrackedKeys;
+use crate::keyspace::user_store::UserStore;
 use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
 use crate::values::{self, ValueRef};
@@ -47,6 +48,7 @@ pub(crate) struct Store {
     pub(crate) waiters: Waiters,
     pub(crate) tracked: TrackedKeys,
     pub(crate) programs: Programs,
+    pub(crate) users: UserStore,
     /// The snapshot that is being copied, if there is one.
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
     /// The snapshots that clients are reading.
@@ -110,6 +112,7 @@ impl Store {
             waiters: Waiters::default(),
             tracked: TrackedKeys::default(),
             programs: Programs::default(),
+            users: UserStore::default(),
             snapshot: None,
             exports: Vec::new(),
             check: None,
@@ -202,7 +205,7 @@ impl Store {
         self.garbage.add_table(table);
     }
 
-    /// Removes all keys, function libraries and scripts, before a snapshot is loaded.
+    /// Removes all keys, function libraries and scripts, before a snapshot is loaded. The users stay until the snapshot replaces them.
     pub(crate) fn clear(&mut self) {
         self.databases.numbers().for_each(|database| self.flush(database));
         self.programs.clear_libraries();

@@ -16,7 +16,7 @@ pub use loaded::{Loaded, LoadedKey, LoadedLibrary, SnapshotWriter};
 pub use logged_commands::Failure;
 
 use crate::commands::args::Args;
-use crate::commands::row::{Command, Handler};
+use crate::commands::row::{CHANGES_USERS, Command, Handler};
 use crate::commands::table;
 use crate::config::Limits;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, visit_slot};
@@ -214,7 +214,9 @@ impl Loader {
     }
 
     fn call(&mut self, command: &Command, words: &[&[u8]]) -> Result<(), Failure> {
-        if !matches!(command.handler, Handler::Keys(_) | Handler::Stores(..) | Handler::Blocking(_)) {
+        if !matches!(command.handler, Handler::Keys(_) | Handler::Stores(..) | Handler::Blocking(_))
+            || command.has(CHANGES_USERS)
+        {
             return Err(Failure::Unsupported("it is not a data command".to_owned()));
         }
         self.remove_stale_placeholders(command, words);

@@ -1,8 +1,12 @@
 //! The instructions that the replica gives to all cores. Every core carries them out in the same order.
 
+use core::time::Duration;
 use machine::{Instant, WallTime};
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// A read on a follower sees every write that was acknowledged this long before the read arrived.
+pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Directive {

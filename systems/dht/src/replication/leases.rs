@@ -6,12 +6,8 @@
 
 use super::Replica;
 use crate::message::{DhtContext, FromSequencer, Message};
-use crate::replication::directive::Directive;
-use core::time::Duration;
+use crate::replication::directive::{Directive, STALENESS_MAX};
 use machine::Instant;
-
-/// A read on a follower sees every write that was acknowledged this long before the read arrived.
-const STALENESS_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {

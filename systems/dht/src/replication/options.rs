@@ -7,8 +7,8 @@ use crate::replication::protocol::Status;
 use core::time::Duration;
 
 impl Replica {
-    /// Records this node's options, which may have changed.
-    pub(crate) fn set_options(&mut self, config: &Config, settings: &Settings) {
+    /// Records this node's options, which may have changed. `is_open` is true if the configuration requires no password.
+    pub(crate) fn set_options(&mut self, config: &Config, settings: &Settings, is_open: bool) {
         let options = [
             ("election-timeout", format!("{:?}", self.config.election_timeout)),
             ("sentinel-name", self.config.sentinel_name.to_string()),
@@ -17,7 +17,7 @@ impl Replica {
             ("max-value", config.limits.value_max.to_string()),
             ("databases", config.limits.databases.to_string()),
             ("notify-keyspace-events", settings.keyspace_events.to_string()),
-            ("authentication", if config.users.is_open() { "off" } else { "on" }.to_owned()),
+            ("authentication", if is_open { "off" } else { "on" }.to_owned()),
         ];
         self.options = options.map(|(name, value)| (name.to_owned(), value)).into();
     }

@@ -83,6 +83,29 @@ impl Dht {
         is_patient
     }
 
+    /// Whether this node is the leader, and this core has applied the entries of all earlier leaders.
+    pub(super) fn has_leader_data(&self) -> bool {
+        self.engine.replicated.as_ref().is_some_and(|state| state.term() != 0)
+    }
+
+    /// On a follower, blocks a session that wants to log in until the users include all acknowledged changes. Returns false if the login
+    /// may proceed. Operators must be able to log in without a leader, so a login waits for at most one election timeout.
+    pub(super) fn await_current_users(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
+        let since = session.unserved_since.take().unwrap_or(cx.now());
+        let view = self.view();
+        let must_wait = view.leader.is_some()
+            && !self.has_leader_data()
+            && !view.lacks_data
+            && cx.now().since(since) < self.election_timeout()
+            && self.engine.replicated.as_mut().is_some_and(|state| !state.has_writes_until(since));
+        if must_wait {
+            session.unserved_since = Some(since);
+            session.awaits_access = true;
+            self.retry_later(session, cx);
+        }
+        must_wait
+    }
+
     pub(super) fn retry_later(&mut self, session: &Session, cx: &mut impl DhtContext) {
         let since = session.unserved_since.or(session.pipe.as_ref().map(|pipe| pipe.unlinked_at));
         let waited = cx.now().since(since.unwrap_or(cx.now()).max(self.access.leader_changed_at));

@@ -13,7 +13,11 @@ impl Dht {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
         let shipment = match shipment {
             Shipment::Export(id, part) => return self.on_export_part(id, part, cx),
-            Shipment::Blocked(conn, waiter) => return self.clients.on_blocked_late(conn, waiter, cx),
+            Shipment::Blocked(conn, waiter) => {
+                self.clients.on_blocked_late(conn, waiter, cx);
+                return self.check_blocked_permission(conn, cx);
+            }
+            Shipment::Acl(event) => return self.on_acl_event(*event, cx),
             Shipment::Event(event) => {
                 self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;
                 return;
@@ -24,6 +28,7 @@ impl Dht {
         if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
             self.deliver(&replies, cx);
         }
+        self.refresh_users(cx);
         self.clients.is_order_strict = self.engine.is_order_strict();
     }
 
@@ -31,6 +36,7 @@ impl Dht {
     /// it has taken from `Clients`.
     #[inline]
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
+        self.refresh_users(cx);
         loop {
             self.engine.send_invalidations();
             while let Some(shipment) = self.engine.outbox.take_own() {

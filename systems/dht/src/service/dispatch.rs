@@ -128,6 +128,7 @@ impl Dht {
         {
             return Err(NOAUTH.into());
         }
+        self.check_permission(session, command, words, cx)?;
         let key_max = self.config.limits.key_max;
         if command.keys_of(words).any(|key| key.len() > key_max) {
             return Err(Error::key_too_long(key_max));
@@ -235,6 +236,7 @@ impl Dht {
     pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
         session.is_in_transaction = transaction.blocks_client();
         transaction.order = Order::Optimistic { began_at: session.last_request_at };
+        transaction.user = session.restricted_user().cloned();
         self.engine.submit(transaction);
     }
 

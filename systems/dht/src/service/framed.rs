@@ -3,10 +3,12 @@
 use super::Dht;
 use super::dispatch::Parsed;
 use super::reading::consume;
+use crate::acl::user::WORD_MAX;
 use crate::clients::session::Session;
 use crate::cluster::node_connections::{LostConnection, parse_greeting};
+use crate::commands::server_command::Credentials;
 use crate::commands::table::{COMMANDS, id_of};
-use crate::config::auth::WORD_MAX;
+use crate::config::auth::split_line;
 use crate::message::DhtContext;
 use crate::protocol::errors::{NOAUTH, Result, WRONGPASS};
 use crate::protocol::framed_text::AUTH;
@@ -72,9 +74,15 @@ impl Dht {
             _ if self.access.needs_routing && self.divert(session, None, &[], input, used, cx) => {
                 return Ok(());
             }
+            _ if self.access.needs_routing
+                && text.starts_with(AUTH)
+                && self.await_current_users(session, cx) =>
+            {
+                return Ok(());
+            }
             _ => {
                 input.consume(used);
-                return self.execute_other_frame(session, request, text);
+                return self.execute_other_frame(session, request, text, cx);
             }
         };
         let words = [COMMANDS[command].name.as_bytes(), key, value.unwrap_or_default()];
@@ -100,6 +108,8 @@ impl Dht {
         let command = &COMMANDS[command];
         self.engine.stats.command_read(command);
         session.last_command = Some(command);
+        self.check_permission(session, command, words, cx)
+            .inspect_err(|error| self.engine.stats.refused(Some(command), error))?;
         let slot = state::Slot::of(key);
         let (node, _) = self.engine.cluster.owner(slot);
         if node == self.shard.node {
@@ -120,18 +130,23 @@ impl Dht {
         session: &mut Session,
         request: frame::Request<'_>,
         text: &[u8],
+        cx: &mut impl DhtContext,
     ) -> Result {
         if let (frame::Request::Unknown, Some((fingerprint, credentials))) = (&request, parse_greeting(text))
         {
             // Only a node with the same list of nodes may forward requests here.
-            let authenticated =
-                if session.must_authenticate { self.authenticate_line(session, credentials) } else { Ok(()) };
+            let authenticated = if session.must_authenticate {
+                self.authenticate_line(session, credentials, cx)
+            } else {
+                Ok(())
+            };
             let accepted = authenticated.and_then(|()| Ok(self.nodes.check_fingerprint(fingerprint)?));
             session.is_node = accepted.is_ok();
             session.is_closing = accepted.is_err();
             accepted?;
-        } else if session.must_authenticate {
-            self.authenticate_line(session, text.strip_prefix(AUTH).ok_or(NOAUTH)?)?;
+        } else if session.must_authenticate || (text.starts_with(AUTH) && self.clients.users.iter().len() > 1)
+        {
+            self.authenticate_line(session, text.strip_prefix(AUTH).ok_or(NOAUTH)?, cx)?;
         } else {
             self.engine.stats.counters.unknown_commands += 1;
             if let frame::Request::Misshapen(why) = request {
@@ -145,8 +160,16 @@ impl Dht {
     }
 
     /// Authenticates a session with a line in the format of `--auth-file`.
-    fn authenticate_line(&self, session: &mut Session, line: &[u8]) -> Result {
-        session.authenticated(&self.config.users.check_line(line).ok_or(WRONGPASS)?);
+    fn authenticate_line(&mut self, session: &mut Session, line: &[u8], cx: &mut impl DhtContext) -> Result {
+        let (user, secret) = split_line(line).ok_or(WRONGPASS)?;
+        self.authenticate(
+            session,
+            Credentials { user: Some(user.as_bytes()), secret: secret.as_bytes() },
+            "AUTH",
+            cx,
+        )?;
+        // A pipe of framed text cannot repeat its preamble, so the new user needs a new pipe.
+        self.clients.remove_pipe(session, cx);
         Ok(())
     }
 

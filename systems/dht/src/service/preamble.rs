@@ -1,11 +1,15 @@
 //! The hidden command `DHT.PIPE`. A follower sends it to the leader, so that the leader treats the connection as that of one
 //! of the follower's clients.
 //!
-//! `DHT.PIPE token member address user database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
+//! `DHT.PIPE token member address login database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
 //! repeats it when the client has changed a setting, and then gets no reply. The first request has as many words as a connection may send
 //! before AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
+//!
+//! `login` is the client's user name, a NUL, and the hash of its password. The leader checks the hash, because the users of a follower may
+//! be out of date. A follower of a version without ACLs sends only the name.
 
 use super::Dht;
+use crate::acl::user::{PasswordHash, User, hexadecimal};
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
 use crate::commands::needs::PIPE_COMMAND;
@@ -13,6 +17,7 @@ use crate::membership::view::View;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply_counter::Farewell;
 use machine::Address;
+use std::sync::Arc;
 use wire::auth::is_same;
 use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};
 use wire::link::Hello;
@@ -51,7 +56,7 @@ impl Token {
         self.request(&[
             &member.to_le_bytes(),
             info.address.to_string().as_bytes(),
-            info.user.as_bytes(),
+            format!("{}\0{}", info.user.name, hexadecimal(&info.password.0)).as_bytes(),
             &[session.database],
             protocol,
             &info.name,
@@ -100,10 +105,15 @@ impl Dht {
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);
             return Ok(());
         }
-        let &[&[low, high], address, user, &[database], protocol, name, library, library_version] = settings
+        let &[&[low, high], address, login, &[database], protocol, name, library, library_version] = settings
         else {
             return Err(Error::SYNTAX);
         };
+        let login = self.check_login(session, login);
+        // A new leader may not have applied this user yet. The follower tries again.
+        if session.origin == Origin::Direct && !self.has_leader_data() && login.is_none() {
+            return Err(REFUSED);
+        }
         if usize::from(database) >= self.config.limits.databases as usize {
             // The request that follows a repeated preamble must not run in the previous database. It gets this error instead.
             session.is_closing = true;
@@ -114,7 +124,12 @@ impl Dht {
         {
             self.clients.reply(session, |reply| reply.ok());
         }
-        session.authenticated(&String::from_utf8_lossy(user));
+        if let Some((user, password)) = login {
+            session.log_in(user, password);
+        } else {
+            session.log_out(&self.clients.users);
+            session.require_authentication(true);
+        }
         session.database = database;
         match protocol {
             b"framed" => session.use_framed_text(),
@@ -129,5 +144,20 @@ impl Dht {
         (info.name, info.library, info.library_version) =
             (name.into(), library.into(), library_version.into());
         Ok(())
+    }
+
+    /// Returns the user and the password of the follower's client, or `None` if the client must authenticate again.
+    fn check_login(&self, session: &Session, login: &[u8]) -> Option<(Arc<User>, PasswordHash)> {
+        let mut parts = login.splitn(2, |byte| *byte == 0);
+        let user = self.clients.users.get(parts.next()?)?;
+        let Some(hash) = parts.next() else {
+            return user.is_enabled.then(|| (user.clone(), PasswordHash::default()));
+        };
+        let password = PasswordHash::parse(hash).ok()?;
+        // A repeated preamble keeps its login, as a direct client does when its password is removed.
+        let is_unchanged = !session.must_authenticate
+            && Arc::ptr_eq(user, &session.info.user)
+            && session.info.password == password;
+        (is_unchanged || user.accepts(password)).then(|| (user.clone(), password))
     }
 }

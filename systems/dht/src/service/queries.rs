@@ -1,9 +1,12 @@
 //! Commands about the cores themselves: each core is asked, and the results become one reply.
 
 use super::Dht;
+use crate::acl::log::AclLogEntry;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
+use crate::commands::permissions::allows_on_all_keys;
 use crate::commands::server_command::{LatencyQuery, Query};
+use crate::commands::table::{COMMANDS, id_of};
 use crate::membership::view::View;
 use crate::message::{DhtContext, Message, QueryResult};
 use crate::protocol::errors::Result;
@@ -18,6 +21,8 @@ use crate::stats::slowlog::{self, SlowEvent};
 use machine::id::Key;
 use machine::{CoreId, Instant, Ticket};
 use web::RequestId;
+
+const SCAN: usize = id_of("scan");
 
 /// A query that waits for results.
 #[derive(Debug)]
@@ -42,6 +47,7 @@ struct Results {
     text: String,
     cores: Vec<CoreStats>,
     slowlog: Vec<SlowEvent>,
+    acl_log: Vec<AclLogEntry>,
     latency: Vec<LatencySeries>,
     /// `None` if a core has no report.
     keys: Option<KeyReport>,
@@ -57,6 +63,7 @@ impl Results {
             text: String::new(),
             cores: Vec::new(),
             slowlog: Vec::new(),
+            acl_log: Vec::new(),
             latency: Vec::new(),
             keys: Some(KeyReport::default()),
             view: None,
@@ -69,6 +76,7 @@ impl Results {
             QueryResult::Text(text) => self.text.push_str(&text),
             QueryResult::Stats(stats) => self.cores.push(*stats),
             QueryResult::Slowlog(events) => self.slowlog.extend(events),
+            QueryResult::AclLog(entries) => self.acl_log.extend(entries),
             QueryResult::Latency(series) => latency::merge(&mut self.latency, series),
             QueryResult::KeySurvey(Some(report)) => {
                 self.keys.iter_mut().for_each(|keys| keys.merge(report.clone()))
@@ -99,7 +107,12 @@ impl Results {
             | Query::ResetStats
             | Query::Configure(_)
             | Query::Pause(_)
+            | Query::ResetAclLog
             | Query::ResetSlowlog => reply.ok(),
+            Query::AclLog(_) => {
+                reply.array(self.acl_log.len());
+                self.acl_log.iter().for_each(|entry| entry.write(&mut reply.resp()));
+            }
             Query::Slowlog(count) => slowlog::write(self.slowlog, *count as usize, &mut reply.resp()),
             Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
             Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
@@ -122,7 +135,7 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) -> Result {
         if let Query::KillClients { filter, .. } = &query
-            && let Some(user) = filter.user.as_ref().filter(|user| !self.config.users.has(user))
+            && let Some(user) = filter.user.as_ref().filter(|user| self.clients.users.get(user).is_none())
         {
             return Err(format!("ERR No such user '{user}'").into());
         }
@@ -213,7 +226,10 @@ impl Dht {
             Asker::StatusPage(request) => {
                 // The page needs no password. Key names can be secret, so the page shows them only if anyone could also read them over RESP
                 // without a password.
-                let shows_names = self.config.users.is_open() && self.config.resp.is_some();
+                let users = &self.clients.users;
+                let shows_names = users.is_open()
+                    && allows_on_all_keys(users.default_user(), &COMMANDS[SCAN], &[b"scan", b"0"])
+                    && self.config.resp.is_some();
                 let json = metrics_server::keys_as_json(results.keys, shows_names);
                 self.metrics_server.respond_json(request, 200, &json, cx);
             }
@@ -256,6 +272,10 @@ impl Dht {
                     return QueryResult::Text(why);
                 }
             }
+            Query::AclLog(count) => {
+                return QueryResult::AclLog(self.acl_log.newest(*count as usize, cx.wall_time().millis()));
+            }
+            Query::ResetAclLog => self.acl_log.clear(),
             Query::Pause(pause) => self.set_pause(*pause, cx),
             Query::ResetSlowlog => stats.slowlog.events.clear(),
             Query::ResetStats => {

@@ -6,7 +6,7 @@
 use super::Dht;
 use crate::clients::pipe::{Origin, Phase};
 use crate::clients::session::Session;
-use crate::commands::needs::{Change, Need, Preferences, classify};
+use crate::commands::needs::{Change, Need, Preferences, classify, is_login};
 use crate::commands::row::Command;
 use crate::commands::table;
 use crate::message::DhtContext;
@@ -59,7 +59,10 @@ impl Dht {
             _ => (Need::Nothing, Change::None),
         };
         match self.route(session, need, change, cx) {
-            Route::Here => return false,
+            Route::Here => {
+                return command.is_some_and(|command| is_login(command, words))
+                    && self.await_current_users(session, cx);
+            }
             Route::Forward(link) => {
                 (session.last_command, session.unserved_since) = (command, None);
                 self.forward(session, link, change, input, length, cx);

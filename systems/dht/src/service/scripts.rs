@@ -38,7 +38,8 @@ impl Dht {
                 store.databases.table(request.database).prefetch(&[store.locate(*slot, request.words[3])]);
             }
             let start = self.clients.writer.buffer.end();
-            match self.engine.execute_script(&request, name, &mut self.clients.writer.buffer) {
+            let user = session.restricted_user().map(|user| &**user);
+            match self.engine.execute_script(&request, name, user, &mut self.clients.writer.buffer) {
                 Ok(must_wait) => {
                     return self.end_reply(session, must_wait, !request.command.has(READONLY), start);
                 }

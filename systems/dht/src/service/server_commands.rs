@@ -6,15 +6,12 @@ use crate::cluster::topology::Client;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
-use crate::commands::server_command::{
-    ClientCommand, Credentials, Hello, Pause, Query, ReplyMode, ServerCommand,
-};
+use crate::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
 use crate::commands::stateless::write_stateless;
-use crate::config::auth::DEFAULT;
 use crate::config::{REDIS_VERSION, parameters};
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Result, WRONGPASS, shown};
+use crate::protocol::errors::{Result, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
 use crate::stats::replication;
@@ -57,7 +54,7 @@ impl Dht {
             ServerCommand::NoReply => return Ok(()),
             ServerCommand::ConfigureSync(options) => session.sync_options.update(options),
             ServerCommand::Select(database) => session.database = database,
-            ServerCommand::Auth(credentials) => self.authenticate(session, credentials)?,
+            ServerCommand::Auth(credentials) => self.authenticate(session, credentials, "AUTH", cx)?,
             ServerCommand::Quit => session.is_closing = true,
             ServerCommand::Multi => self.multi(session)?,
             ServerCommand::Discard => self.discard(session)?,
@@ -88,8 +85,8 @@ impl Dht {
                     writer.bulk(word.unwrap_or_default());
                 });
             }
-            ServerCommand::Exec => return self.exec(session),
-            ServerCommand::Hello(hello) => return self.hello(session, hello),
+            ServerCommand::Exec => return self.exec(session, cx),
+            ServerCommand::Hello(hello) => return self.hello(session, hello, cx),
             ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
             ServerCommand::Pause { timeout_ms, is_all } => {
                 let until_ns = cx.now().nanos().saturating_add(timeout_ms.saturating_mul(1_000_000));
@@ -102,13 +99,17 @@ impl Dht {
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
             ServerCommand::ConfigSet(args) => {
                 let changes = parameters::parse_changes(&args.words[1..], &self.config, &self.tls)?;
+                if let Some(password) = parameters::new_password(&args.words[1..]) {
+                    return self.set_default_password(session, password, changes, cx);
+                }
                 return self.query_every_core(session, Query::Configure(changes), cx);
             }
             ServerCommand::Reset => {
                 self.end_multi(session);
                 self.clients.end_subscriptions(session);
                 self.end_tracking(session);
-                session.reset(!self.config.users.is_open());
+                session.reset();
+                session.log_out(&self.clients.users);
                 return self.reply_resp(session, |writer| writer.simple("RESET"));
             }
             ServerCommand::Cluster(query) => {
@@ -155,10 +156,7 @@ impl Dht {
                 let second = self.snapshots.info.last_second as i64;
                 return self.reply_resp(session, |writer| writer.integer(second));
             }
-            ServerCommand::WhoAmI => {
-                let user = session.info.user.clone();
-                return self.reply_resp(session, |writer| writer.bulk(user.as_bytes()));
-            }
+            ServerCommand::Acl(command) => return self.execute_acl_command(session, command, cx),
             ServerCommand::Client(ClientCommand::Id) => {
                 let id = session.info.id as i64;
                 return self.reply_resp(session, |writer| writer.integer(id));
@@ -187,30 +185,9 @@ impl Dht {
         Ok(())
     }
 
-    /// Checks credentials. If no users are configured, any password is accepted for the user `default`, but AUTH without a user name is an
-    /// error.
-    fn authenticate(&self, session: &mut Session, credentials: Credentials<'_>) -> Result {
-        let users = &self.config.users;
-        let name = credentials.user.unwrap_or(DEFAULT.as_bytes());
-        if users.is_open() && credentials.user.is_none() {
-            return Err(
-                "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-                 configuration is correct?"
-                    .into(),
-            );
-        }
-        let is_known =
-            (users.is_open() && name == DEFAULT.as_bytes()) || users.check(name, credentials.secret);
-        if !is_known {
-            return Err(WRONGPASS.into());
-        }
-        session.authenticated(&String::from_utf8_lossy(name));
-        Ok(())
-    }
-
-    fn hello(&mut self, session: &mut Session, hello: Hello<'_>) -> Result {
+    fn hello(&mut self, session: &mut Session, hello: Hello<'_>, cx: &impl DhtContext) -> Result {
         if let Some(credentials) = hello.credentials {
-            self.authenticate(session, credentials)?;
+            self.authenticate(session, credentials, "HELLO", cx)?;
         }
         if let Some(word) = hello.unknown {
             return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
@@ -257,9 +234,11 @@ impl Dht {
                 matches.then_some(if is_same { pattern } else { name.as_bytes() })
             })
         };
+        let acl_file = self.acl.file.as_ref().map(|file| file.path.display().to_string());
         let wanted: Vec<(&[u8], String)> =
             parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket, &self.tls)
                 .into_iter()
+                .chain([("aclfile", acl_file.unwrap_or_default())])
                 .chain(
                     self.optional_view()
                         .into_iter()

@@ -110,7 +110,11 @@ impl Dht {
         self.unwatch(session);
     }
 
-    pub(super) fn exec(&mut self, session: &mut Session) -> Result {
+    pub(super) fn exec(&mut self, session: &mut Session, cx: &impl DhtContext) -> Result {
+        if let Err(error) = self.check_queued_permissions(session, cx) {
+            self.end_multi(session);
+            return Err(error.aborts_exec());
+        }
         let Multi { queued, deferred, needs_transaction, has_failed, .. } =
             *session.multi.take().ok_or("ERR EXEC without MULTI")?;
         if has_failed {
@@ -139,7 +143,12 @@ impl Dht {
         let Some(mut deferred) = session.deferred.take() else { return };
         let mut words = Vec::new();
         if let Some(decoded) = Decoded::next(&deferred.requests, &mut deferred.position, &mut words) {
-            self.execute_server_request(session, &decoded.request(&words), cx);
+            let request = decoded.request(&words);
+            // The user may have changed since EXEC was read.
+            match self.check_permission(session, request.command, request.words, cx) {
+                Ok(()) => self.execute_server_request(session, &request, cx),
+                Err(error) => self.refuse(session, error),
+            }
         }
         session.deferred = Some(deferred);
     }

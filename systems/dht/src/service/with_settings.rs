@@ -56,6 +56,10 @@ impl Service for DhtWithSettings {
             replication: config.replication.clone(),
             ..Dht::start(&config.base, cx)
         };
+        if let Some(acl) = &config.acl {
+            dht.engine.configure_users(acl.users.clone(), acl.file.is_some());
+            dht.acl = acl.clone();
+        }
         config.replication.iter().for_each(|replication| dht.engine.enable_replication(replication));
         dht.set_tls(&config.tls);
         Self(dht)

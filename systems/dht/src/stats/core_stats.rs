@@ -45,6 +45,10 @@ pub struct CoreStats {
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,
+    /// Failed logins and forbidden requests, indexed by [`Reason`](crate::acl::denial::Reason).
+    pub denied: [u64; 4],
+    /// Logins that were refused because of `max-failed-logins`.
+    pub limited_logins: u64,
     /// Requests with an unknown command.
     pub unknown_commands: u64,
     pub hits: u64,

@@ -1,5 +1,6 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
+use crate::acl::denial::Reason;
 use crate::commands::server_command::InfoSections;
 use crate::commands::table::COMMANDS;
 use crate::config::{Durability, Limits, REDIS_VERSION};
@@ -265,6 +266,12 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "tracking_total_items", sum(cores, |stats| stats.tracking_items));
     line(text, "tracking_total_prefixes", cores.first().map_or(0, |stats| stats.tracking_prefixes));
     line(text, "total_error_replies", sum(cores, |stats| stats.errors.iter().map(|(_, count)| count).sum()));
+    for reason in Reason::ALL {
+        let name = if reason == Reason::Command { "cmd" } else { reason.name() };
+        let count: u64 = cores.iter().map(|stats| stats.denied[reason as usize]).sum();
+        line(text, &format!("acl_access_denied_{name}"), count);
+    }
+    line(text, "limited_logins", sum(cores, |stats| stats.limited_logins));
     line(text, "forwarded_to_core", sum(cores, |stats| stats.forwarded_to_core));
     line(text, "core_hops", sum(cores, |stats| stats.forwarded_to_core));
 }

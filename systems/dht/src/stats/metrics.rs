@@ -1,5 +1,6 @@
 //! The metrics of this service in `/metrics`.
 
+use crate::acl::denial::Reason;
 use crate::commands::table;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::replication;
@@ -42,6 +43,15 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
         "ringwise_dht_rejected_total",
         "connections rejected because the client limit was reached",
         stats.rejected,
+    );
+    for reason in Reason::ALL {
+        let name = format!("ringwise_dht_access_denied_total{{reason=\"{}\"}}", reason.name());
+        into.counter(name, "failed logins and forbidden requests, by reason", stats.denied[reason as usize]);
+    }
+    into.counter(
+        "ringwise_dht_limited_logins_total",
+        "logins refused because of too many failures",
+        stats.limited_logins,
     );
     into.gauge("ringwise_dht_keys", "keys stored", stats.keys as i64);
     into.gauge("ringwise_dht_bytes", "bytes used by keys and values", stats.bytes as i64);

@@ -2,8 +2,6 @@
 //! probably the slowest: a command on all keys, or else the longest request. The first bytes of that request are copied while the event
 //! runs, and parsed only if they are needed.
 
-use crate::commands::needs::PIPE_COMMAND;
-use crate::commands::table::{COMMANDS, id_of};
 use machine::{ConnId, CoreId};
 
 /// The maximum number of arguments shown, and of bytes per argument, as in Redis.
@@ -16,8 +14,18 @@ const LONG_COPY_MAX: usize = 8 * 1024;
 /// The weight of a command on all keys, which exceeds the length of any request.
 pub(super) const ALL_KEYS: usize = usize::MAX;
 
-const AUTH: usize = id_of("auth");
-const HELLO: usize = id_of("hello");
+/// The beginnings of requests whose other words may be secrets. `nodes` is the greeting of a static node.
+const SECRET_REQUESTS: &[&[&str]] = &[
+    &["auth"],
+    &["hello"],
+    &["dht.pipe"],
+    &["nodes"],
+    &["acl", "setuser"],
+    &["acl", "dryrun"],
+    &["acl|setuser"],
+    &["acl|dryrun"],
+    &["acl-replace"],
+];
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,11 +94,17 @@ impl SlowRequest {
     /// The words as SLOWLOG shows them, without passwords and the tokens of pipes.
     pub(super) fn words(&self) -> Vec<Vec<u8>> {
         let mut words = words(self.encoding, &self.bytes);
-        let is_secret = |name: &[u8]| {
-            [AUTH, HELLO].iter().any(|command| name.eq_ignore_ascii_case(COMMANDS[*command].name.as_bytes()))
+        let begins_with = |start: &[&str]| {
+            words.len() >= start.len()
+                && start.iter().zip(&words).all(|(known, word)| word.eq_ignore_ascii_case(known.as_bytes()))
         };
-        if words.first().is_some_and(|name| name.as_slice() == PIPE_COMMAND || is_secret(name)) {
-            words.truncate(1);
+        let public_words = if begins_with(&["config", "set"]) {
+            words.iter().position(|word| word.eq_ignore_ascii_case(b"requirepass")).map(|index| index + 1)
+        } else {
+            SECRET_REQUESTS.iter().find(|start| begins_with(start)).map(|start| start.len())
+        };
+        if let Some(count) = public_words {
+            words.truncate(count);
             words.push(b"(redacted)".to_vec());
         }
         words

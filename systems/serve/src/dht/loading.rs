@@ -5,8 +5,7 @@
 //! connection that has set any of these is therefore closed when loading ends, and its client reconnects.
 
 use crate::logs::{self, Level};
-use dht::FullConfig;
-use dht::auth::Users;
+use dht::{AccessControl, FullConfig};
 use reactor::StandIn;
 use std::time::Duration;
 use wire::Outcome;
@@ -23,13 +22,14 @@ const REDIS_VERSION: &str = "7.4.0";
 
 /// The error reply during loading. It has Redis's exact wording, because some libraries compare the whole text.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NOAUTH: &str = "NOAUTH Authentication required.";
 
 /// The subcommands of `CLIENT` that libraries send when they connect, and that do not affect later commands.
 const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"NO-TOUCH"];
 
 pub(super) struct Loading {
-    users: Users,
+    users: AccessControl,
     databases: i64,
     /// Whether the node reports itself as a replica. A replicated node does, because it is never the leader while it loads its data.
     is_replica: bool,
@@ -51,7 +51,7 @@ impl Loading {
         let config = &full.base;
         Self {
             is_replica: full.replication.is_some(),
-            users: config.users.clone(),
+            users: full.acl.clone().unwrap_or_else(|| AccessControl::new(&config.users)),
             databases: if config.nodes.is_empty() { config.limits.databases.into() } else { 1 },
             loaded_bytes: 0,
             log_at: Duration::ZERO,
@@ -101,9 +101,9 @@ impl Loading {
     }
 
     fn authenticate(&self, session: &mut Session, user: &[u8], password: &[u8]) -> Result<(), &'static str> {
-        let is_known = (self.users.is_open() && user == b"default") || self.users.check(user, password);
-        if !is_known {
-            return Err("WRONGPASS invalid username-password pair or user is disabled.");
+        if !self.users.accepts(user, password) {
+            // The data of a replicated node may contain further users.
+            return Err(if self.is_replica { LOADING } else { WRONGPASS });
         }
         session.is_authenticated = true;
         Ok(())

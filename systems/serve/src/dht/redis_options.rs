@@ -2,9 +2,7 @@
 
 use crate::values::bytes;
 use clap::{Args, value_parser};
-use dht::auth::Users;
 use dht::{KeyspaceEvents, Limits, Settings};
-use reactor::ExitError;
 use std::time::Duration;
 
 #[derive(Args)]
@@ -51,9 +49,6 @@ pub(super) struct RedisOptions {
     /// Keys to track for client-side caches; further keys are invalidated. 0 for no limit
     #[arg(long, env = "RINGWISE_TRACKING_TABLE_MAX_KEYS", default_value_t = 1_000_000, value_name = "KEYS")]
     tracking_table_max_keys: usize,
-    /// The users of a redis.conf: lines of `NAME >PASSWORD`, `NAME #SHA256` or `default nopass`
-    #[arg(long, hide = true, value_name = "LINES")]
-    pub(super) acl_users: Option<String>,
     /// The settings of a redis.conf that locate the files of Redis: lines of `NAME VALUE`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) redis_files: Option<String>,
@@ -81,24 +76,6 @@ impl RedisOptions {
         settings.tracked_keys_max = self.tracking_table_max_keys;
         settings
     }
-
-    /// Adds the users of a redis.conf.
-    pub(super) fn add_users(&self, users: &mut Users) -> Result<(), ExitError> {
-        for line in self.acl_users.iter().flat_map(|lines| lines.lines()) {
-            let (name, rule) = line.split_once(' ').unwrap_or((line, ""));
-            let added = match (rule.strip_prefix('>'), rule.strip_prefix('#').and_then(sha256)) {
-                (Some(password), _) => users.add_password(name, password),
-                (_, Some(hash)) => users.add_password_hash(name, hash),
-                _ if line == "default nopass" => {
-                    users.allow_anonymous();
-                    Ok(())
-                }
-                _ => Err("expected a password or its hash".to_owned()),
-            };
-            added.map_err(|why| ExitError::misuse(format!("user {name}: {why}")))?;
-        }
-        Ok(())
-    }
 }
 
 fn script_memory(text: &str) -> Result<usize, String> {
@@ -109,8 +86,4 @@ fn script_memory(text: &str) -> Result<usize, String> {
 fn mode(text: &str) -> Result<u32, String> {
     let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
     mode.ok_or_else(|| "expected an octal mode from 0 to 777".to_owned())
-}
-
-fn sha256(hex: &str) -> Option<[u8; 32]> {
-    data_encoding::HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?.try_into().ok()
 }

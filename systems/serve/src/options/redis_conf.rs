@@ -4,7 +4,6 @@
 //! without a matching option are ignored and logged, because every release of Redis and Valkey adds new ones. An unknown name is
 //! an error only in a TOML file.
 
-mod acl;
 mod file;
 mod tls;
 
@@ -36,7 +35,7 @@ const ALIASES: &[(&str, &str)] = &[
 /// Settings of Redis that a TOML file may contain although they have no effect. In the names of these settings, versions before 7
 /// use `slave` instead of `replica`, and `ziplist` instead of `listpack`.
 const WITHOUT_OPTION: &str = "
-    acl-pubsub-default acllog-max-len active-defrag-cycle-max active-defrag-cycle-min active-defrag-ignore-bytes
+    active-defrag-cycle-max active-defrag-cycle-min active-defrag-ignore-bytes
     active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort
     activedefrag activerehashing always-show-logo aof-disable-auto-gc aof-load-corrupt-tail-max-size
     aof-load-truncated aof-rewrite-cpulist aof-rewrite-incremental-fsync aof-timestamp-enabled
@@ -73,6 +72,7 @@ const WITHOUT_OPTION: &str = "
 
 /// A misspelling of these settings is an error, because ignoring it would leave the server unprotected or lose data.
 const CRITICAL: &[&str] = &[
+    "aclfile",
     "appendfsync",
     "appendonly",
     "auth-file",
@@ -89,7 +89,8 @@ const REDIS_FILES: &str = "redis-files";
 
 /// Settings for which Redis allows larger values than `dht` does, each with the maximum of `dht`. A larger value is reduced to that
 /// maximum.
-const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
+const MAXIMA: &[(&str, u64)] =
+    &[("acllog-max-len", 4096), ("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
 
 /// The settings that determine which of Redis's data files are loaded when the server starts for the first time.
 const FILE_SETTINGS: [&str; 6] =
@@ -143,7 +144,8 @@ pub(super) fn options(
             }
             "loglevel" => option("log-level", &word),
             "protected-mode" => option("insecure-open", if is_yes(&name, &word)? { "false" } else { "true" }),
-            "requirepass" | "cluster-announce-ip" | "cluster-announce-hostname" if value.is_empty() => {}
+            "aclfile" | "requirepass" | "cluster-announce-ip" | "cluster-announce-hostname"
+                if value.is_empty() => {}
             "appendonly" | "appendfsync" | "save" => {}
             "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
             // Valkey has a setting of this name, with other values.
@@ -246,11 +248,8 @@ fn value_of<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {
 /// Returns an error message if the setting can neither be applied nor safely ignored. `value` is in lower case.
 fn refusal(name: &str, value: &str) -> Option<&'static str> {
     Some(match name {
-        "aclfile" if !value.is_empty() => {
-            "ACL files are not read; copy the `user` lines into the redis.conf, or use auth-file"
-        }
         "import-mode" if value == "yes" => "expiry and eviction cannot be suspended",
-        "include" | "user" => "only a redis.conf can have this setting; for users, see auth-file",
+        "include" | "user" => "only a redis.conf can have this setting; for users, see aclfile and auth-file",
         "min-replicas-to-write" | "min-slaves-to-write" if value != "0" => {
             "the number of replicas cannot be set; with --key-file, a majority of the nodes stores each write"
         }

@@ -1,6 +1,5 @@
 //! The syntax of a redis.conf: lines of quoted words, repeated settings and `include`.
 
-use super::acl::Acl;
 use super::{REDIS_FILES, Setting, plain_name};
 use std::path::{Path, PathBuf};
 use wire::Outcome;
@@ -14,7 +13,7 @@ const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 
 /// Settings that must have exactly one argument. Otherwise a comment at the end of the line would become part of a password or a
 /// path.
-const SINGLE_ARGUMENT: &[&str] = &["dir", "include", "requirepass", "unixsocket"];
+const SINGLE_ARGUMENT: &[&str] = &["aclfile", "dir", "include", "requirepass", "unixsocket"];
 
 /// Returns whether a text consists of `name value` lines, judging by the first one.
 pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
@@ -36,7 +35,8 @@ pub(in crate::options) fn read(text: &str) -> Result<Vec<Setting>, String> {
 #[derive(Default)]
 struct File {
     settings: Vec<Setting>,
-    acl: Acl,
+    /// The arguments of each `user` line.
+    users: Vec<Vec<String>>,
     include_depth: usize,
 }
 
@@ -58,7 +58,10 @@ impl File {
                 return Err(format!("the value of {name} is not UTF-8"));
             }
             "include" => return self.include(&self.path(&value)),
-            "user" => return self.acl.add(&arguments[0], &arguments[1..]),
+            "user" if self.users.iter().any(|user| user[0] == arguments[0]) => {
+                return Err(format!("the user {:?} is declared twice", arguments[0]));
+            }
+            "user" => self.users.push(arguments),
             "dir" => self.set(&name, self.path(&value).display().to_string()),
             _ => match self.get(&name) {
                 Some(before) if REPEATED.contains(&&*name) && !before.is_empty() && !value.is_empty() => {
@@ -92,7 +95,7 @@ impl File {
         if self.get("port").is_some_and(|port| port.parse() == Ok(0_u16)) {
             self.set("port", "none".to_owned());
         }
-        for name in super::tls::PATHS.into_iter().chain(["unixsocket"]) {
+        for name in super::tls::PATHS.into_iter().chain(["aclfile", "unixsocket"]) {
             if let Some(path) = self.get(name).filter(|path| !path.is_empty()) {
                 self.set(name, self.path(path).display().to_string());
             }
@@ -104,8 +107,9 @@ impl File {
         let stored = super::FILE_SETTINGS
             .map(|name| self.get(name).map_or(String::new(), |value| format!("{name} {value}")));
         self.set(REDIS_FILES, stored.join("\n"));
-        let acl = std::mem::take(&mut self.acl);
-        acl.apply(&mut self.settings)?;
+        if !self.users.is_empty() {
+            self.set("acl-users", serde_json::json!(self.users).to_string());
+        }
         Ok(self.settings)
     }
 

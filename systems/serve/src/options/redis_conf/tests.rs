@@ -2,6 +2,7 @@ use super::*;
 
 const OPTIONS: &[&str] = &[
     "acl-users",
+    "aclfile",
     "cluster-enabled",
     "data",
     "dir",
@@ -53,10 +54,7 @@ fn unknown_settings_are_ignored_in_a_redis_conf_but_not_in_toml() {
         "from-the-future 1\nsearch.timeout 5\nlog-format legacy",
         " | from-the-future, search.timeout, log-format",
     );
-    check(
-        "aclfile \"\"\nreplicaof no one\nmin-replicas-to-write 0",
-        " | aclfile, replicaof, min-replicas-to-write",
-    );
+    check("aclfile \"\"\nreplicaof no one\nmin-replicas-to-write 0", " | replicaof, min-replicas-to-write");
     let setting = |name: &str| (name.to_owned(), "1".to_owned());
     let converted = options(vec![setting("from-the-future"), setting("hz")], |_| false);
     assert_eq!(converted, Ok((vec![setting("from-the-future")], vec!["hz".to_owned()])));
@@ -76,30 +74,15 @@ fn durability_is_at_least_as_strong_as_in_redis() {
 }
 
 #[test]
-fn users_with_full_access_are_accepted() {
-    let hash = "0a".repeat(32);
-    check("user default on nopass sanitize-payload ~* &* alldbs +@all", " | ");
-    check(
-        &format!("requirepass a\nuser default on #{hash} ~* &* +@all"),
-        &format!("acl-users=default #{hash} | "),
-    );
-    check("user ann on >a allkeys allcommands", "acl-users=ann >a\ndefault nopass | ");
-    check("requirepass b\nuser ann on >a ~* +@all", "requirepass=b acl-users=ann >a | ");
-    check("user default off\nuser ann on nopass >a ~* +@all\nuser bob off >b +get", "acl-users=ann >a | ");
+fn users_and_the_acl_file_become_options() {
+    check("user ann on \">a b\" ~*\nuser bob", r#"acl-users=[["ann","on",">a b","~*"],["bob"]] | "#);
+    check("dir /d\naclfile users.acl", "dir=/d aclfile=/d/users.acl | ");
+    check_error("user ann\nuser ann", "declared twice");
+    check_error("acl-file users.acl", "did you mean aclfile");
 }
 
 #[test]
 fn unsupported_access_and_persistence_settings_are_refused() {
-    for rules in ["~app:* +@all", "~* +@all -flushall", "~* +@read", "+@all", "~* +@all db=1", "~* +@all <a"]
-    {
-        check_error(&format!("user ann on >a {rules}"), "restricted access");
-    }
-    check_error("user default off", "no client could authenticate");
-    check_error("user default on ~* +@all", "no client could authenticate");
-    check_error("requirepass a\nuser default on nopass ~* +@all", "turn off requirepass");
-    check_error("user ann on nopass ~* +@all", "only the default user");
-    check_error("user ann on #12 ~* +@all", "64 hexadecimal digits");
-    check_error("aclfile users.acl", "auth-file");
     check_error("rename-command FLUSHALL \"\"", "cannot be renamed");
     check_error("tls-port 6380", "TLS");
     check_error("replicaof 10.0.0.1 6379", "dht import");

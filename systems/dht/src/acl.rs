@@ -1,0 +1,12 @@
+//! Access control lists, as in Redis: users, their passwords, and the rules that grant them commands, keys and channels.
+//!
+//! This layer parses and describes rules, but does not know the command table. [`permissions`](crate::commands::permissions) decides
+//! whether the rules allow a request. A user is immutable once it is shared, so sessions and transactions can hold it on any core.
+
+pub(crate) mod denial;
+pub(crate) mod failed_logins;
+pub(crate) mod file;
+pub(crate) mod log;
+pub(crate) mod selector;
+pub(crate) mod table;
+pub(crate) mod user;

@@ -1,0 +1,58 @@
+//! The description of a request or a login that was refused.
+
+use crate::acl::user::WORD_MAX;
+use crate::protocol::errors::Error;
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// The part of a request that the user may not use. If the selectors of a user give different reasons, the greatest is reported.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    Auth,
+    Command,
+    Key,
+    Channel,
+}
+
+impl Reason {
+    pub(crate) const ALL: [Self; 4] = [Self::Auth, Self::Command, Self::Key, Self::Channel];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["auth", "command", "key", "channel"][self as usize]
+    }
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct Denial {
+    pub reason: Reason,
+    /// The name of the command, the key or the channel.
+    pub object: Vec<u8>,
+    pub user: String,
+}
+
+impl Denial {
+    /// The names come from clients, so they are truncated.
+    pub(crate) fn new(reason: Reason, object: &[u8], user: &[u8]) -> Self {
+        let [object, user] = [object, user].map(|name| &name[..name.len().min(WORD_MAX)]);
+        Self { reason, object: object.to_vec(), user: String::from_utf8_lossy(user).into_owned() }
+    }
+
+    /// Returns the explanation that ACL DRYRUN gives.
+    pub(crate) fn explanation(&self) -> Vec<u8> {
+        let action = if self.reason == Reason::Command { "run" } else { "access" };
+        let start = format!("User {} has no permissions to {action} the '", self.user);
+        [start.as_bytes(), &self.object, b"' ", self.reason.name().as_bytes()].concat()
+    }
+
+    /// Returns the error for the client, which begins with `prefix`.
+    pub(crate) fn error(&self, prefix: &str) -> Error {
+        match self.reason {
+            Reason::Auth | Reason::Command => {
+                format!("{prefix} {}", String::from_utf8_lossy(&self.explanation()))
+            }
+            Reason::Key | Reason::Channel => {
+                format!("{prefix} No permissions to access a {}", self.reason.name())
+            }
+        }
+        .into()
+    }
+}

@@ -1,0 +1,92 @@
+//! The user of each session, and the effect of changed users on the sessions of this core.
+
+use super::Clients;
+use crate::acl::table::UserTable;
+use crate::acl::user::{PasswordHash, User};
+use crate::clients::pipe::Origin;
+use crate::clients::session::Session;
+use crate::keyspace::directory::TopicKind;
+use crate::keyspace::waiters::Waiter;
+use machine::{ConnId, Context};
+use std::sync::Arc;
+
+impl Session {
+    pub(crate) fn log_in(&mut self, user: Arc<User>, password: PasswordHash) {
+        self.set_user(user);
+        self.info.password = password;
+        self.require_authentication(false);
+    }
+
+    /// Gives the session the identity of a new connection.
+    pub(crate) fn log_out(&mut self, users: &UserTable) {
+        self.log_in(users.default_user().clone(), PasswordHash::default());
+        self.require_authentication(!users.is_open());
+    }
+
+    fn set_user(&mut self, user: Arc<User>) {
+        self.is_restricted = user.is_restricted();
+        self.info.user = user;
+    }
+
+    /// Returns the user, unless it may do everything.
+    #[inline]
+    pub(crate) fn restricted_user(&self) -> Option<&Arc<User>> {
+        self.is_restricted.then(|| &self.info.user)
+    }
+
+    /// Returns the waiter of the client's blocked command.
+    pub(crate) fn waiter(&self) -> Option<&Waiter> {
+        self.wait.as_ref()?.waiter.as_deref()
+    }
+
+    pub(crate) fn has_forbidden_subscription(&self) -> bool {
+        let Some(all) = self.subscriptions.as_ref().filter(|_| !self.must_authenticate) else { return false };
+        let selectors = || self.info.user.selectors();
+        let mut channels = all[TopicKind::Channel].iter().chain(&all[TopicKind::ShardChannel]);
+        channels.any(|name| !selectors().any(|selector| selector.allows_channel(name)))
+            || all[TopicKind::Pattern]
+                .iter()
+                .any(|name| !selectors().any(|selector| selector.allows_channel_pattern(name)))
+    }
+}
+
+impl Clients {
+    /// Gives each session the new rules of its user, and returns the sessions whose user has changed. Clients of deleted users, and
+    /// subscribers that have lost a channel, are closed after their outstanding replies.
+    ///
+    /// If the previous users `were_outdated`, a client may have logged in with a password that had already been removed. All clients whose
+    /// password is not valid now are then closed too.
+    pub(crate) fn set_users(
+        &mut self,
+        users: Arc<UserTable>,
+        were_outdated: bool,
+        cx: &mut impl Context,
+    ) -> Vec<ConnId> {
+        self.users = users;
+        let changed = self.sessions.conns(|session| {
+            let old = &session.info.user;
+            self.users.get(&*old.name).is_none_or(|new| !Arc::ptr_eq(old, new))
+        });
+        for conn in &changed {
+            let Some(mut session) = self.sessions.take(*conn) else { continue };
+            let old = &session.info.user;
+            let new = self.users.get(&*old.name).filter(|new| new.id == old.id).cloned();
+            let must_recheck = were_outdated && !session.must_authenticate;
+            let is_revoked =
+                new.as_ref().is_none_or(|new| must_recheck && !new.accepts(session.info.password));
+            session.set_user(new.unwrap_or_else(|| old.revoked().into()));
+            // A pipe whose login the leader has rejected must not continue as another user.
+            if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
+                session.require_authentication(false);
+            }
+            // The leader closes an opaque pipe itself. Only the leader knows its user, because AUTH is forwarded on such a pipe.
+            let is_opaque = session.pipe.as_ref().is_some_and(|pipe| pipe.is_opaque());
+            if (is_revoked && !is_opaque) || session.has_forbidden_subscription() {
+                session.is_closing = true;
+                self.cancel_wait(&mut session);
+            }
+            self.release(session, cx);
+        }
+        changed
+    }
+}

@@ -1,0 +1,65 @@
+//! Parses ACL rules with the names of the command table, for the ACL commands and for the configuration.
+
+use crate::acl::file;
+use crate::acl::selector::{CommandRule, RuleContext, RuleResult, SYNTAX};
+use crate::commands::describe::CATEGORIES;
+use crate::commands::row::INTERNAL;
+use crate::commands::table::{self, COMMANDS};
+use crate::config::access_control::AccessControl;
+use crate::config::settings::Settings;
+
+/// The commands of Redis 7.4 and the categories of Redis 8 that this server lacks. Rules may name them, so that existing ACL files load.
+const ABSENT: &str = "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports cluster|delslots \
+    cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|myshardid cluster|replicate \
+    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot lolwut migrate module|help module|load module|loadex \
+    module|unload restore-asking @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk";
+
+pub(crate) fn rule_context(grants_all_channels: bool) -> RuleContext {
+    RuleContext { grants_all_channels, check_name }
+}
+
+fn is_known(name: &[u8]) -> bool {
+    let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
+    name.strip_prefix(b"@").is_some_and(|category| is_in(CATEGORIES, category))
+        || COMMANDS.iter().any(|command| !command.has(INTERNAL) && command.name.as_bytes() == name)
+        || is_in(ABSENT, name)
+}
+
+fn check_name(CommandRule { is_grant, name }: &CommandRule) -> RuleResult {
+    const UNKNOWN: &str = "Unknown command or category name in ACL";
+    if is_known(name) {
+        return Ok(());
+    }
+    // The only other valid form is `+command|first-argument`.
+    let bar = name.iter().rposition(|byte| *byte == b'|').filter(|_| *is_grant).ok_or(UNKNOWN)?;
+    match &name[..bar] {
+        command if command.starts_with(b"@") || !is_known(command) => Err(UNKNOWN),
+        command if command.contains(&b'|') => Err("Allowing first-arg of a subcommand is not supported"),
+        _ if bar + 1 == name.len() => Err(SYNTAX),
+        command if table::find(command).is_some_and(|command| command.subcommands > 0) => Err(UNKNOWN),
+        _ => Ok(()),
+    }
+}
+
+impl AccessControl {
+    /// Defines a user by the rules of ACL SETUSER, replacing any user of that name.
+    ///
+    /// # Errors
+    /// Returns a message, which contains no password, if the name or a rule is invalid.
+    pub fn define(&mut self, name: &str, rules: &[&str], settings: &Settings) -> Result<(), String> {
+        let rules: Vec<&[u8]> = rules.iter().map(|rule| rule.as_bytes()).collect();
+        let context = rule_context(settings.grants_all_channels);
+        self.users.insert(file::parse_user(name.as_bytes(), &rules, context)?.into());
+        Ok(())
+    }
+
+    /// Defines the users in the text of an ACL file.
+    ///
+    /// # Errors
+    /// Returns a message, which contains no password, about the first invalid line. No user has then changed.
+    pub fn define_all(&mut self, text: &str, settings: &Settings) -> Result<(), String> {
+        let users = file::parse(text.as_bytes(), rule_context(settings.grants_all_channels))?;
+        users.into_iter().for_each(|user| self.users.insert(user.into()));
+        Ok(())
+    }
+}

@@ -1,0 +1,65 @@
+//! The configuration of access control lists.
+
+use crate::acl::table::UserTable;
+use crate::acl::user::PasswordHash;
+use crate::config::auth::Users;
+use std::path::{Path, PathBuf};
+
+/// The users with which a node starts, and the facilities of the process that the ACL commands need.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AccessControl {
+    pub(crate) users: UserTable,
+    /// The file of ACL LOAD and ACL SAVE. Without it, those commands fail.
+    pub file: Option<AclFile>,
+    /// Returns cryptographically secure random bytes, or `None` if they are unavailable. ACL GENPASS then fails, as it does by default.
+    pub random: fn() -> Option<[u8; 512]>,
+}
+
+impl AccessControl {
+    /// Starts with the given users, who have full access.
+    #[must_use]
+    pub fn new(users: &Users) -> Self {
+        Self { users: users.table(), file: None, random: || None }
+    }
+
+    /// Returns whether clients are logged in as the default user without a password.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.users.is_open()
+    }
+
+    /// Returns whether any user is enabled and accepts some password.
+    #[must_use]
+    pub fn allows_any_login(&self) -> bool {
+        self.users
+            .iter()
+            .any(|user| user.is_enabled && (user.accepts_any_password || !user.passwords.is_empty()))
+    }
+
+    /// Returns whether the user `name` is enabled and accepts `password`.
+    #[must_use]
+    pub fn accepts(&self, name: &[u8], password: &[u8]) -> bool {
+        self.users.authenticate(name, PasswordHash::of(password)).is_some()
+    }
+}
+
+/// An ACL file, with the functions that access it.
+#[derive(Clone, Debug)]
+pub struct AclFile {
+    pub(crate) path: PathBuf,
+    pub(crate) read: fn(&Path) -> Result<String, String>,
+    pub(crate) write: fn(&Path, &str) -> Result<(), String>,
+}
+
+impl AclFile {
+    /// The functions run on pool threads, possibly at the same time. Their errors are sent to the client.
+    #[must_use]
+    pub fn new(
+        path: PathBuf,
+        read: fn(&Path) -> Result<String, String>,
+        write: fn(&Path, &str) -> Result<(), String>,
+    ) -> Self {
+        Self { path, read, write }
+    }
+}

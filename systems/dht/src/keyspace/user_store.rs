@@ -1,0 +1,90 @@
+//! The users of a store. Every store has the same users, because a command that changes them borrows all stores.
+//!
+//! A replicated node logs the changes, but not the users of its configuration. A configured user that no command has changed can therefore
+//! still get a new password by a restart.
+
+use crate::acl::table::UserTable;
+use crate::acl::user::User;
+use std::sync::Arc;
+
+#[derive(Clone, Debug)]
+pub(crate) enum UserChange {
+    /// Undoes all earlier changes, so that only the configured users exist.
+    Reset,
+    /// Removes all users, and ignores those of the ACL file from now on. A `Set` of the default user must follow.
+    Clear,
+    Set(Arc<User>),
+    Remove(Box<str>),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UserStore {
+    pub(crate) table: Arc<UserTable>,
+    configured: Arc<UserTable>,
+    /// A `Clear` is in effect, so a snapshot must contain all users.
+    pub(super) is_cleared: bool,
+    pub(super) has_file: bool,
+    pub(crate) is_replicated: bool,
+    /// The value of `acl-pubsub-default`.
+    pub(crate) grants_all_channels: bool,
+    /// A digest of the last change, if that was an ACL SETUSER at the port of a core.
+    pub(crate) last_request: Option<u64>,
+}
+
+impl UserStore {
+    pub(crate) fn new(configured: Arc<UserTable>, has_file: bool) -> Self {
+        Self { table: configured.clone(), configured, has_file, ..Self::default() }
+    }
+
+    pub(super) fn apply(&mut self, change: &UserChange) {
+        match change {
+            // The copy keeps `is_changed` true.
+            UserChange::Reset => {
+                (self.table, self.is_cleared) = (UserTable::clone(&self.configured).into(), false)
+            }
+            // Users from other sources stay, so that an operator who has lost access can configure one.
+            UserChange::Clear if !self.has_file => {
+                (self.table, self.is_cleared) = (self.configured.clone(), true)
+            }
+            UserChange::Clear => (self.table, self.is_cleared) = (Arc::default(), true),
+            UserChange::Set(user) => Arc::make_mut(&mut self.table).insert(user.clone()),
+            UserChange::Remove(name) => Arc::make_mut(&mut self.table).remove(name),
+        }
+    }
+
+    fn is_changed(&self) -> bool {
+        !Arc::ptr_eq(&self.table, &self.configured)
+    }
+
+    /// Returns the configured users that logged changes have removed or given other rules.
+    pub(crate) fn overridden(&self) -> impl Iterator<Item = &Arc<User>> {
+        self.configured
+            .iter()
+            .filter(|user| self.table.get(&*user.name).is_none_or(|current| current.rules() != user.rules()))
+    }
+
+    /// Returns the changes for a snapshot. They lead to the current users from any earlier state, so a follower can keep enforcing its old
+    /// users until it has received them.
+    pub(crate) fn snapshot(&self) -> Option<Vec<UserChange>> {
+        if !self.is_replicated || !self.is_changed() {
+            return None;
+        }
+        if self.is_cleared {
+            return Some(replacement(self.table.iter().cloned()));
+        }
+        let removed = self.configured.iter().filter(|user| self.table.get(&*user.name).is_none());
+        let changed = self
+            .table
+            .iter()
+            .filter(|user| self.configured.get(&*user.name).is_none_or(|old| !Arc::ptr_eq(old, user)));
+        let mut changes = vec![UserChange::Reset];
+        changes.extend(removed.map(|user| UserChange::Remove(user.name.clone())));
+        changes.extend(changed.cloned().map(UserChange::Set));
+        Some(changes)
+    }
+}
+
+/// Returns the changes that replace all users. `users` must include the default user.
+pub(crate) fn replacement(users: impl Iterator<Item = Arc<User>>) -> Vec<UserChange> {
+    [UserChange::Clear].into_iter().chain(users.map(UserChange::Set)).collect()
+}

@@ -1,0 +1,161 @@
+//! The ACL commands that need the connection or the process, and CONFIG SET requirepass. Pool threads read and write the ACL file.
+
+use super::Dht;
+use crate::acl::file;
+use crate::acl::user::{DEFAULT, PasswordHash, hexadecimal};
+use crate::clients::session::Session;
+use crate::commands::acl_rules::rule_context;
+use crate::commands::request::{Request, RequestTracking};
+use crate::commands::server_command::{AclCommand, Query, ReplyMode};
+use crate::commands::table::{COMMANDS, id_of};
+use crate::config::access_control::AclFile;
+use crate::config::parameters::ConfigChange;
+use crate::execution::transaction::Transaction;
+use crate::message::DhtContext;
+use crate::protocol::errors::Result;
+use crate::protocol::reply::ReplyTo;
+use machine::{Parcel, Ticket, Work};
+use state::Slot;
+
+/// The ticket of the work that reads or writes the ACL file.
+pub(super) const ACL_FILE_WORK: Ticket = Ticket(2);
+
+const SET_USER: usize = id_of("acl|setuser");
+const REPLACE_USERS: usize = id_of("acl-replace");
+
+const NO_FILE: &str =
+    "ERR This Redis instance is not configured to use an ACL file. Start it with --aclfile FILE.";
+
+/// The outcome of the work on the ACL file. After ACL LOAD, it contains the text of the file.
+type FileResult = core::result::Result<Option<String>, String>;
+
+impl Dht {
+    pub(super) fn execute_acl_command(
+        &mut self,
+        session: &mut Session,
+        command: AclCommand,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        match command {
+            AclCommand::WhoAmI => {
+                let user = session.info.user.clone();
+                self.reply_resp(session, |writer| writer.bulk(user.name.as_bytes()))
+            }
+            AclCommand::Names(names) => self.reply_resp(session, |writer| {
+                writer.array(names.len());
+                names.iter().for_each(|name| writer.bulk(name.as_bytes()));
+            }),
+            AclCommand::GeneratePassword { digits } => {
+                let bytes =
+                    (self.acl.random)().ok_or("ERR this server has no source of secure random numbers")?;
+                self.reply_resp(session, |writer| writer.bulk(&hexadecimal(&bytes).as_bytes()[..digits]))
+            }
+            AclCommand::Load => self.use_acl_file(session, |file| (file.read)(&file.path).map(Some), cx),
+            AclCommand::Save => {
+                let users = self.engine.users.clone();
+                let save = move |file: &AclFile| {
+                    (file.write)(&file.path, &file::write(&users, rule_context(false))?).map(|()| None)
+                };
+                self.use_acl_file(session, save, cx)
+            }
+        }
+    }
+
+    fn use_acl_file(
+        &mut self,
+        session: &mut Session,
+        work: impl FnOnce(&AclFile) -> FileResult + Send + 'static,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let file = self.acl.file.clone().ok_or(NO_FILE)?;
+        let reply_to = session.reserve_reply();
+        session.is_at_barrier = true;
+        let run = move || {
+            let result: FileResult = work(&file).map_err(|why| format!("ERR {}: {why}", file.path.display()));
+            Parcel::new((reply_to, result), 0)
+        };
+        cx.run_blocking(ACL_FILE_WORK, Work::new(run));
+        Ok(())
+    }
+
+    pub(super) fn on_acl_file_work_done(&mut self, result: Parcel, cx: &mut impl DhtContext) {
+        let (reply_to, result): (ReplyTo, FileResult) =
+            result.open().expect("the work returns its client and its result");
+        let Ok(Some(text)) = result else {
+            return self.clients.reply_late(reply_to, |reply| Ok(result.map(|_| reply.ok())?), cx);
+        };
+        if let Some(mut session) = self.clients.take(reply_to.conn) {
+            self.submit_user_change(&mut session, REPLACE_USERS, &[b"", text.as_bytes()], reply_to);
+            self.clients.release(session, cx);
+        }
+    }
+
+    /// Executes a CONFIG SET that includes `requirepass`. An empty password lets clients use the default user without one.
+    pub(super) fn set_default_password(
+        &mut self,
+        session: &mut Session,
+        password: &[u8],
+        other_changes: Vec<ConfigChange>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        if !other_changes.is_empty() {
+            if self.replication.is_some() {
+                return Err(
+                    "ERR requirepass applies to all nodes and other parameters to one: set them separately"
+                        .into(),
+                );
+            }
+            let mode = core::mem::replace(&mut session.reply_mode, ReplyMode::Off);
+            let result = self.query_every_core(session, Query::Configure(other_changes), cx);
+            session.reply_mode = mode;
+            result?;
+        }
+        let hash = format!("#{}", hexadecimal(&PasswordHash::of(password).0));
+        let rule = if password.is_empty() { "nopass" } else { &hash };
+        let reply_to = session.reserve_reply();
+        self.submit_user_change(
+            session,
+            SET_USER,
+            &["acl", "setuser", DEFAULT, "resetpass", rule].map(str::as_bytes),
+            reply_to,
+        );
+        Ok(())
+    }
+
+    fn submit_user_change(
+        &mut self,
+        session: &mut Session,
+        command: usize,
+        words: &[&[u8]],
+        reply_to: ReplyTo,
+    ) {
+        let request = Request {
+            command: &COMMANDS[command],
+            words,
+            blob: None,
+            database: 0,
+            slot: Slot::default(),
+            reply_to,
+            is_pipelined: false,
+            tracking: RequestTracking::default(),
+        };
+        // Within an EXEC, the end of that transaction would otherwise let the client continue.
+        session.is_at_barrier = true;
+        self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
+    }
+
+    /// After the recovery, warns if the replicated users differ from the configured ones, which the operator may just have edited.
+    pub(super) fn warn_of_overridden_users(&self) {
+        const NAMES_MAX: usize = 10;
+        let (Some(store), Some(warn), 0) = (self.engine.store(), self.config.warn, self.shard.core.0) else {
+            return;
+        };
+        let names: Vec<&str> = store.users.overridden().take(NAMES_MAX).map(|user| &*user.name).collect();
+        if !names.is_empty() {
+            warn(&format!(
+                "the cluster's stored users override the configuration of {}: change them with ACL SETUSER or ACL LOAD",
+                names.join(", ")
+            ));
+        }
+    }
+}

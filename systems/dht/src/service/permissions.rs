@@ -1,0 +1,155 @@
+//! Authenticates clients, enforces the rules of their users, and records denials.
+//!
+//! A request is checked on the client's core when it is read. Queued commands are checked again by EXEC, and blocked commands when their
+//! user changes. The commands of a script are checked where the script runs.
+
+use super::Dht;
+use crate::acl::denial::{Denial, Reason};
+use crate::acl::failed_logins::LoginSource;
+use crate::acl::log::AclLogEntry;
+use crate::acl::user::{DEFAULT, PasswordHash};
+use crate::clients::session::Session;
+use crate::commands::row::Command;
+use crate::commands::server_command::Credentials;
+use crate::commands::{permissions, request};
+use crate::execution::outbox::AclEvent;
+use crate::message::DhtContext;
+use crate::protocol::errors::{Error, Result, WRONGPASS};
+use machine::{ConnId, CoreId};
+use std::sync::Arc;
+
+/// The core that keeps the ACL LOG.
+const LOG_CORE: CoreId = CoreId(0);
+
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+    configuration is correct?";
+
+impl Dht {
+    /// Logs a session in. After a failure, the session keeps its user. `command` names the request in the ACL LOG.
+    pub(super) fn authenticate(
+        &mut self,
+        session: &mut Session,
+        credentials: Credentials<'_>,
+        command: &str,
+        cx: &impl DhtContext,
+    ) -> Result {
+        let users = &self.clients.users;
+        if credentials.user.is_none() && users.default_user().accepts_any_password {
+            return Err(NO_PASSWORD.into());
+        }
+        let name = credentials.user.unwrap_or(DEFAULT.as_bytes());
+        let source = LoginSource::new(&session.info.address, name);
+        if let Some(left) = self.failed_logins.lockout(source, self.settings.failed_logins_max, cx.now()) {
+            self.engine.stats.counters.limited_logins += 1;
+            let seconds = left.as_millis().div_ceil(1000);
+            return Err(format!(
+                "ERR too many failed logins as this user from this address: try again in {seconds} s"
+            )
+            .into());
+        }
+        let password = PasswordHash::of(credentials.secret);
+        if let Some(user) = users.authenticate(name, password) {
+            let was_anonymous = session.must_authenticate;
+            session.log_in(user.clone(), password);
+            // A Sentinel client can subscribe without permission before it logs in, and would now receive all matching messages.
+            session.is_closing |= was_anonymous && session.has_forbidden_subscription();
+            return Ok(());
+        }
+        self.failed_logins.record(source, cx.now());
+        self.shard
+            .other_cores()
+            .for_each(|core| self.engine.send_acl_event(core, AclEvent::FailedLogin(source)));
+        self.deny(session, Denial::new(Reason::Auth, command.as_bytes(), name), cx);
+        Err(WRONGPASS.into())
+    }
+
+    /// Fails if the session's user must not send a request. `command` is its resolved row.
+    #[inline]
+    pub(super) fn check_permission(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        words: &[&[u8]],
+        cx: &impl DhtContext,
+    ) -> Result {
+        let Some(user) = session.restricted_user().filter(|_| !session.must_authenticate) else {
+            return Ok(());
+        };
+        permissions::check(user, command, words).map_err(|denial| self.deny(session, denial, cx))?;
+        permissions::check_sort_patterns(user, command, words)
+    }
+
+    /// Checks the commands of a transaction again, because the rules may have changed since they were queued.
+    pub(super) fn check_queued_permissions(&mut self, session: &Session, cx: &impl DhtContext) -> Result {
+        let mut result = Ok(());
+        if let Some(multi) = session.multi.as_ref().filter(|multi| session.is_restricted && !multi.has_failed)
+        {
+            request::for_each(&multi.queued.requests, |queued| {
+                if result.is_ok() {
+                    result = self.check_permission(session, queued.command, queued.words, cx);
+                }
+            });
+        }
+        result
+    }
+
+    /// Ends the blocked command of a client with an error if its user may no longer send it.
+    pub(super) fn check_blocked_permission(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        let Some(session) = self.clients.get(conn) else { return };
+        let (Some(user), Some(waiter)) = (session.restricted_user(), session.waiter()) else { return };
+        let mut result = Ok(());
+        request::for_each(&waiter.request, |blocked| {
+            result = permissions::check(user, blocked.command, blocked.words)
+        });
+        let Err(denial) = result else { return };
+        let client = session.describe(cx.now(), self.shard.core.0);
+        let command = session.last_command;
+        let error = denial.error("NOPERM");
+        if self.clients.interrupt_wait(conn, Some(error.clone()), cx) {
+            self.engine.stats.refused(command, &error);
+            self.record_denial(denial, "toplevel", &client, cx);
+        }
+    }
+
+    /// Passes changed users on to the sessions. No session may be taken out of `Clients`.
+    #[inline]
+    pub(super) fn refresh_users(&mut self, cx: &mut impl DhtContext) {
+        if !Arc::ptr_eq(&self.engine.users, &self.clients.users) {
+            let were_outdated = core::mem::take(&mut self.engine.were_users_outdated);
+            for conn in self.clients.set_users(self.engine.users.clone(), were_outdated, cx) {
+                self.check_blocked_permission(conn, cx);
+            }
+        }
+    }
+
+    pub(super) fn on_acl_event(&mut self, event: AclEvent, cx: &impl DhtContext) {
+        match event {
+            AclEvent::FailedLogin(source) => self.failed_logins.record(source, cx.now()),
+            AclEvent::Log(entry) => self.acl_log.add(entry, self.settings.acl_log_max as usize),
+            AclEvent::DeniedInScript(conn, denial) => {
+                let client =
+                    self.clients.get(conn).map(|session| session.describe(cx.now(), self.shard.core.0));
+                self.record_denial(denial, "lua", &client.unwrap_or_default(), cx);
+            }
+        }
+    }
+
+    /// Records the denial of the current request, and returns its error.
+    #[cold]
+    fn deny(&mut self, session: &Session, denial: Denial, cx: &impl DhtContext) -> Error {
+        let error = denial.error("NOPERM");
+        let context = if session.multi.is_some() { "multi" } else { "toplevel" };
+        self.record_denial(denial, context, &session.describe(cx.now(), self.shard.core.0), cx);
+        error
+    }
+
+    fn record_denial(&mut self, denial: Denial, context: &str, client: &str, cx: &impl DhtContext) {
+        self.engine.stats.counters.denied[denial.reason as usize] += 1;
+        let event = AclEvent::Log(AclLogEntry::new(denial, context, client, cx.wall_time().millis()));
+        if self.shard.core == LOG_CORE {
+            self.on_acl_event(event, cx);
+        } else {
+            self.engine.send_acl_event(LOG_CORE, event);
+        }
+    }
+}

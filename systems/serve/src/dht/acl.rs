@@ -1,0 +1,149 @@
+//! The options of `dht serve` for access control lists, and the reading and writing of the ACL file.
+
+use super::limits::LimitOptions;
+use crate::logs::{self, Level};
+use crate::values::one_of;
+use clap::{Args, value_parser};
+use dht::auth::Users;
+use dht::{AccessControl, AclFile, Settings};
+use reactor::ExitError;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+/// The maximum size of an ACL file, in bytes.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+const CHANNEL_DEFAULTS: &[(&str, &str, bool)] =
+    &[("resetchannels", "No channel", false), ("allchannels", "All channels", true)];
+
+#[derive(Args)]
+pub(super) struct AclOptions {
+    /// File of users and their permissions, in the ACL format of Redis. ACL LOAD reads it again, and ACL SAVE writes it
+    #[arg(long, env = "RINGWISE_ACLFILE", value_name = "FILE")]
+    aclfile: Option<PathBuf>,
+    /// Pub/sub channels that a new user may use
+    #[arg(long, env = "RINGWISE_ACL_PUBSUB_DEFAULT", default_value = "resetchannels", value_name = "CHANNELS",
+          action = clap::ArgAction::Set, value_parser = one_of(CHANNEL_DEFAULTS))]
+    acl_pubsub_default: bool,
+    /// Number of entries that the ACL LOG keeps, at most 4096
+    #[arg(long, env = "RINGWISE_ACLLOG_MAX_LEN", default_value_t = Settings::default().acl_log_max, value_name = "COUNT",
+          value_parser = value_parser!(u32).range(..=i64::from(Settings::ACL_LOG_MAX)))]
+    acllog_max_len: u32,
+    /// Failed logins per minute as one user from one address. At the limit, that address cannot log in as that user for the
+    /// rest of the minute; 0 for no limit
+    #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = Settings::default().failed_logins_max, value_name = "COUNT")]
+    max_failed_logins: u32,
+    /// The `user` lines of a redis.conf, each as an array of a name and rules
+    #[arg(long, hide = true, value_name = "JSON")]
+    acl_users: Option<String>,
+}
+
+impl AclOptions {
+    pub(super) fn defines_users(&self) -> bool {
+        self.aclfile.is_some() || self.acl_users.is_some()
+    }
+
+    /// Returns `settings` with the values of these options.
+    pub(super) fn settings(&self, mut settings: Settings) -> Settings {
+        settings.grants_all_channels = self.acl_pubsub_default;
+        settings.acl_log_max = self.acllog_max_len;
+        settings.failed_logins_max = self.max_failed_logins;
+        settings
+    }
+
+    /// Adds the users of these options to `users`, which come from `--auth-file` or `requirepass`.
+    ///
+    /// # Errors
+    /// Status 2 if a user is invalid, if the sources of users contradict each other, or if no client could log in.
+    pub(super) fn access_control(
+        &self,
+        limits: &LimitOptions,
+        users: &Users,
+        settings: &Settings,
+    ) -> Result<AccessControl, ExitError> {
+        let misuse = |why: &str| Err(ExitError::misuse(why.to_owned()));
+        let mut acl = AccessControl::new(users);
+        acl.random = || crate::options::random().ok();
+        if let Some(path) = &self.aclfile {
+            if limits.auth_file.is_some() || self.acl_users.is_some() {
+                return misuse(
+                    "an ACL file cannot be combined with --auth-file or `user` lines: move all users into it",
+                );
+            }
+            let defined = read(path).and_then(|text| acl.define_all(&text, settings));
+            defined.map_err(|why| ExitError::misuse(format!("--aclfile {}: {why}", path.display())))?;
+            if acl.is_open() && users.is_open() {
+                logs::say(
+                    Level::Warn,
+                    "the ACL file leaves the user `default` without a password; `user default off` disables it",
+                );
+            }
+            acl.file = Some(AclFile::new(path.clone(), read, write));
+        } else if limits.auth_file.is_none() {
+            self.define_user_lines(&mut acl, settings).map_err(ExitError::misuse)?;
+        } else if limits.requirepass.is_some() || self.acl_users.is_some() {
+            logs::say(Level::Warn, "--auth-file replaces the configuration's requirepass and user lines");
+        }
+        if acl.is_open() && !users.is_open() {
+            return misuse("`user default` with `nopass` would turn off requirepass; remove one of them");
+        }
+        if !acl.allows_any_login() {
+            return misuse("no client could authenticate: no user is enabled and has a password");
+        }
+        Ok(acl)
+    }
+
+    fn define_user_lines(&self, acl: &mut AccessControl, settings: &Settings) -> Result<(), String> {
+        let Some(json) = &self.acl_users else { return Ok(()) };
+        let mut lines: Vec<Vec<String>> = serde_json::from_str(json).map_err(|_| "--acl-users is invalid")?;
+        for (name, rules) in lines.iter_mut().filter_map(|line| line.split_first_mut()) {
+            // Earlier releases accepted hashes in upper case here.
+            rules
+                .iter_mut()
+                .filter(|rule| rule.starts_with('#'))
+                .for_each(|hash| hash.make_ascii_lowercase());
+            acl.define(name, &rules.iter().map(String::as_str).collect::<Vec<_>>(), settings)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_size(bytes: &[u8]) -> Result<(), String> {
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("an ACL file may have at most {FILE_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let result =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    result.map_err(|error| error.to_string())?;
+    check_size(&bytes)?;
+    Ok(crate::auth::decode(&bytes)?.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    check_size(text.as_bytes())?;
+    replace(path, text).map_err(|error| error.to_string())
+}
+
+/// Replaces a file atomically and durably. It keeps the file's permissions, and follows a symbolic link.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let temporary = path.with_extension(format!("{:x}.tmp", u64::from_le_bytes(crate::options::random()?)));
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let mut fill_and_rename = || {
+        if let Ok(old) = fs::metadata(&path) {
+            file.set_permissions(old.permissions())?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, &path)
+    };
+    fill_and_rename().inspect_err(|_| _ = fs::remove_file(&temporary))?;
+    File::open(path.with_file_name(""))?.sync_all()
+}
