@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import uuid
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -18,8 +19,9 @@ FAILURES_MAX = 5
 @contextmanager
 def token_files():
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "full").write_text(FULL)
-        Path(folder, "readers").write_text(READER)
+        for name, token in [("full", FULL), ("readers", READER)]:
+            Path(folder, name).touch(0o600)
+            Path(folder, name).write_text(token)
         yield folder
 
 
@@ -76,6 +78,19 @@ def test_waves():
         check(address(keys["http"]), ["/state", "/live"], ["GET /finn_ws", "GET /ws", "POST /kill"])
     with running("waves up --units 2 --processes") as keys:
         check(addresses(keys["units"])[1], ["/specs"], ["GET /add_task"])
+
+
+def test_faas():
+    task = uuid.uuid4()
+    with running("faas serve --store memory") as keys:
+        forbidden = ["POST /register_function", f"GET /result/{task}", "GET /data/0", f"DELETE /task/{task}"]
+        check(address(keys["http"]), ["/ui", "/tasks", "/live"], forbidden)
+
+
+def test_scheduler():
+    with running("scheduler up --workers 1") as keys:
+        check(address(keys["client"]), ["/api/v1/jobs"], ["POST /api/v1/jobs", "POST /send_payload"])
+        check(addresses(keys["nodes"])[0], ["/api/v1/nodes"], ["POST /api/v1/jobs", "GET /stop"])
 
 
 def test_unsafe_combinations_are_refused():

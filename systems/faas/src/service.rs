@@ -83,7 +83,7 @@ impl Service for Faas {
             Opened::Accepted { listener, .. } if self.worker_listener == Some(listener) => {
                 self.dispatcher.on_open(conn, cx);
             }
-            Opened::Accepted { .. } => self.api.http.on_open(conn, cx),
+            Opened::Accepted { from, .. } => self.api.http.on_open_from(conn, &from, cx),
             Opened::Pipe(child, PipeKind::Error) => self.dispatcher.on_pipe(child, conn),
             Opened::Pipe(..) | Opened::Dialled => {}
         }

@@ -123,7 +123,7 @@ impl Api {
         if let Address::Ip(at) = from {
             self.ports.insert(conn, at.port());
         }
-        self.server.on_open(conn, cx);
+        self.server.on_open_from(conn, from, cx);
     }
 
     pub(crate) fn on_bytes(

@@ -16,6 +16,11 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
+    /// Replaces the tokens that requests need, to add read-only tokens or a limit on failed logins.
+    pub fn set_tokens(&mut self, tokens: web::Tokens) {
+        self.api.server.set_tokens(tokens);
+    }
+
     /// Returns the node, or `None` on any core but the first.
     #[must_use]
     pub fn node(&self) -> Option<&Node> {

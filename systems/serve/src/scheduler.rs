@@ -11,6 +11,7 @@ mod node;
 mod up;
 
 use crate::doctor::{self, Start};
+use crate::login_options::LoginOptions;
 use crate::ports::Guard;
 use crate::tls_options::AcceptOptions;
 use crate::{options, values};
@@ -100,6 +101,8 @@ struct Work {
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    logins: LoginOptions,
     /// Run jobs as the node's user, without isolation, even with --auth-file. Jobs can then read the token file
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,

@@ -95,6 +95,27 @@ impl AcceptOptions {
         Ok(config)
     }
 
+    /// Returns the arguments that give a child process the same options, except for `--tls-port`.
+    #[must_use]
+    pub fn arguments(&self) -> Vec<String> {
+        let mut words = vec![
+            format!("--max-tls-handshakes={}", self.max_tls_handshakes),
+            format!("--max-connections-per-address={}", self.max_connections_per_address),
+        ];
+        let files: [(&str, &[PathBuf]); 3] =
+            [("cert", &self.tls_cert), ("key", &self.tls_key), ("client-ca", self.tls_client_ca.as_slice())];
+        for (name, paths) in files {
+            // Symbolic links are not resolved, because a renewal changes their targets.
+            let paths = paths.iter().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
+            words.extend(paths.map(|path| format!("--tls-{name}={}", path.display())));
+        }
+        let auth_clients = self.tls_auth_clients.and_then(|when| when.to_possible_value());
+        words.extend(auth_clients.map(|when| format!("--tls-auth-clients={}", when.get_name())));
+        words.extend((self.tls_protocols == TlsVersions::Tls12).then(|| "--tls-protocols=1.2".into()));
+        words.extend((self.tls_protocols == TlsVersions::Tls13).then(|| "--tls-protocols=1.3".into()));
+        words
+    }
+
     fn check(&self) -> Result<(), &'static str> {
         let verifies_clients = matches!(self.tls_auth_clients, Some(ClientAuth::Yes | ClientAuth::Optional));
         if !self.tls_key.is_empty() && self.tls_key.len() != self.tls_cert.len() {

@@ -7,7 +7,6 @@ use crate::tls_options::{AcceptOptions, DialOptions};
 use clap::Args;
 use reactor::{ExitError, ListenAddresses};
 use std::net::SocketAddr;
-use tls::TlsVersions;
 use waves::Security;
 
 /// The options that `waves up` passes on to `waves unit`.
@@ -79,28 +78,16 @@ impl SecurityOptions {
     }
 
     fn tls_arguments(&self) -> Vec<String> {
-        let Self { tls, dial, .. } = self;
-        let mut words = vec![
-            format!("--max-tls-handshakes={}", tls.max_tls_handshakes),
-            format!("--max-connections-per-address={}", tls.max_connections_per_address),
-        ];
-        for (option, files) in [
-            ("cert", tls.tls_cert.as_slice()),
-            ("key", tls.tls_key.as_slice()),
-            ("client-ca", tls.tls_client_ca.as_slice()),
-            ("ca", dial.tls_ca.as_slice()),
-            ("client-cert", dial.tls_client_cert.as_slice()),
-            ("client-key", dial.tls_client_key.as_slice()),
+        let dial = &self.dial;
+        let mut words = self.tls.arguments();
+        for (option, file) in [
+            ("ca", &dial.tls_ca),
+            ("client-cert", &dial.tls_client_cert),
+            ("client-key", &dial.tls_client_key),
         ] {
-            words.extend(files.iter().map(|file| format!("--tls-{option}={}", file.display())));
+            words.extend(file.iter().map(|file| format!("--tls-{option}={}", file.display())));
         }
         words.extend(dial.tls_server_name.iter().map(|name| format!("--tls-server-name={name}")));
-        words.extend(tls.tls_auth_clients.map(|when| format!("--tls-auth-clients={when:?}")));
-        match tls.tls_protocols {
-            TlsVersions::Tls12 => words.push("--tls-protocols=1.2".into()),
-            TlsVersions::Tls13 => words.push("--tls-protocols=1.3".into()),
-            _ => {}
-        }
         words
     }
 }

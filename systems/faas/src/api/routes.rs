@@ -43,13 +43,14 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::post("/execute_function", Endpoint::Execute).body(body),
         Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
         Route::get("/status/{id}", Endpoint::TaskStatus).read_only(),
-        Route::get("/result/{id}", Endpoint::TaskResult).read_only(),
+        // A result that has been fetched is evicted first, so a read-only token may not fetch it.
+        Route::get("/result/{id}", Endpoint::TaskResult).read_only().for_readers(false),
         Route::post("/results", Endpoint::ManyResults).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::post("/cancel", Endpoint::CancelTasks).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::post("/cancel/queued", Endpoint::CancelQueued).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::new(Method::Put, "/data/{id}", Endpoint::PutData)
             .body(BodyRule::Parts(config.limits.data_length_max() as u64)),
-        Route::get("/data/{id}", Endpoint::GetData).read_only(),
+        Route::get("/data/{id}", Endpoint::GetData).read_only().for_readers(false),
         Route::delete("/task/{id}", Endpoint::CancelTask),
         Route::new(Method::Post, "/task/{id}/retry", Endpoint::RetryTask),
         Route::get("/tasks", Endpoint::Tasks).read_only(),

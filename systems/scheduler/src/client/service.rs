@@ -77,6 +77,11 @@ pub struct ClientPage {
 }
 
 impl ClientPage {
+    /// Replaces the tokens that requests need, to add read-only tokens or a limit on failed logins.
+    pub fn set_tokens(&mut self, tokens: web::Tokens) {
+        self.server.set_tokens(tokens);
+    }
+
     fn log(&mut self, line: &str) {
         let line = self.log.add(line).to_owned();
         (self.config.print_line)(&format!("client,{line}"));
@@ -283,7 +288,7 @@ impl Service for ClientPage {
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = ()>) {
         match opened {
-            Opened::Accepted { .. } => self.server.on_open(conn, cx),
+            Opened::Accepted { from, .. } => self.server.on_open_from(conn, &from, cx),
             Opened::Pipe(child, kind) => self.supervisor.on_open(conn, child, kind),
             Opened::Dialled => {}
         }

@@ -2,6 +2,7 @@
 
 use crate::auth;
 use crate::doctor;
+use crate::login_options::LoginOptions;
 use crate::logs::{self, Level};
 use crate::options::{self, Common};
 use crate::ports::{Guard, MainPort, Ports, no_port, tls_field};
@@ -11,7 +12,7 @@ use crate::tls_options::AcceptOptions;
 use crate::values::{self, one_of};
 use clap::Args;
 use faas::config::{
-    ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Tokens, Workers,
+    ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Workers,
 };
 use faas::{Faas, dispatch};
 use reactor::{ExitError, ProcessSupervisor, RecoveryScope};
@@ -44,6 +45,8 @@ pub struct Serve {
     /// File of tokens, one per line. Clients (Authorization: Bearer TOKEN) and workers must send one of them
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    logins: LoginOptions,
     #[command(flatten)]
     tls: AcceptOptions,
     #[command(flatten)]
@@ -237,9 +240,12 @@ impl Serve {
         for (name, values) in named {
             args.extend(values.iter().flat_map(|value| [name.into(), value.as_str().into()]));
         }
-        // Functions must not read other clients' data or TLS keys, or connect to the service's sockets.
+        // Functions must not read other clients' data, tokens or TLS keys, or connect to the service's sockets.
         let keys = private_keys::paths_to_hide(&self.tls.config()?);
-        let hidden = [Some(folder), data].into_iter().flatten().chain(keys.iter().map(PathBuf::as_path));
+        let hidden = [Some(folder), data, self.logins.read_token_file.as_deref()]
+            .into_iter()
+            .flatten()
+            .chain(keys.iter().map(PathBuf::as_path));
         args.extend(hidden.map(|path| format!("--hide-whole={}", path.display()).into()));
         args.extend(self.auth_file.iter().map(|file| format!("--auth-file={}", file.display()).into()));
         for folder in &self.mount {
@@ -274,7 +280,7 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
     logs::want(common.log_level, common.log_format);
     let (mut ports, guard) = (Ports::new(common), Guard::Token(cli.auth_file.is_some()));
     ports.check("--listen", common.listen, guard)?;
-    let tokens = auth::tokens(cli.auth_file.as_deref())?;
+    let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
     if cli.limits.body_max < 1024 || cli.limits.body_max > 2 * dispatch::PAYLOAD_MAX {
         return Err(ExitError::misuse(format!(
             "--body-max must be from 1024 to {}",
@@ -310,7 +316,7 @@ pub fn serve(cli: &Serve) -> Result<(), ExitError> {
         workers: dispatch,
         mode: cli.mode,
         compatibility: cli.compatibility(),
-        tokens: Tokens::new(tokens),
+        tokens,
         allows_other_users: common.insecure_open,
         host_names: common.host_names(),
         limits: cli.limits(count),

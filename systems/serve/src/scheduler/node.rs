@@ -111,6 +111,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     ports.check("--cluster", me.link.ip(), link_guard)?;
     args.refuse_open_links()?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
+    let all_tokens = args.work.logins.tokens(&tokens)?;
     let key = args.key_file.as_deref().map(crate::key_file::read).transpose()?;
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
@@ -164,7 +165,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         std::process::id()
     );
     plan.on_ready = Box::new(move || logs::announce(&ready));
-    reactor::run::<Scheduler>(plan).map(drop)
+    reactor::run_with_setup::<Scheduler>(plan, move |node| node.set_tokens(all_tokens.clone())).map(drop)
 }
 
 fn config(args: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {

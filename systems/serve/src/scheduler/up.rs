@@ -9,6 +9,7 @@ mod node_access;
 use super::cluster::ClusterNode;
 use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
 use crate::free_ports::{self, LASTING};
+use crate::login_options::LoginOptions;
 use crate::options::{self, Common};
 use crate::ports::{self, Guard, MainPort, Ports as Bound, no_port, tls_field};
 use crate::temporary::TemporaryFolder;
@@ -23,6 +24,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
+use web::Tokens;
 
 /// The time that is added to the shutdown timeout of `up`, because the nodes that it started must exit first.
 const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
@@ -71,6 +73,8 @@ pub(super) struct ClientOptions {
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    logins: LoginOptions,
     #[command(flatten)]
     tls: AcceptOptions,
     #[command(flatten)]
@@ -267,7 +271,7 @@ fn node_spec(
     }
     let command = machine::Command {
         program: options::own_program()?,
-        args: words.into_iter().map(Into::into).collect(),
+        args: words.into_iter().map(Into::into).chain(args.work.logins.arguments()).collect(),
         env: std::env::var("TMPDIR").ok().map(|at| ("TMPDIR".into(), at.into())).into_iter().collect(),
         pipes: vec![machine::PipeKind::Output, machine::PipeKind::Error],
         ..machine::Command::default()
@@ -283,6 +287,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     // address.
     bound.check("--listen", common.listen, guard)?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
+    let all_tokens = args.work.logins.tokens(&tokens)?;
     let tls = &args.work.tls;
     let port = bound.secure(tls, tls.config()?, args.port.0)?.ok_or_else(no_port)?;
     if tokens.is_empty() {
@@ -322,7 +327,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         std::process::id()
     );
     let _ = READY.set(line);
-    serve(common, config, bound.into_addresses(), Some(supervisor))
+    serve(common, config, all_tokens, bound.into_addresses(), Some(supervisor))
 }
 
 pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
@@ -332,6 +337,7 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
         return Err(ExitError::misuse("--nodes is empty: name at least one node as HOST:PORT"));
     }
     let tokens = auth::tokens(args.auth_file.as_deref())?;
+    let all_tokens = args.logins.tokens(&tokens)?;
     doctor::before_start(1, CLIENTS)?;
     let dials_tls = args.dial.is_given() || args.nodes.iter().any(|node| node.is_https);
     let mut tls = args.tls.config()?;
@@ -351,12 +357,13 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     if dials_tls {
         addresses.encrypt_dials();
     }
-    serve(common, config, addresses, None)
+    serve(common, config, all_tokens, addresses, None)
 }
 
 fn serve(
     common: &Common,
     mut config: ClientPageConfig,
+    tokens: Tokens,
     addresses: ListenAddresses,
     supervisor: Option<ProcessSupervisor>,
 ) -> Result<(), ExitError> {
@@ -379,5 +386,5 @@ fn serve(
     } else {
         plan.on_ready = Box::new(ready);
     }
-    reactor::run::<ClientPage>(plan).map(drop)
+    reactor::run_with_setup::<ClientPage>(plan, move |page| page.set_tokens(tokens.clone())).map(drop)
 }

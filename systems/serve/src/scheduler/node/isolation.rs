@@ -28,7 +28,7 @@ pub(in crate::scheduler) fn of_node(
     reactor::create_private_folder(data)
         .map_err(|error| ExitError::unreadable(format!("{}: {error}", data.display())))?;
     let mut hidden = vec![tokens.clone(), data.to_owned()];
-    hidden.extend(args.key_file.iter().chain(&args.hide).cloned());
+    hidden.extend(args.key_file.iter().chain(&work.logins.read_token_file).chain(&args.hide).cloned());
     hidden.extend(private_keys::paths_to_hide(tls));
     Isolation::new(&hidden).and_then(Isolation::tried).map_err(|error| {
         ExitError::machine(user_namespaces::explained(format!(

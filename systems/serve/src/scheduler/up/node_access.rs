@@ -6,11 +6,8 @@
 use crate::scheduler::cluster::ClusterNode;
 use crate::temporary::TemporaryFolder;
 use crate::tls_options::AcceptOptions;
-use clap::ValueEnum as _;
 use machine::Address;
 use reactor::ExitError;
-use std::path::PathBuf;
-use tls::TlsVersions;
 
 pub(super) struct NodeAccess {
     /// The directory of the sockets, or `None` if the page can use the nodes' TCP ports.
@@ -25,25 +22,8 @@ impl NodeAccess {
             return Ok(Self { sockets: None, shared: Vec::new() });
         }
         let sockets = TemporaryFolder::new("ringwise-nodes-", 0o700)?;
-        let mut shared = vec![
-            format!("--hide={}", sockets.path().display()),
-            format!("--max-tls-handshakes={}", options.max_tls_handshakes),
-            format!("--max-connections-per-address={}", options.max_connections_per_address),
-        ];
-        let files: [(&str, &[PathBuf]); 3] = [
-            ("cert", &options.tls_cert),
-            ("key", &options.tls_key),
-            ("client-ca", options.tls_client_ca.as_slice()),
-        ];
-        for (name, paths) in files {
-            // Symbolic links are not resolved, because a renewal changes their targets.
-            let paths = paths.iter().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
-            shared.extend(paths.map(|path| format!("--tls-{name}={}", path.display())));
-        }
-        let auth_clients = options.tls_auth_clients.and_then(|when| when.to_possible_value());
-        shared.extend(auth_clients.map(|when| format!("--tls-auth-clients={}", when.get_name())));
-        shared.extend((options.tls_protocols == TlsVersions::Tls12).then(|| "--tls-protocols=1.2".into()));
-        shared.extend((options.tls_protocols == TlsVersions::Tls13).then(|| "--tls-protocols=1.3".into()));
+        let mut shared = options.arguments();
+        shared.push(format!("--hide={}", sockets.path().display()));
         // With --page-socket, this option opens no port. It only lets the node's HTTP port accept plain clients too.
         shared.extend((options.has_tls() && !requires_tls).then(|| "--tls-port=0".into()));
         Ok(Self { sockets: Some(sockets), shared })
