@@ -2,6 +2,7 @@
 
 import http.client
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -78,6 +79,15 @@ def test_waves():
         check(address(keys["http"]), ["/state", "/live"], ["GET /finn_ws", "GET /ws", "POST /kill"])
     with running("waves up --units 2 --processes") as keys:
         check(addresses(keys["units"])[1], ["/specs"], ["GET /add_task"])
+
+
+def test_dht():
+    with running("dht serve") as keys:
+        check(address(keys["metrics"]), ["/keys", "/replication", "/live"], [])
+        assert ask(address(keys["metrics"]), "GET /healthz/leader").status == 200
+        with socket.create_connection(address(keys["resp"]), timeout=60) as client:
+            client.sendall(f"AUTH {READER}\r\n".encode())
+            assert client.makefile().readline().startswith("-WRONGPASS")
 
 
 def test_faas():

@@ -200,7 +200,7 @@ impl Service for Dht {
             Opened::Pipe(..) => unreachable!("this service starts no processes"),
         };
         if listener == self.listeners.metrics {
-            return self.metrics_server.on_open(conn, cx);
+            return self.metrics_server.on_open_from(conn, &from, cx);
         }
         if let Some(replica) = self.engine.replica.as_mut().filter(|_| listener == self.listeners.links) {
             return replica.accept(conn, from, cx);

@@ -271,6 +271,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let resp_addresses = [&[listeners.resp], &config.core_ports[..]].concat();
     let mut config = FullConfig::new(config, settings);
     config.acl = Some(acl);
+    config.page_tokens = args.acl.page_tokens(&args.limits)?;
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
     let prompt_tls =

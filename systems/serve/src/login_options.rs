@@ -26,12 +26,17 @@ impl LoginOptions {
     /// # Errors
     /// Fails with exit status 2 if the file is unusable, or if the holder of a read-only token could make changes.
     pub fn tokens(&self, full: &[Box<str>]) -> Result<Tokens, ExitError> {
-        let readers = auth::read_only_tokens(self.read_token_file.as_deref())?;
-        if !readers.is_empty() && full.is_empty() {
+        if self.read_token_file.is_some() && full.is_empty() {
             return Err(ExitError::misuse(
                 "--read-token-file needs --auth-file, because changes would otherwise need no token",
             ));
         }
+        self.page_tokens(full)
+    }
+
+    /// Like [`tokens`](Self::tokens), for a port that cannot change anything, so `full` may be empty.
+    pub(crate) fn page_tokens(&self, full: &[Box<str>]) -> Result<Tokens, ExitError> {
+        let readers = auth::read_only_tokens(self.read_token_file.as_deref())?;
         if readers.iter().any(|token| full.contains(token)) {
             return Err(ExitError::misuse(
                 "--read-token-file has a token that is also in --auth-file: remove it from one of them",

@@ -21,13 +21,22 @@ pub struct FullConfig {
     pub replication: Option<Replication>,
     /// The users with their permissions. If it is present, clients are authenticated with it instead of with [`Config::users`].
     pub acl: Option<AccessControl>,
+    /// The tokens that the status page and the metrics require. By default, they require none.
+    pub page_tokens: web::Tokens,
 }
 
 impl FullConfig {
     /// Combines the two parts.
     #[must_use]
     pub fn new(base: Config, settings: Settings) -> Self {
-        Self { base, settings, tls: TlsSetup::default(), replication: None, acl: None }
+        Self {
+            base,
+            settings,
+            tls: TlsSetup::default(),
+            replication: None,
+            acl: None,
+            page_tokens: web::Tokens::default(),
+        }
     }
 }
 

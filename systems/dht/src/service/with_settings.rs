@@ -62,6 +62,7 @@ impl Service for DhtWithSettings {
         }
         config.replication.iter().for_each(|replication| dht.engine.enable_replication(replication));
         dht.set_tls(&config.tls);
+        dht.metrics_server.set_tokens(config.page_tokens.clone());
         Self(dht)
     }
 

@@ -8,7 +8,7 @@ use core::fmt::Write as _;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
 use serde_json::json;
-use web::{Asset, HttpConfig, HttpServer, Route};
+use web::{Asset, HttpConfig, HttpServer, Route, Tokens};
 
 const ASSETS: &[Asset] = &[
     Asset::html("/", include_str!("../../page/index.html")),
@@ -48,12 +48,14 @@ pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
     let host_names = host_names.to_vec();
     let config = HttpConfig { assets: ASSETS, view: write_live, host_names, ..HttpConfig::default() };
     let routes = [
-        Route::get("/keys", PageRoute::Keys),
-        Route::get("/replication", PageRoute::Replication),
+        Route::get("/keys", PageRoute::Keys).for_readers(true),
+        Route::get("/replication", PageRoute::Replication).for_readers(true),
         Route::get("/healthz", PageRoute::Health { must_lead: false }).read_only(),
         Route::get("/healthz/leader", PageRoute::Health { must_lead: true }).read_only(),
     ];
-    HttpServer::new(config, routes)
+    let mut server = HttpServer::new(config, routes);
+    server.guard(Tokens::default(), |route| matches!(route, PageRoute::Health { .. }));
+    server
 }
 
 /// Returns the body of `/keys`, which is `null` until every core has finished a survey. A name that is not UTF-8 is escaped.

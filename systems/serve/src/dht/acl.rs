@@ -1,6 +1,7 @@
 //! The options of `dht serve` for access control lists, and the reading and writing of the ACL file.
 
 use super::limits::LimitOptions;
+use crate::login_options::LoginOptions;
 use crate::logs::{self, Level};
 use crate::values::one_of;
 use clap::{Args, value_parser};
@@ -32,9 +33,13 @@ pub(super) struct AclOptions {
           value_parser = value_parser!(u32).range(..=i64::from(Settings::ACL_LOG_MAX)))]
     acllog_max_len: u32,
     /// Failed logins per minute as one user from one address. At the limit, that address cannot log in as that user for the
-    /// rest of the minute; 0 for no limit
+    /// rest of the minute. The limit also applies to wrong tokens on the status page; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = Settings::default().failed_logins_max, value_name = "COUNT")]
     max_failed_logins: u32,
+    /// File of read-only tokens, one per line. The status page and the metrics then require one of these tokens, or one
+    /// from --auth-file. Health checks stay open
+    #[arg(long, env = "RINGWISE_READ_TOKEN_FILE", value_name = "FILE")]
+    read_token_file: Option<PathBuf>,
     /// The `user` lines of a redis.conf, each as an array of a name and rules
     #[arg(long, hide = true, value_name = "JSON")]
     acl_users: Option<String>,
@@ -43,6 +48,14 @@ pub(super) struct AclOptions {
 impl AclOptions {
     pub(super) fn defines_users(&self) -> bool {
         self.aclfile.is_some() || self.acl_users.is_some()
+    }
+
+    /// Returns the tokens for the status page, which is open without `--read-token-file`.
+    pub(super) fn page_tokens(&self, limits: &LimitOptions) -> Result<web::Tokens, ExitError> {
+        let Some(file) = &self.read_token_file else { return Ok(web::Tokens::default()) };
+        let logins =
+            LoginOptions { read_token_file: Some(file.clone()), max_failed_logins: self.max_failed_logins };
+        logins.page_tokens(&crate::auth::tokens(limits.auth_file.as_deref())?)
     }
 
     /// Returns `settings` with the values of these options.
