@@ -19,6 +19,7 @@ import tempfile
 import time
 import urllib.request
 
+from _certificates import Authority
 from _resp import Wire, decoded
 from _server import Server, ready, run, stop
 
@@ -122,6 +123,9 @@ def heading(programs: tuple[str, ...]) -> str:
 def exported(serving: Serving) -> str:
     """Starts the program and returns its `/metrics` page, once all metrics have appeared."""
     command = [FOLDER / serving.program, *serving.words.split(), "--log-level", "error"]
+    # The metric for the expiry exists only if there is a certificate.
+    authority = Authority()
+    command += ["--tls-port", "0", *authority.issue("server").server_options()]
     with tempfile.TemporaryDirectory() as folder:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=folder)
         try:
