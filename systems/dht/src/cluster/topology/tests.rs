@@ -108,7 +108,7 @@ fn a_redirection_names_the_address_as_redis_does() {
     let at = |port: u16| SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, 5], port));
     let node = |port| Node { frame: at(port), resp: Some(at(port + 1)), cores: SHARD.cores };
     let config = Config { nodes: vec![node(5050), node(5060)], ..Config::default() };
-    let moved = Cluster::new(&config, SHARD).moved(Slot::of(b"foo"), NodeId(1), false);
+    let moved = Cluster::new(&config, SHARD).moved(Slot::of(b"foo"), NodeId(1), None);
     assert_eq!(moved.text(), "MOVED 12182 fd00::5:5061");
 }
 
