@@ -5,7 +5,9 @@
 //! it keep their places.
 
 use super::Engine;
+use crate::acl::user::User;
 use crate::commands::attempt::{Attempt, Blocked};
+use crate::commands::permissions;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{DENYOOM, Handler, WRITE};
 use crate::config::Limits;
@@ -43,7 +45,12 @@ enum Wake {
 
 impl Engine {
     /// Executes a blocking command of this core's client, whose keys are here and not locked. Appends the reply unless the command blocks.
-    pub(crate) fn execute_blocking(&mut self, request: &Request<'_>, into: &mut Buffer) -> FirstAttempt {
+    pub(crate) fn execute_blocking(
+        &mut self,
+        request: &Request<'_>,
+        user: &Arc<User>,
+        into: &mut Buffer,
+    ) -> FirstAttempt {
         self.surveys.record(request);
         let mut admission = Ok(());
         if request.command.has(WRITE) {
@@ -54,7 +61,7 @@ impl Engine {
         }
         let mut store = self.store.take();
         let waiter =
-            self.attempt_first(request, admission, (self.shard.core, None), store.as_mut_slice(), into);
+            self.attempt_first(request, admission, (self.shard.core, user, None), store.as_mut_slice(), into);
         self.store = store;
         let must_wait = self.end_direct_execution();
         waiter.map_or(FirstAttempt::Replied { must_wait }, FirstAttempt::Blocked)
@@ -68,13 +75,20 @@ impl Engine {
         stores: &mut [Box<Store>],
     ) {
         let home = transaction.home;
+        let user = transaction.user.as_ref().expect("a blocking command has its user");
         let mut buffer = core::mem::take(self.outbox.replies(home));
         let start = buffer.end();
         request::for_each(&transaction.requests, |request| {
             self.stats.work_for_core(request, home);
             let header = Header { to: request.reply_to, kind: Kind::EndWait, is_write: transaction.writes };
             let waiter = replies::write(header, &mut buffer, |into| {
-                self.attempt_first(request, transaction.check_admission(), (home, Some(token)), stores, into)
+                self.attempt_first(
+                    request,
+                    transaction.check_admission(),
+                    (home, user, Some(token)),
+                    stores,
+                    into,
+                )
             });
             if let Some(waiter) = waiter {
                 buffer.truncate(start);
@@ -89,7 +103,7 @@ impl Engine {
         &mut self,
         request: &Request<'_>,
         admission: Result,
-        (home, token): (CoreId, Option<&WaitToken>),
+        (home, user, token): (CoreId, &Arc<User>, Option<&WaitToken>),
         stores: &mut [Box<Store>],
         into: &mut Buffer,
     ) -> Option<Arc<Waiter>> {
@@ -108,8 +122,14 @@ impl Engine {
         encoded.bytes.reserve_exact(64 + request.bytes());
         Request { words: &words, blob: None, ..*request }.encode(&mut encoded);
         let token = token.cloned().unwrap_or_default();
-        let waiter =
-            Arc::new(Waiter { request: encoded, database: request.database, home, condition, token });
+        let waiter = Arc::new(Waiter {
+            user: user.clone(),
+            request: encoded,
+            database: request.database,
+            home,
+            condition,
+            token,
+        });
         for name in &words[waiter.condition.keys.clone()] {
             keyspace.add_waiter(keyspace.key(name), waiter.clone());
         }
@@ -169,6 +189,15 @@ impl Engine {
         stores: &mut [Box<Store>],
         holder: Option<&Transaction>,
     ) -> Wake {
+        // The client's core ends a wait that has lost its permission, but may not have received the new rules yet.
+        let user = stores[0].users.table.get(&*waiter.user.name).filter(|user| user.id == waiter.user.id);
+        let is_allowed = |user| {
+            Arc::ptr_eq(user, &waiter.user)
+                || permissions::check(user, request.command, request.words).is_ok()
+        };
+        if !user.is_some_and(is_allowed) {
+            return Wake::NotServed;
+        }
         let is_usable = |key: &[u8]| {
             let slot = Slot::of(key);
             (self.cluster.is_own(slot) && self.locks.is_unheld(slot))

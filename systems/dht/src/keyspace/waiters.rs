@@ -6,6 +6,7 @@
 //! A waiter may be in the queues of several cores, and its client may be connected to yet another core. Its [`WaitToken`] decides which of
 //! these cores ends the wait. The waiter then stays in the queues, where it is skipped until it is removed.
 
+use crate::acl::user::User;
 use crate::protocol::buffer::Buffer;
 use crate::values::Type;
 use core::ops::Range;
@@ -58,6 +59,8 @@ pub(crate) struct Condition {
 
 #[derive(Debug)]
 pub(crate) struct Waiter {
+    /// The user of the client, with the rules that allowed the request.
+    pub(crate) user: Arc<User>,
     /// The encoded request, which is executed again when a key is ready.
     pub(crate) request: Buffer,
     pub(crate) database: u8,

@@ -26,11 +26,13 @@ impl Dht {
         if !self.engine.can_execute_on(slots) {
             let token = WaitToken::default();
             let router = self.engine.router(session.is_at_core_port);
-            self.submit(session, Transaction::for_wait(&request, token.clone(), router));
+            let mut transaction = Transaction::for_wait(&request, token.clone(), router);
+            transaction.user = Some(session.info.user.clone());
+            self.submit(session, transaction);
             return self.clients.begin_wait(session, token);
         }
         let start = self.clients.writer.buffer.end();
-        match self.engine.execute_blocking(&request, &mut self.clients.writer.buffer) {
+        match self.engine.execute_blocking(&request, &session.info.user, &mut self.clients.writer.buffer) {
             FirstAttempt::Replied { must_wait } => {
                 self.end_reply(session, must_wait, request.command.has(WRITE), start)
             }

@@ -236,7 +236,9 @@ impl Dht {
     pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
         session.is_in_transaction = transaction.blocks_client();
         transaction.order = Order::Optimistic { began_at: session.last_request_at };
-        transaction.user = session.restricted_user().cloned();
+        if let Some(user) = session.restricted_user() {
+            transaction.user = Some(user.clone());
+        }
         self.engine.submit(transaction);
     }
 
