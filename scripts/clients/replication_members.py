@@ -175,6 +175,7 @@ def the_leader_can_be_removed(machine: Machine) -> None:
     machine.expect_data("a")
     machine.cluster("a", f"remove {numbers['a']}")
     machine.expect_exit("a", "has been removed")
+    assert machine.processes["a"].returncode == 2, "systemd would restart the node"
     assert "--server" in machine.cluster("a", "status", 5)
     machine.expect_refusal("a", "--key-file key", "has been removed")
     machine.expect_members("b", "c", "d")

@@ -1,40 +1,13 @@
 """The Celery application of failover.py. As a script, it is the producer."""
 
 import os
-import queue
 import sys
 import time
 
 from celery import Celery
 from kombu.transport import redis
-from kombu.utils.json import loads
 
 JOB_SECONDS = 0.005
-
-
-class ReliableChannel(redis.SentinelChannel):
-    """Keeps a job in the list `fetched` until Celery has recorded it as unacknowledged. It supports only one worker."""
-
-    has_restored = False
-
-    def _brpop_start(self, timeout=None):
-        # Celery creates a new channel after a connection error.
-        while not self.has_restored:
-            self.has_restored = not self.client.lmove("fetched", "celery", "LEFT", "RIGHT")
-        self._in_poll = self.client.connection
-        self._in_poll.send_command("BLMOVE", "celery", "fetched", "RIGHT", "LEFT", 1)
-
-    def _brpop_read(self, **options):
-        self._in_poll = None
-        job = self.client.parse_response(self.client.connection, "BLMOVE", **options)
-        if job is None:
-            raise queue.Empty
-        self.connection._deliver(loads(job), "celery")
-        self.client.lrem("fetched", 1, job)
-
-
-if "RELIABLE_FETCH" in os.environ:
-    redis.SentinelTransport.Channel = ReliableChannel
 
 # If the server dies during an acknowledgement, kombu 5.7.0 can crash the worker while it returns jobs through the
 # closed connection. Without that step, the jobs return after the visibility timeout.

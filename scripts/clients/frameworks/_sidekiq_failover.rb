@@ -14,24 +14,6 @@ class Record
   end
 end
 
-# Moves each job to a list of the thread, and removes it from there when it has finished. If the reply to the move is lost, the
-# thread finds the job in its list. This does not recover the jobs of a worker that has died.
-class ReliableFetch
-  Work = Struct.new(:job, :list, :queue_name) do
-    def acknowledge
-      Sidekiq.redis { |redis| redis.lrem(list, 1, job) }
-    end
-  end
-
-  def retrieve_work
-    list = "working:#{Process.pid}:#{Thread.current.object_id}"
-    job = Sidekiq.redis { |redis| redis.lindex(list, 0) || redis.blmove("queue:default", list, "RIGHT", "LEFT", timeout: 2) }
-    Work.new(job, list, "default") if job
-  end
-end
-
-Sidekiq.options[:fetch] = ReliableFetch.new if ENV["RELIABLE_FETCH"]
-
 # Sidekiq does not repeat a submission that fails. A node without a leader replies with an error.
 def submit(number)
   Record.perform_async(number)

@@ -7,9 +7,7 @@ Each framework has a producer and a worker, which find the leader through the ad
 submits a job for each number on its standard input, and repeats a submission that fails. A job appends its number to
 the file in FINISHED, so the record of finished jobs does not depend on the server under test.
 
-Celery and the open-source Sidekiq take a job with BRPOP. If the leader dies between committing the pop and sending its
-reply, no copy of that job is left. They may therefore lose one job per kill for each connection that pops. BullMQ must
-lose none, and neither must the "reliable" variants of Celery and Sidekiq, which replace BRPOP with BLMOVE.
+No job may be lost. Celery and the open-source Sidekiq take a job with BRPOP, so --job-queues names their lists.
 """
 
 import argparse
@@ -25,7 +23,7 @@ from typing import NamedTuple
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent))
 
-from _replicas import WAIT_SECONDS_MAX, Cluster, ask, until
+from _replicas import WAIT_SECONDS_MAX, Cluster, until
 
 INSTALLED = HERE.parents[2] / "target/frameworks"
 PYTHON = INSTALLED / "python/bin/python3"
@@ -34,25 +32,18 @@ THREADS = "4"
 CELERY = [PYTHON, "-m", "celery", "--app", "_celery_failover", "worker", "--concurrency", THREADS, "--without-mingle"]
 BULLMQ = ["node", "_bullmq_failover.js"]
 SIDEKIQ = ["sidekiq", "--require", "./_sidekiq_failover.rb", "--concurrency", THREADS]
-RELIABLE = ["env", "RELIABLE_FETCH=1"]
 RUBY = ["ruby", "-W0", "./_sidekiq_failover.rb"]
 
 
 class Framework(NamedTuple):
     producer: list
     worker: list
-    # The keys that exist as long as the server has unfinished jobs.
-    keys: list[str]
-    # The number of connections that take jobs with BRPOP. Each may lose one job in a failover.
-    poppers: int
 
 
 FRAMEWORKS = {
-    "celery": Framework([PYTHON, "_celery_failover.py"], CELERY, ["celery", "unacked"], 1),
-    "celery-reliable": Framework([PYTHON, "_celery_failover.py"], [*RELIABLE, *CELERY], ["celery", "unacked"], 0),
-    "bullmq": Framework([*BULLMQ, "produce"], [*BULLMQ, "work"], ["bull:failover:wait", "bull:failover:active"], 0),
-    "sidekiq": Framework(RUBY, SIDEKIQ, ["queue:default"], int(THREADS)),
-    "sidekiq-reliable": Framework(RUBY, [*RELIABLE, *SIDEKIQ], ["queue:default"], 0),
+    "celery": Framework([PYTHON, "_celery_failover.py"], CELERY),
+    "bullmq": Framework([*BULLMQ, "produce"], [*BULLMQ, "work"]),
+    "sidekiq": Framework(RUBY, SIDEKIQ),
 }
 
 
@@ -97,14 +88,10 @@ def run_jobs(cluster, name, jobs, kills):
             cluster.start(leader)
         producer.stdin.close()
         assert producer.wait(patience) == 0, f"the producer of {name} has failed"
-        address = cluster.addresses[cluster.settle()]
-        until(lambda: count() == jobs or ask(address, "EXISTS", *framework.keys) == 0, f"the queue of {name}", patience)
-        until(lambda: count() >= jobs - kills * framework.poppers, f"jobs of {name} that are lost")
-        if count() < jobs:
-            time.sleep(1)  # The last jobs may still be running, and should not be reported as lost.
-        lost, repeated = jobs - count(), len(finished.read_text().split()) - count()
+        until(lambda: count() == jobs, f"jobs of {name} that are lost", patience)
+        repeated = len(finished.read_text().split()) - jobs
         seconds = time.monotonic() - start
-        print(f"  {name}: {jobs} jobs, {kills} kills, {lost} lost, {repeated} repeated, {seconds:.0f} s", flush=True)
+        print(f"  {name}: {jobs} jobs, {kills} kills, none lost, {repeated} repeated, {seconds:.0f} s", flush=True)
 
 
 def main():
@@ -114,7 +101,7 @@ def main():
     parser.add_argument("--kills", type=int, default=1)
     parser.add_argument("--framework", choices=FRAMEWORKS, action="append", help="run only this framework")
     arguments = parser.parse_args()
-    with Cluster(arguments.dht) as cluster:
+    with Cluster(arguments.dht, "--job-queues", "celery*,queue:*") as cluster:
         cluster.form()
         for name in arguments.framework or FRAMEWORKS:
             run_jobs(cluster, name, arguments.jobs, arguments.kills)

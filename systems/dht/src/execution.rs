@@ -11,6 +11,7 @@ mod exec;
 mod executor;
 mod exports;
 mod forwarded;
+mod job_reviews;
 mod last_stop;
 mod locks;
 mod long_script;
@@ -58,6 +59,7 @@ use crate::stats::core_stats::{CoreStats, StoreStats};
 use checks::CheckSteps;
 use durability::HeldReplies;
 use exports::Exports;
+use job_reviews::JobReviews;
 use locks::Locks;
 use long_script::LongScript;
 use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
@@ -107,6 +109,7 @@ pub(crate) struct Engine {
     pub(crate) outbox: Outbox,
     memory: MemoryLimit,
     maintenance: Maintenance,
+    job_reviews: JobReviews,
     surveys: Surveys,
     held: HeldReplies,
     outgoing_events: OutgoingEvents,
@@ -156,6 +159,7 @@ impl Engine {
             outbox: Outbox::new(shard),
             memory: MemoryLimit::new(shard),
             maintenance: Maintenance::default(),
+            job_reviews: JobReviews::default(),
             surveys: Surveys::default(),
             held: HeldReplies::default(),
             outgoing_events: OutgoingEvents::new(),

@@ -54,5 +54,7 @@ pub use log::{LOG_VERSION, export};
 pub use membership::view::{Standing, View};
 pub use message::Message;
 pub use protocol::framed_text;
+#[doc(hidden)]
+pub use replication::joining::TO_JOIN_AGAIN;
 pub use service::Dht;
 pub use service::with_settings::DhtWithSettings;

@@ -15,7 +15,7 @@ mod checks;
 pub(crate) mod directive;
 mod handover;
 mod install;
-mod joining;
+pub(crate) mod joining;
 mod leadership;
 mod leases;
 mod links;

@@ -376,6 +376,7 @@ impl Service for Dht {
             Some(Timer::Waits) => self.clients.on_wait_timer(cx),
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
             Some(Timer::CheckStep) => self.engine.on_check_timer(),
+            Some(Timer::JobReview) => self.engine.on_job_review_timer(),
             Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
             Some(Timer::Access) => self.retry_waiting(cx),
             Some(Timer::OutdatedPipes) => self.end_outdated_links(cx),

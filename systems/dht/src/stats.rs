@@ -112,6 +112,8 @@ impl Stats {
             expired_fields: counters.expired_fields - before.expired_fields,
             evicted: counters.evicted - before.evicted,
             evicted_scripts: counters.evicted_scripts - before.evicted_scripts,
+            requeued_jobs: counters.requeued_jobs,
+            unprotected_jobs: counters.unprotected_jobs,
             programs,
             ..self.counters.clone()
         }

@@ -42,10 +42,12 @@ pub(crate) enum Timer {
     OutdatedPipes,
     /// Hashes the next keys for the comparison with the other nodes.
     CheckStep,
+    /// Ages the pending jobs of job queues, and pushes back those of earlier leaders.
+    JobReview,
 }
 
 impl Timer {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -65,6 +67,7 @@ impl Timer {
         Self::Access,
         Self::OutdatedPipes,
         Self::CheckStep,
+        Self::JobReview,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -302,7 +302,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             client::start_prompt(frame, this, credentials, prompt_tls);
         }
     });
-    reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading)?;
+    reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading)
+        .map_err(replication::exit_error)?;
     logs::say(Level::Info, "drained");
     Ok(())
 }

@@ -133,13 +133,24 @@ fn blocking_pop(
 ) -> Result {
     let last = args.len() - 1;
     let condition = pops::condition(1..last, Type::List, args.at(last), keyspace.now_ms())?;
+    if matches!(attempt, Attempt::First(_)) {
+        keyspace.confirm_jobs(&args.words[1..last]);
+    }
     let Some(key) = attempt.source(condition, args, keyspace, reply)? else { return Ok(()) };
     reply.array(2);
     reply.bulk(key.name);
-    keyspace.edit_list(key, |list| {
-        write_element(list.list().peek(end), reply);
+    let is_job = !matches!(attempt, Attempt::Immediate) && keyspace.is_job_queue(key.name);
+    let job = keyspace.edit_list(key, |list| {
+        let element = list.list().peek(end);
+        write_element(element, reply);
+        let job = element.filter(|_| is_job).map(Element::to_vec);
         list.pop(end, 1);
-    })
+        job
+    })?;
+    if let Some(job) = job {
+        keyspace.add_pending_job(key, end, job.into());
+    }
+    Ok(())
 }
 
 /// `LMPOP numkeys key … LEFT|RIGHT [COUNT count]`.

@@ -36,6 +36,9 @@ pub struct Replication {
     pub check_interval: Duration,
     /// The name under which Sentinel clients find this cluster. All nodes must use the same name. The default is `mymaster`.
     pub sentinel_name: Box<str>,
+    /// Glob patterns of the lists that are job queues. A new leader pushes back the elements that BLPOP and BRPOP have taken from these
+    /// lists and may not have delivered, so an element can be delivered twice. All nodes must use the same patterns. The default is none.
+    pub job_queues: Vec<String>,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,
 }
@@ -56,6 +59,7 @@ impl Replication {
             tail_bytes: 64 * 1024 * 1024,
             check_interval: Duration::from_secs(3600),
             sentinel_name: "mymaster".into(),
+            job_queues: Vec::new(),
             inform: None,
         }
     }

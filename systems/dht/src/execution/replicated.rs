@@ -142,6 +142,7 @@ impl Engine {
     pub(crate) fn enable_replication(&mut self, config: &Replication) {
         self.recovery.tail_bytes = if self.shard.core == SEQUENCER { config.tail_bytes } else { 0 };
         self.replicated = Some(Box::default());
+        self.journal.job_queues = config.job_queues.clone();
         if let Some(store) = &mut self.store {
             store.programs.are_scripts_replicated = true;
             store.users.is_replicated = true;
@@ -183,6 +184,7 @@ impl Engine {
         self.journal.are_removals_suspended =
             self.is_client_paused || matches!(role, Some(Role::Following | Role::Pausing { .. }));
         if let Some(state) = &self.replicated {
+            self.journal.term = state.term();
             self.log_state = if self.journal.is_following {
                 LogState::Refusing(StorageError::NotLeader)
             } else {
@@ -223,6 +225,7 @@ impl Engine {
         }
         self.run_directives(cx);
         self.continue_check(cx);
+        self.schedule_job_review(cx);
         if let Some(state) = self.replicated.as_mut().filter(|state| state.lease.renewal == Renewal::Needed) {
             state.lease.renewal = Renewal::Requested;
             cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease));

@@ -61,6 +61,7 @@ impl SnapshotCopy {
 
 fn begin_copy(store: &mut Store) {
     let mut output = Effects::default();
+    store.pending_jobs.write(&mut output.effects);
     // All stores have the same users, libraries and scripts, so only the first one copies them.
     if store.core == SEQUENCER {
         if let Some(changes) = store.users.snapshot() {

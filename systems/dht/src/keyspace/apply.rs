@@ -4,6 +4,7 @@ use super::{Key, Keyspace};
 use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::journal::Journal;
+use crate::keyspace::pending_jobs::Job;
 use crate::keyspace::store::Store;
 use scripting::Script;
 use state::{Expiry, Value};
@@ -95,6 +96,11 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::RemoveEqual(end, count, element) => {
             keyspace.edit_list(key, |list| list.remove_equal(end, count as usize, element)).ok()?;
         }
+        Effect::AddPendingJob(consumer, end, element) => {
+            let job = Job { database: key.database, end, element: element.into(), age: None };
+            keyspace.store(key).pending_jobs.insert(key.name, consumer, job);
+        }
+        Effect::RemovePendingJob(consumer) => _ = keyspace.remove_pending_job(key, consumer),
         Effect::OnSet(effect) => keyspace.apply_to_set(key, effect)?,
         Effect::OnSortedSet(effect) => keyspace.apply_to_sorted_set(key, effect)?,
         Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,

@@ -24,6 +24,19 @@ use streams::StreamEffect;
 /// The size in bytes of a bitmap with one bit for each slot.
 const BITMAP_BYTES: usize = Slot::COUNT / 8;
 
+/// Identifies the connection that has popped a job, among the connections of all leaders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Consumer {
+    pub(super) term: u64,
+    pub(super) client: u64,
+}
+
+impl Consumer {
+    fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        Some(Self { term: reader.number()?, client: reader.number()? })
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<'a> {
     /// Names the key that the following effects change. The slot lets recovery skip other cores' keys without hashing them.
@@ -57,6 +70,9 @@ pub(crate) enum Effect<'a> {
     InsertElement(u64, &'a [u8]),
     /// This number of elements that equal the given bytes is removed. The search starts at the given end.
     RemoveEqual(End, u64, &'a [u8]),
+    /// This element was popped from the given end of a job queue, and is now pending. The list itself does not change.
+    AddPendingJob(Consumer, End, &'a [u8]),
+    RemovePendingJob(Consumer),
     OnSet(SetEffect<'a>),
     OnSortedSet(SortedSetEffect<'a>),
     OnStream(StreamEffect<'a>),
@@ -100,6 +116,8 @@ const FLUSH_LIBRARIES: u8 = 66;
 const ADD_SCRIPT: u8 = 67;
 const FLUSH_SCRIPTS: u8 = 68;
 const CHANGE_USERS: u8 = 69;
+const ADD_PENDING_JOB: u8 = 80;
+const REMOVE_PENDING_JOB: u8 = 81;
 
 impl<'a> Effect<'a> {
     /// Always inlined, because most callers know the variant.
@@ -130,6 +148,12 @@ impl<'a> Effect<'a> {
             Self::InsertElement(index, element) => write(&[INSERT_ELEMENT], &[index], &[element], into),
             Self::RemoveEqual(end, count, element) => {
                 write(&[REMOVE_EQUAL, end as u8], &[count], &[element], into)
+            }
+            Self::AddPendingJob(Consumer { term, client }, end, element) => {
+                write(&[ADD_PENDING_JOB, end as u8], &[term, client], &[element], into)
+            }
+            Self::RemovePendingJob(Consumer { term, client }) => {
+                write(&[REMOVE_PENDING_JOB], &[term, client], &[], into)
             }
             Self::OnSet(effect) => effect.write(into),
             Self::OnSortedSet(effect) => effect.write(into),
@@ -172,6 +196,11 @@ impl<'a> Effect<'a> {
             SET_ELEMENT => Self::SetElement(reader.number()?, reader.bytes()?),
             INSERT_ELEMENT => Self::InsertElement(reader.number()?, reader.bytes()?),
             REMOVE_EQUAL => Self::RemoveEqual(reader.end()?, reader.number()?, reader.bytes()?),
+            ADD_PENDING_JOB => {
+                let end = reader.end()?;
+                Self::AddPendingJob(Consumer::read(&mut reader)?, end, reader.bytes()?)
+            }
+            REMOVE_PENDING_JOB => Self::RemovePendingJob(Consumer::read(&mut reader)?),
             FLUSH => Self::Flush { database: reader.database()?, slots: reader.bytes()?.try_into().ok()? },
             SWAP => Self::Swap(reader.database()?, reader.database()?),
             ADD_LIBRARY => Self::AddLibrary(reader.bytes()?),
@@ -248,6 +277,8 @@ mod tests {
             Effect::SetElement(1, b"element"),
             Effect::InsertElement(2, b"element"),
             Effect::RemoveEqual(End::Back, 3, b"element"),
+            Effect::AddPendingJob(Consumer { term: 2, client: u64::MAX }, End::Back, b"element"),
+            Effect::RemovePendingJob(Consumer { term: 2, client: 7 }),
             Effect::Flush { database: 3, slots: &slots },
             Effect::Swap(1, 2),
             Effect::AddLibrary(b"encoded"),

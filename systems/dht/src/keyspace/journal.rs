@@ -38,6 +38,10 @@ pub(crate) struct Journal {
     pub(crate) are_removals_suspended: bool,
     /// The node is not the leader of its cluster. No command removes an expired key or field, because only the leader changes the data.
     pub(crate) is_following: bool,
+    /// The term in which this core executes writes, or 0 if it does not lead a cluster.
+    pub(crate) term: u64,
+    /// The patterns of `--job-queues`.
+    pub(crate) job_queues: Vec<String>,
     /// Present while changes may still be [rolled back](super::undo).
     pub(super) undo: Option<Undo>,
     pub(crate) events: Events,

@@ -3,6 +3,7 @@
 //! A loan has the key's entries in all databases, because MOVE, COPY and a SELECT inside MULTI can use any of them. The executing core
 //! stores the entries temporarily in its own tables, where they are called guests, so a command function cannot tell them from local keys.
 
+use crate::keyspace::pending_jobs::KeyJobs;
 use crate::keyspace::store::Store;
 use crate::keyspace::tracked_keys::Trackers;
 use crate::keyspace::waiters::Queue;
@@ -20,6 +21,7 @@ pub(crate) struct Loan {
     entries: SmallVec<[(u8, Detached); 1]>,
     watches: Vec<KeyWatch>,
     waiters: Option<Queue>,
+    pending_jobs: Option<Box<KeyJobs>>,
     trackers: Trackers,
 }
 
@@ -32,13 +34,14 @@ impl Loan {
             entries: SmallVec::new(),
             watches: Vec::new(),
             waiters: None,
+            pending_jobs: None,
             trackers: Trackers::new(),
         }
     }
 }
 
 impl Store {
-    /// Moves a key's entries, watches, waiters and trackers into its loan. This is not a change of the data, so nothing is logged.
+    /// Moves a key's entries, watches, waiters, pending jobs and trackers into its loan. The data do not change, so nothing is logged.
     pub(crate) fn lend(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for database in self.databases.numbers() {
@@ -49,6 +52,7 @@ impl Store {
         }
         loan.watches = self.watches.take(&loan.key);
         loan.waiters = self.waiters.take(&loan.key);
+        loan.pending_jobs = self.pending_jobs.take(&loan.key);
         loan.trackers = self.tracked.take(&loan.key);
     }
 
@@ -75,6 +79,7 @@ impl Store {
         }
         self.watches.restore(&loan.key, core::mem::take(&mut loan.watches));
         self.waiters.restore(&loan.key, loan.waiters.take());
+        self.pending_jobs.restore(&loan.key, loan.pending_jobs.take());
         self.tracked.restore(&loan.key, loan.trackers.drain(..));
     }
 }

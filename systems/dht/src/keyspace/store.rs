@@ -6,6 +6,7 @@ use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
+use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
 use crate::keyspace::tracked_keys::TrackedKeys;
@@ -35,6 +36,8 @@ pub(crate) struct Counters {
     pub(crate) expired_fields: u64,
     pub(crate) evicted: u64,
     pub(crate) evicted_scripts: u64,
+    pub(crate) requeued_jobs: u64,
+    pub(crate) unprotected_jobs: u64,
 }
 
 #[derive(Debug)]
@@ -46,6 +49,7 @@ pub(crate) struct Store {
     pub(super) field_expiries: [FieldExpiries; DATABASES as usize],
     pub(super) watches: Watches,
     pub(crate) waiters: Waiters,
+    pub(crate) pending_jobs: PendingJobs,
     pub(crate) tracked: TrackedKeys,
     pub(crate) programs: Programs,
     pub(crate) users: UserStore,
@@ -110,6 +114,7 @@ impl Store {
             field_expiries: Default::default(),
             watches: Watches::default(),
             waiters: Waiters::default(),
+            pending_jobs: PendingJobs::default(),
             tracked: TrackedKeys::default(),
             programs: Programs::default(),
             users: UserStore::default(),
@@ -130,7 +135,7 @@ impl Store {
     pub(crate) fn bytes(&self) -> usize {
         let indexes =
             self.databases.numbers().map(|database| self.field_expiries[usize::from(database)].bytes());
-        self.databases.bytes() + indexes.sum::<usize>()
+        self.databases.bytes() + indexes.sum::<usize>() + self.pending_jobs.bytes()
     }
 
     /// Returns the location of a key, which is the same in all databases.
@@ -205,9 +210,10 @@ impl Store {
         self.garbage.add_table(table);
     }
 
-    /// Removes all keys, function libraries and scripts, before a snapshot is loaded. The users stay until the snapshot replaces them.
+    /// Removes all keys, pending jobs, libraries and scripts, before a snapshot is loaded. The users stay until it replaces them.
     pub(crate) fn clear(&mut self) {
         self.databases.numbers().for_each(|database| self.flush(database));
+        self.pending_jobs = PendingJobs::default();
         self.programs.clear_libraries();
         self.programs.clear_scripts();
     }

@@ -28,7 +28,8 @@ const WARNING_TICKS: u64 = 600;
 const PATIENCE_TICKS: u64 = 50;
 const WARNINGS_MAX: usize = 16;
 
-const TO_JOIN_AGAIN: &str =
+/// Ends the message of every failure that means that the data directory cannot be a member. A restart does not help then.
+pub const TO_JOIN_AGAIN: &str =
     "to make this node a new member, move its data directory away and start it with --join";
 
 #[derive(Debug)]

@@ -12,6 +12,7 @@ impl Replica {
         let options = [
             ("election-timeout", format!("{:?}", self.config.election_timeout)),
             ("sentinel-name", self.config.sentinel_name.to_string()),
+            ("job-queues", self.config.job_queues.join(",")),
             ("maxmemory", config.limits.memory_max.to_string()),
             ("maxmemory-policy", config.limits.policy.name().to_owned()),
             ("max-value", config.limits.value_max.to_string()),

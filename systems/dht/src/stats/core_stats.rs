@@ -66,6 +66,10 @@ pub struct CoreStats {
     pub client_bytes: u64,
     pub evicted: u64,
     pub evicted_scripts: u64,
+    /// The jobs that were pushed back after a change of the leader, and those that were popped without a pending copy. CONFIG RESETSTAT
+    /// does not reset them.
+    pub requeued_jobs: u64,
+    pub unprotected_jobs: u64,
     pub programs: ProgramStats,
     /// Clients closed because they were idle.
     pub idle_closed: u64,

@@ -53,6 +53,16 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
         "logins refused because of too many failures",
         stats.limited_logins,
     );
+    into.counter(
+        "ringwise_dht_requeued_jobs_total",
+        "elements of --job-queues pushed back after a change of the leader",
+        stats.requeued_jobs,
+    );
+    into.counter(
+        "ringwise_dht_unprotected_jobs_total",
+        "elements of --job-queues popped without a pending copy, because their list had too many",
+        stats.unprotected_jobs,
+    );
     into.gauge("ringwise_dht_keys", "keys stored", stats.keys as i64);
     into.gauge("ringwise_dht_bytes", "bytes used by keys and values", stats.bytes as i64);
     into.gauge("ringwise_dht_connections", "clients connected", stats.connections as i64);

@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod faults;
 mod history;
+mod job_queues;
 mod scenarios;
 
 use clients::{Clients, Mix};

@@ -53,6 +53,10 @@ pub(super) struct ReplicationOptions {
     /// Name under which Sentinel clients find the cluster. It must be the same on all nodes
     #[arg(long, env = "RINGWISE_SENTINEL_NAME", default_value = "mymaster", value_name = "NAME", value_parser = sentinel_name)]
     sentinel_name: Box<str>,
+    /// Glob patterns of the lists that are job queues, such as 'celery*,queue:*'. A new leader pushes back the jobs that BLPOP
+    /// and BRPOP may not have delivered, so a few jobs can run twice. It must be the same on all nodes. Repeatable
+    #[arg(long, env = "RINGWISE_JOB_QUEUES", value_delimiter = ',', value_name = "PATTERN")]
+    job_queues: Vec<String>,
     #[command(flatten)]
     pub(super) links: LinkOptions,
 }
@@ -86,6 +90,7 @@ impl ReplicationOptions {
                 ("--join", self.joins()),
                 ("--link-port", self.link_port.is_some()),
                 ("--advertise", self.advertise.is_some()),
+                ("--job-queues", !self.job_queues.is_empty()),
             ];
             return match given.into_iter().find(|(_, is_given)| *is_given) {
                 Some((option, _)) => Err(ExitError::misuse(format!(
@@ -140,9 +145,15 @@ impl ReplicationOptions {
         config.tail_bytes = self.replication_backlog;
         config.check_interval = self.checksum_interval;
         config.sentinel_name = self.sentinel_name.clone();
+        config.job_queues = self.job_queues.clone();
         config.inform = Some(|sentence| logs::say(Level::Info, sentence));
         Ok(config)
     }
+}
+
+/// Gives status 2 to a node whose data directory cannot be a member, so that systemd does not keep restarting it.
+pub(super) fn exit_error(error: ExitError) -> ExitError {
+    if error.sentence.ends_with(dht::TO_JOIN_AGAIN) { ExitError::misuse(error.sentence) } else { error }
 }
 
 fn is_on_this_machine(address: &Address) -> bool {

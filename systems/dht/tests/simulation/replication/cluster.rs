@@ -80,6 +80,7 @@ pub(super) struct Cluster<'a> {
     pub(super) rng: Rng,
     hosts: [Host; HOSTS.len()],
     pub(super) tail_bytes: usize,
+    pub(super) job_queues: Vec<String>,
     snapshot_after: u64,
     uses_names: bool,
     checked_failures: usize,
@@ -97,6 +98,7 @@ impl<'a> Cluster<'a> {
             sim,
             hosts: Default::default(),
             tail_bytes: [0, 500, 5000, 1 << 20][rng.below(4) as usize],
+            job_queues: Vec::new(),
             snapshot_after: [0, 2000, 20_000][rng.below(3) as usize],
             uses_names: rng.below(2) == 0,
             checked_failures: 0,
@@ -167,6 +169,7 @@ impl<'a> Cluster<'a> {
         };
         replication.tail_bytes = self.tail_bytes;
         replication.check_interval = 1500 * MS;
+        replication.job_queues = self.job_queues.clone();
         replication.inform = Some(log);
         if self.host(host).joins {
             let address = |other: NodeId| match self.uses_names {

@@ -1,0 +1,56 @@
+//! The leader's periodic review of the pending jobs of [job queues](crate::keyspace::pending_jobs). A core without pending jobs sets no
+//! timer.
+
+use super::Engine;
+use crate::keyspace::Keyspace;
+use crate::message::{DhtContext, LogState};
+use crate::timer::Timer;
+use core::time::Duration;
+
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct JobReviews {
+    has_timer: bool,
+    /// The term in which the timer was last set.
+    term: u64,
+    /// The journal's last batch at the time when the jobs were last aged.
+    batch: u64,
+}
+
+impl Engine {
+    /// Sets the timer if there is work. The first review of a term happens at once.
+    #[inline]
+    pub(super) fn schedule_job_review(&mut self, cx: &mut impl DhtContext) {
+        if self.store().is_none_or(|store| store.pending_jobs.is_empty()) || !self.may_review_jobs() {
+            return;
+        }
+        let is_new_term = self.job_reviews.term != self.journal.term;
+        if is_new_term || !self.job_reviews.has_timer {
+            self.job_reviews.has_timer = true;
+            self.job_reviews.term = self.journal.term;
+            cx.set_timer(Timer::JobReview.id(), if is_new_term { Duration::ZERO } else { REVIEW_INTERVAL });
+        }
+    }
+
+    /// Like expiry, a review must not happen on a follower, during a handover or during CLIENT PAUSE.
+    fn may_review_jobs(&self) -> bool {
+        !self.journal.are_removals_suspended && !matches!(self.log_state, LogState::Refusing(_))
+    }
+
+    pub(crate) fn on_job_review_timer(&mut self) {
+        self.job_reviews.has_timer = false;
+        if self.store.is_none() || !self.may_review_jobs() {
+            return;
+        }
+        // Jobs do not age while the log is stalled, because their replies may still be held back.
+        let has_progressed = self.journal.is_durable(self.job_reviews.batch);
+        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        keyspace.requeue_jobs(|slot| self.locks.is_unheld(slot));
+        if has_progressed {
+            keyspace.age_jobs();
+            self.job_reviews.batch = self.journal.last_batch();
+        }
+        self.end_direct_execution();
+    }
+}

@@ -1,0 +1,113 @@
+//! The elements that were popped from [job queues](super::job_queues), and that may not have reached their clients.
+//!
+//! They are replicated and stored in snapshots, but no command can see them. The pending jobs of a key travel with its value when the key
+//! is lent to another core.
+
+use crate::keyspace::effect::{Consumer, Effect};
+use crate::values::list::End;
+use state::Slot;
+use std::collections::BTreeMap;
+
+/// While the pending jobs of one key use this many bytes, further jobs of that key are popped without a pending copy.
+const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) database: u8,
+    pub(super) end: End,
+    pub(super) element: Box<[u8]>,
+    /// The number of reviews since this process popped the job, or `None` if the job was read from the log. It is not replicated.
+    pub(super) age: Option<u8>,
+}
+
+impl Job {
+    fn bytes(&self, key: &[u8]) -> usize {
+        size_of::<(Consumer, Self)>() + key.len() + self.element.len()
+    }
+}
+
+/// The pending jobs of one key name in all databases.
+#[derive(Debug, Default)]
+pub(super) struct KeyJobs {
+    jobs: BTreeMap<Consumer, Job>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PendingJobs {
+    keys: BTreeMap<Box<[u8]>, Box<KeyJobs>>,
+    bytes: usize,
+}
+
+impl PendingJobs {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn is_full(&self, key: &[u8]) -> bool {
+        self.keys.get(key).is_some_and(|pending| pending.bytes >= QUEUE_BYTES_MAX)
+    }
+
+    pub(super) fn insert(&mut self, key: &[u8], consumer: Consumer, job: Job) {
+        self.remove(key, consumer);
+        let pending = self.keys.entry(key.into()).or_default();
+        pending.bytes += job.bytes(key);
+        self.bytes += job.bytes(key);
+        pending.jobs.insert(consumer, job);
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8], consumer: Consumer) -> Option<Job> {
+        let pending = self.keys.get_mut(key)?;
+        let job = pending.jobs.remove(&consumer)?;
+        pending.bytes -= job.bytes(key);
+        self.bytes -= job.bytes(key);
+        if pending.jobs.is_empty() {
+            self.keys.remove(key);
+        }
+        Some(job)
+    }
+
+    /// Returns the key and the consumer of each job for which `is_selected` returns true.
+    pub(super) fn select(
+        &mut self,
+        mut is_selected: impl FnMut(Consumer, &mut Job) -> bool,
+    ) -> Vec<(Box<[u8]>, Consumer)> {
+        let mut selected = Vec::new();
+        for (key, pending) in &mut self.keys {
+            for (consumer, job) in &mut pending.jobs {
+                selected.extend(is_selected(*consumer, job).then(|| (key.clone(), *consumer)));
+            }
+        }
+        selected
+    }
+
+    /// Writes the effects that recreate all pending jobs.
+    pub(crate) fn write(&self, into: &mut Vec<u8>) {
+        for (name, pending) in &self.keys {
+            for (consumer, job) in &pending.jobs {
+                Effect::Key { database: job.database, slot: Slot::of(name), name }.write(into);
+                Effect::AddPendingJob(*consumer, job.end, &job.element).write(into);
+            }
+        }
+    }
+
+    /// Removes the jobs of a key, so that they can travel with the value.
+    #[inline]
+    pub(super) fn take(&mut self, key: &[u8]) -> Option<Box<KeyJobs>> {
+        self.keys.remove(key).inspect(|pending| self.bytes -= pending.bytes)
+    }
+
+    #[inline]
+    pub(super) fn restore(&mut self, key: &[u8], pending: Option<Box<KeyJobs>>) {
+        if let Some(pending) = pending {
+            self.bytes += pending.bytes;
+            self.keys.insert(key.into(), pending);
+        }
+    }
+}
