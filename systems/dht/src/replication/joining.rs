@@ -79,6 +79,9 @@ impl Replica {
         if ticks.is_multiple_of(STATUS_TICKS) {
             self.send_status_to_all(cx);
         }
+        if ticks == CLAIM_TICKS {
+            self.dial_members(cx);
+        }
         if ticks < CLAIM_TICKS && self.is_waiting_for_claims() {
             return;
         }
@@ -161,6 +164,17 @@ impl Replica {
     }
 
     pub(super) fn dial_members(&mut self, cx: &mut impl DhtContext) {
+        // A node whose address has changed first dials only its old address. If it is a copy and reached the leader, it would acknowledge
+        // entries in the name of the original, which lacks them.
+        if self.joining.ticks < CLAIM_TICKS
+            && self.member_list().members.len() > 1
+            && let Some(me) = self.member_list().member(self.me())
+            && !me.endpoint.host.is_empty()
+            && me.endpoint != self.links.endpoint
+        {
+            let old = me.endpoint.link_address();
+            return self.links.peers.set_addresses(&[old], cx);
+        }
         let addresses: Vec<_> = self.member_addresses().chain(self.joining.seeds.iter().cloned()).collect();
         self.links.peers.set_addresses(&addresses, cx);
     }
