@@ -8,8 +8,9 @@ use core::fmt;
 /// The bound does not depend on the number of CPUs, because work may wait as well as compute.
 pub const WORK_THREADS_MAX: usize = 64;
 
-/// The number of requests without a result at which a core stops reading from its connections. This back-pressure
-/// bounds the queue of waiting [`Work`]. A service whose work ends only after further input must stay below this number.
+/// A core stops reading from its connections while this many of its work requests are pending. This back-pressure
+/// bounds the queue of waiting [`Work`]. If a service's work needs more input from a connection in order to finish,
+/// the service must stay below this limit, or that input would never be read.
 pub const WORK_PENDING_MAX: usize = 4096;
 
 /// A closure for [`Context::run_blocking`](crate::Context::run_blocking). It owns the data that it needs, and returns

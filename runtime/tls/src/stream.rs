@@ -16,7 +16,7 @@ use rustls::unbuffered::{
 use rustls::{ClientConfig, CommonState, Error, HandshakeKind, ServerConfig};
 use std::sync::Arc;
 
-/// The maximum number of received bytes that cannot be processed yet. A record has at most 18 KiB, but a handshake
+/// The maximum number of bytes of incomplete input to buffer. A record has at most 18 KiB, but a handshake
 /// message of up to 64 KiB may span many records.
 const INCOMPLETE_MAX: usize = 80 * 1024;
 /// The space that is reserved for the headers and tags of one call's records. It is enough for four records.

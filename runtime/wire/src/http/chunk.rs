@@ -8,7 +8,7 @@ pub const TAIL: &[u8] = b"\r\n";
 /// The end of a chunked body without trailers. The preceding chunk must already have its [`TAIL`].
 pub const LAST: &[u8] = b"0\r\n\r\n";
 
-/// The length of the longest chunk size plus a line ending.
+/// The maximum length of a size line: 16 hexadecimal digits plus CRLF.
 const HEAD_BYTES: usize = 18;
 
 /// The size line that precedes a chunk's payload.

@@ -69,7 +69,8 @@ pub(crate) enum Reach {
     /// The stores of all cores. However, a request that arrives at a core's own port uses only that core's store, because a cluster client
     /// adds up the replies of all ports.
     Port,
-    /// The stores of all cores if the function accepts the request's words, and otherwise only the keys that the row declares.
+    /// The stores of all cores, if the predicate returns true for the request's words. Otherwise the command needs only the keys that
+    /// its row declares.
     NodeIf(fn(&[&[u8]]) -> bool),
     /// The store that the arguments select.
     One(fn(&Args<'_>) -> Option<StoreOf>),
@@ -77,7 +78,7 @@ pub(crate) enum Reach {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum StoreOf {
-    /// The store of the core that a scan's cursor names. A request that arrives at a core's own port uses that core's store instead.
+    /// The store of the core identified by a scan cursor. A request that arrives at a core's own port uses that core's store instead.
     Scan(u64),
     Slot(Slot),
 }
@@ -183,12 +184,12 @@ pub(super) const fn container(name: &'static str, summary: &'static str) -> Comm
 }
 
 impl Command {
-    /// Replaces the ACL categories of the family.
+    /// Overrides the ACL categories that this command would inherit from its family.
     pub(super) const fn in_categories(self, categories: &'static [&'static str]) -> Self {
         Self { categories: Some(categories), ..self }
     }
 
-    /// Replaces the group of the family.
+    /// Overrides the group that this command would inherit from its family.
     pub(super) const fn in_group(self, group: &'static str) -> Self {
         Self { group, ..self }
     }
@@ -251,7 +252,7 @@ impl Command {
         &words[usize::from(self.id != self.parent)..]
     }
 
-    /// Returns the key and the first field of a request on fields of a hash.
+    /// Returns the key and the field or member to prefetch, if the command has the flag `ON_FIELD`.
     #[inline]
     pub(crate) fn key_and_field<'r>(&self, words: &[&'r [u8]]) -> Option<[&'r [u8]; 2]> {
         let [_, key, field, ..] = words else { return None };

@@ -5,14 +5,15 @@ use crate::acl::user::PasswordHash;
 use crate::config::auth::Users;
 use std::path::{Path, PathBuf};
 
-/// The users with which a node starts, and the facilities of the process that the ACL commands need.
+/// A node's initial users, plus the file access and the source of random bytes that the ACL commands need.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct AccessControl {
     pub(crate) users: UserTable,
     /// The file of ACL LOAD and ACL SAVE. Without it, those commands fail.
     pub file: Option<AclFile>,
-    /// Returns cryptographically secure random bytes, or `None` if they are unavailable. ACL GENPASS then fails, as it does by default.
+    /// Returns cryptographically secure random bytes, or `None` if they are unavailable. `None` makes ACL GENPASS fail.
+    /// The default function always returns `None`.
     pub random: fn() -> Option<[u8; 512]>,
 }
 

@@ -10,8 +10,8 @@ use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyFormat};
 
-/// Once the reply to an EXEC has this many bytes, each further read command, and each write with a long reply, returns an error instead of
-/// its result. The writes are still executed.
+/// The size limit for the reply to an EXEC, in bytes. Once it is reached, the remaining reads return an error. The remaining writes are
+/// still executed, but an error replaces any reply longer than `SHORT_REPLY_MAX`.
 pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
 /// The maximum length of a status or integer reply, in bytes.
 const SHORT_REPLY_MAX: usize = 64;

@@ -14,7 +14,7 @@ pub(crate) enum Directive {
     Apply { effects: Arc<[u8]>, time: WallTime },
     /// Remove all data, because a snapshot follows.
     Clear,
-    /// Begin the copy for a snapshot on a follower.
+    /// On a follower, begin copying the data into a snapshot.
     BeginSnapshot { number: u64, is_urgent: bool },
     /// Begin a checksum on a follower.
     BeginCheck { cutoff: WallTime },

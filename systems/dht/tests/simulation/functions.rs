@@ -20,7 +20,7 @@ fn load(simulation: &mut Simulation<Dht>, client: Client, name: &str, result: u8
     check(simulation, client, &[(&format!("FUNCTION LOAD REPLACE \"{code}\""), &reply)]);
 }
 
-/// Cuts the power, and checks that the libraries are described as before.
+/// Cuts the power, restarts the node, and checks that the reply to FUNCTION LIST is unchanged.
 fn restart(simulation: &mut Simulation<Dht>) -> Client {
     let list = |simulation: &mut Simulation<Dht>| {
         let client = simulation.client();

@@ -9,7 +9,7 @@ use crate::stack::{self, Built, Stack, Step};
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 use wire::resp::Version;
 
-/// The Redis version whose replies and edge cases scripts and clients can expect. They use it to detect features.
+/// The Redis version that this server matches in its replies and edge cases. Scripts and clients use it to detect features.
 pub const REDIS_VERSION: &str = "7.4.0";
 
 /// A simple command takes about as long as this many instructions.

@@ -1,4 +1,4 @@
-//! The order of a large sorted set: a copy-on-write B+ tree with subtree counts.
+//! A copy-on-write B+ tree with subtree counts, which keeps the elements of a large sorted set in order.
 //!
 //! A leaf is a [run](super::packed_run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the
 //! number of elements for each child, so one descent finds a rank. Leaves are not linked, because linked leaves could not be shared between
