@@ -36,6 +36,7 @@ mod users;
 
 use crate::acl::table::UserTable;
 use crate::cluster::Cluster;
+use crate::commands::acl_rules::rule_context;
 use crate::commands::request::Request;
 use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::encoding_parameters::EncodingParameters;
@@ -224,7 +225,7 @@ impl Engine {
             store.hll_sparse_max = self.encoding.hll_sparse_max();
             store.stream_chunk_max = self.encoding.stream_chunk_max();
             store.programs.interpreter.set_memory_max(self.settings.script_memory_max);
-            store.users.grants_all_channels = self.settings.grants_all_channels;
+            store.users.context = rule_context(self.settings.grants_all_channels);
         }
         self.copy_users();
     }

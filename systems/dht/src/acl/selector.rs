@@ -21,6 +21,13 @@ pub(crate) struct RuleContext {
     pub(crate) check_name: fn(&CommandRule) -> RuleResult,
 }
 
+impl Default for RuleContext {
+    /// Grants no channels, and accepts any name.
+    fn default() -> Self {
+        Self { grants_all_channels: false, check_name: |_| Ok(()) }
+    }
+}
+
 /// A rule such as `+get`, `-@admin`, `+config|get` or `+select|0`.
 #[derive(Clone, Debug)]
 pub(crate) struct CommandRule {

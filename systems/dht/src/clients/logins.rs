@@ -31,7 +31,7 @@ impl Session {
     /// Returns the user, unless it may do everything.
     #[inline]
     pub(crate) fn restricted_user(&self) -> Option<&Arc<User>> {
-        self.is_restricted.then(|| &self.info.user)
+        self.is_restricted.then_some(&self.info.user)
     }
 
     /// Returns the waiter of the client's blocked command.

@@ -6,15 +6,12 @@ use crate::acl::file;
 use crate::acl::selector::Selector;
 use crate::acl::table::USERS_MAX;
 use crate::acl::user::{DEFAULT, User, hexadecimal, parse_name};
-use crate::commands::acl_rules::rule_context;
 use crate::commands::args::Args;
-use crate::commands::describe::{self, CATEGORIES, categories};
 use crate::commands::row::*;
 use crate::commands::server_command::{AclCommand, Query, ServerCommand};
-use crate::commands::{permissions, table};
 use crate::keyspace::Keyspace;
 use crate::keyspace::user_store::{UserChange, replacement};
-use crate::protocol::errors::{Result, shown};
+use crate::protocol::errors::Result;
 use crate::protocol::reply::Reply;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +29,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     container("acl", "Manages users and their permissions."),
     on_server("acl|cat", -2, OPEN, cat, "Lists the categories, or the commands of one category."),
     on_stores("acl|deluser", -3, CHANGES, Reach::Node, delete_users, "Removes users and disconnects their clients."),
-    on_stores("acl|dryrun", -4, OPERATOR, ANY_STORE, dry_run, "Checks whether a user may send a request."),
+    on_server("acl|dryrun", -4, OPERATOR, |args| Ok(ServerCommand::Acl(AclCommand::DryRun(args))), "Checks whether a user may send a request."),
     on_server("acl|genpass", -2, OPEN, generate_password, "Returns a random password."),
     on_stores("acl|getuser", 3, OPERATOR, ANY_STORE, get_user, "Describes a user."),
     on_server("acl|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
@@ -78,15 +75,7 @@ const HELP: &[&str] = &[
 
 fn cat(args: Args<'_>) -> Result<ServerCommand<'_>> {
     args.check_subcommand_length(2, "ACL")?;
-    let names = match args.get(1) {
-        None => CATEGORIES.split(' ').collect(),
-        Some(_) if CATEGORIES.split(' ').any(|category| args.is(1, category)) => describe::all()
-            .filter(|command| categories(command).any(|category| args.is(1, category)))
-            .map(|command| command.name)
-            .collect(),
-        Some(unknown) => return Err(format!("ERR Unknown category '{}'", shown(unknown)).into()),
-    };
-    Ok(ServerCommand::Acl(AclCommand::Names(names)))
+    Ok(ServerCommand::Acl(AclCommand::Categories(args.get(1))))
 }
 
 fn generate_password(args: Args<'_>) -> Result<ServerCommand<'_>> {
@@ -114,7 +103,7 @@ fn set_user(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
     if request.is_none() || request != keyspace.users().last_request {
         let new_id = keyspace.random().next_u64();
         let users = keyspace.users();
-        let context = rule_context(users.grants_all_channels);
+        let context = users.context;
         let mut user = match users.table.get(args.at(1)) {
             Some(user) => User::clone(user),
             None if users.table.iter().len() >= USERS_MAX => {
@@ -146,7 +135,7 @@ fn delete_users(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<
 fn replace_users(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let new_id = keyspace.random().next_u64();
     let old = keyspace.users();
-    let users = file::parse(args.at(1), rule_context(old.grants_all_channels))
+    let users = file::parse(args.at(1), old.context)
         .map_err(|why| format!("ERR the ACL file is invalid, so no user has changed: {why}"))?;
     let users = users.into_iter().map(|mut user| {
         user.id = old.table.get(&*user.name).map_or(new_id, |old| old.id);
@@ -204,19 +193,4 @@ fn write_selector_fields(selector: &Selector, writer: &mut Writer<'_>) {
         writer.bulk(name.as_bytes());
         writer.bulk(&rules.join(&b' '));
     }
-}
-
-/// `ACL DRYRUN user command [argument …]`.
-fn dry_run(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let not_found = |kind, index| format!("ERR {kind} '{}' not found", shown(args.at(index)));
-    let user = keyspace.users().table.get(args.at(1)).ok_or_else(|| not_found("User", 1))?;
-    let words = &args.words[2..];
-    let resolved = table::find(words[0]).map(|command| table::resolve(command, words));
-    let known =
-        resolved.filter(|row| !row.as_ref().is_err_and(|error| error.text().starts_with("ERR unknown")));
-    match permissions::check(user, known.ok_or_else(|| not_found("Command", 2))??, words) {
-        Ok(()) => reply.ok(),
-        Err(denial) => reply.bulk(&denial.explanation()),
-    }
-    Ok(())
 }

@@ -8,7 +8,7 @@ use crate::commands::row::{
 };
 use crate::commands::set_options::COMPARISONS;
 use crate::commands::table::{self, subcommands, top_level};
-use crate::protocol::errors::Result;
+use crate::protocol::errors::{Result, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
 use wire::resp::Writer;
@@ -46,7 +46,7 @@ pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
     Ok(())
 }
 
-pub(super) fn all() -> impl Iterator<Item = &'static Command> {
+fn all() -> impl Iterator<Item = &'static Command> {
     top_level().flat_map(|command| [command].into_iter().chain(subcommands(command)))
 }
 
@@ -147,6 +147,16 @@ pub(super) fn categories(command: &Command) -> impl Iterator<Item = &'static str
                 _ => false,
             }
     })
+}
+
+/// Returns the reply to ACL CAT: all categories, or the commands of one.
+pub(crate) fn list_category(wanted: Option<&[u8]>) -> Result<Vec<&'static str>> {
+    let Some(wanted) = wanted else { return Ok(CATEGORIES.split(' ').collect()) };
+    let is_wanted = |category: &str| wanted.eq_ignore_ascii_case(category.as_bytes());
+    if !CATEGORIES.split(' ').any(is_wanted) {
+        return Err(format!("ERR Unknown category '{}'", shown(wanted)).into());
+    }
+    Ok(all().filter(|command| categories(command).any(is_wanted)).map(|command| command.name).collect())
 }
 
 fn list(args: &Args<'_>, into: &mut Writer<'_>) {

@@ -76,7 +76,7 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         "quit" | "reset" => (Need::NoPipe, Change::None),
         "auth" | "hello" | "select" | "client|setname" | "client|setinfo" | "readonly" | "readwrite"
         | "replconf" => (Need::Nothing, Change::Setting),
-        "acl|load" | "acl|save" => (Need::Lease, Change::None),
+        "acl|dryrun" | "acl|load" | "acl|save" => (Need::Lease, Change::None),
         "config|set" if new_password(&words[2..]).is_some() => (Need::Lease, Change::None),
         "sync" => (Need::RecentData, Change::None),
         "multi" => (Need::Leader, Change::Multi),

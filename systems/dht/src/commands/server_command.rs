@@ -28,7 +28,7 @@ pub(crate) enum ServerCommand<'r> {
     SetReplyMode(ReplyMode),
     Tracking(TrackingCommand),
     FunctionStats,
-    Acl(AclCommand),
+    Acl(AclCommand<'r>),
     Multi,
     Exec,
     Discard,
@@ -77,10 +77,11 @@ pub(crate) enum ServerCommand<'r> {
 
 /// A subcommand of ACL that does not run on the stores.
 #[derive(Debug)]
-pub(crate) enum AclCommand {
+pub(crate) enum AclCommand<'r> {
     WhoAmI,
-    /// The reply to ACL CAT.
-    Names(Vec<&'static str>),
+    /// ACL CAT, with its optional category.
+    Categories(Option<&'r [u8]>),
+    DryRun(Args<'r>),
     GeneratePassword {
         digits: usize,
     },

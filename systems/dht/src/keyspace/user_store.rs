@@ -3,6 +3,7 @@
 //! A replicated node logs the changes, but not the users of its configuration. A configured user that no command has changed can therefore
 //! still get a new password by a restart.
 
+use crate::acl::selector::RuleContext;
 use crate::acl::table::UserTable;
 use crate::acl::user::User;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ pub(crate) struct UserStore {
     pub(super) is_cleared: bool,
     pub(super) has_file: bool,
     pub(crate) is_replicated: bool,
-    /// The value of `acl-pubsub-default`.
-    pub(crate) grants_all_channels: bool,
+    /// The context for new rules, which the engine sets.
+    pub(crate) context: RuleContext,
     /// A digest of the last change, if that was an ACL SETUSER at the port of a core.
     pub(crate) last_request: Option<u64>,
 }

@@ -5,14 +5,17 @@ use crate::acl::file;
 use crate::acl::user::{DEFAULT, PasswordHash, hexadecimal};
 use crate::clients::session::Session;
 use crate::commands::acl_rules::rule_context;
+use crate::commands::args::Args;
+use crate::commands::describe::list_category;
+use crate::commands::permissions;
 use crate::commands::request::{Request, RequestTracking};
 use crate::commands::server_command::{AclCommand, Query, ReplyMode};
-use crate::commands::table::{COMMANDS, id_of};
+use crate::commands::table::{self, COMMANDS, id_of};
 use crate::config::access_control::AclFile;
 use crate::config::parameters::ConfigChange;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
-use crate::protocol::errors::Result;
+use crate::protocol::errors::{Result, shown};
 use crate::protocol::reply::ReplyTo;
 use machine::{Parcel, Ticket, Work};
 use state::Slot;
@@ -33,7 +36,7 @@ impl Dht {
     pub(super) fn execute_acl_command(
         &mut self,
         session: &mut Session,
-        command: AclCommand,
+        command: AclCommand<'_>,
         cx: &mut impl DhtContext,
     ) -> Result {
         match command {
@@ -41,10 +44,14 @@ impl Dht {
                 let user = session.info.user.clone();
                 self.reply_resp(session, |writer| writer.bulk(user.name.as_bytes()))
             }
-            AclCommand::Names(names) => self.reply_resp(session, |writer| {
-                writer.array(names.len());
-                names.iter().for_each(|name| writer.bulk(name.as_bytes()));
-            }),
+            AclCommand::DryRun(args) => self.dry_run(session, args),
+            AclCommand::Categories(wanted) => {
+                let names = list_category(wanted)?;
+                self.reply_resp(session, |writer| {
+                    writer.array(names.len());
+                    names.iter().for_each(|name| writer.bulk(name.as_bytes()));
+                })
+            }
             AclCommand::GeneratePassword { digits } => {
                 let bytes =
                     (self.acl.random)().ok_or("ERR this server has no source of secure random numbers")?;
@@ -59,6 +66,21 @@ impl Dht {
                 self.use_acl_file(session, save, cx)
             }
         }
+    }
+
+    /// `ACL DRYRUN user command [argument …]`.
+    fn dry_run(&mut self, session: &mut Session, args: Args<'_>) -> Result {
+        let not_found = |kind, index| format!("ERR {kind} '{}' not found", shown(args.at(index)));
+        let user = self.engine.users.get(args.at(1)).ok_or_else(|| not_found("User", 1))?;
+        let words = &args.words[2..];
+        let resolved = table::find(words[0]).map(|command| table::resolve(command, words));
+        let known =
+            resolved.filter(|row| !row.as_ref().is_err_and(|error| error.text().starts_with("ERR unknown")));
+        let decision = permissions::check(user, known.ok_or_else(|| not_found("Command", 2))??, words);
+        self.reply_resp(session, |writer| match decision {
+            Ok(()) => writer.ok(),
+            Err(denial) => writer.bulk(&denial.explanation()),
+        })
     }
 
     fn use_acl_file(
