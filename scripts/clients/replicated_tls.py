@@ -6,8 +6,10 @@ Without a release that has no TLS, `--tls-links off` takes its place.
 """
 
 import contextlib
+import hmac
 import re
 import signal
+import struct
 import subprocess
 import sys
 import urllib.request
@@ -91,6 +93,22 @@ def test_a_cluster_is_upgraded_node_by_node_and_then_refuses_plain_links():
             cluster.launch(node, *NEW, "--tls-links", "optional")
         cluster.await_links(1, encrypted=1, plain=1)
         assert cluster.reveals("after the rollback")
+
+
+def test_many_clients_get_pipes_at_once_and_a_plain_pipe_is_refused():
+    with Cluster(sys.argv[1], "--election-timeout", "1s") as cluster, contextlib.ExitStack() as stack:
+        cluster.form()
+        leader = cluster.leader()
+        clients = [stack.enter_context(Wire(cluster.addresses[leader % 3 + 1])) for _ in range(300)]
+        for client in clients:
+            client.send(b"SET key value\r\n")
+        assert {client.reply() for client in clients} == {b"+OK\r\n"}
+
+        status = cluster.status(leader)
+        challenge = struct.pack("<QQ16x", int(status["cluster"], 16), status["term"])
+        hello = b"RWLK\0\1\0\0\0\0\x08dht-pipe\1" + challenge
+        token = hmac.digest(cluster.key.read_bytes(), b"d" + hello + hello, "sha256")
+        assert b"accepts only encrypted pipes" in ask(cluster.addresses[leader], "DHT.PIPE", token)
 
 
 def test_a_changed_offer_fails_the_proof():

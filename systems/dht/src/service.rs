@@ -5,6 +5,7 @@ mod acknowledgements;
 mod acl_commands;
 mod blocking;
 mod deliveries;
+mod dial_queue;
 mod dispatch;
 mod encrypted_pipes;
 mod exports;

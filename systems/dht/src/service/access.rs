@@ -4,6 +4,7 @@
 //! intervals. It is refused if the client has waited for too long, or if the node has been without a leader for that long.
 
 use super::Dht;
+use super::dial_queue::DialQueue;
 use super::preamble::Token;
 use crate::clients::pipe::{Phase, Pipe};
 use crate::clients::session::Session;
@@ -35,6 +36,7 @@ pub(super) struct Access {
     /// The requests of the current event must be routed one by one, because this core has no lease or their client has a pipe.
     pub(super) needs_routing: bool,
     pub(super) token: Token,
+    pub(super) dial_queue: DialQueue,
     /// The clients that wait for a leader or a lease.
     waiting: BTreeSet<ConnId>,
     retry_at: Option<Instant>,
@@ -57,6 +59,14 @@ impl Dht {
         self.election_timeout() * PATIENCE_TIMEOUTS
     }
 
+    /// Whether a client that has waited since `since` may wait on. It gets more time while the queue for pipes is advancing.
+    pub(super) fn may_wait_for_pipe(&self, since: Instant, now: Instant) -> bool {
+        let is_recent = |at: Instant| now.since(at) < self.patience();
+        is_recent(since)
+            || (self.access.dial_queue.advanced_at.is_some_and(is_recent)
+                && now.since(since) < LEADER_PATIENCE)
+    }
+
     /// Must be called before the requests of an event are read.
     #[inline]
     pub(super) fn check_access(&mut self, session: &mut Session, now: Instant) {
@@ -73,7 +83,7 @@ impl Dht {
             since = since.min(self.access.leader_changed_at.max(self.started_at));
         }
         let (view, waited) = (self.view(), cx.now().since(since));
-        let is_patient = waited < self.patience()
+        let is_patient = self.may_wait_for_pipe(since, cx.now())
             || (view.elections == 0 && cx.now().since(self.started_at) < START_UP_PATIENCE)
             || (view.is_leader() && waited < LEADER_PATIENCE);
         if is_patient {
@@ -121,14 +131,19 @@ impl Dht {
         if self.access.retry_at.take().is_some() {
             cx.cancel_timer(Timer::Access.id());
         }
-        let lacks_link = |pipe: &Pipe| pipe.is_busy() && matches!(pipe.phase(), None | Some(Phase::Opening));
+        self.access.dial_queue.clients.clear();
         for conn in core::mem::take(&mut self.access.waiting) {
-            let Some(mut session) = self.clients.take(conn) else { continue };
-            if session.pipe.as_deref().is_some_and(lacks_link) {
-                self.repeat_requests(&mut session, cx);
-            }
-            self.clients.retry_request(session, cx);
+            self.retry_client(conn, cx);
         }
+    }
+
+    pub(super) fn retry_client(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        let Some(mut session) = self.clients.take(conn) else { return };
+        let lacks_link = |pipe: &Pipe| pipe.is_busy() && matches!(pipe.phase(), None | Some(Phase::Opening));
+        if session.pipe.as_deref().is_some_and(lacks_link) {
+            self.repeat_requests(&mut session, cx);
+        }
+        self.clients.retry_request(session, cx);
     }
 
     pub(super) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) {

@@ -15,14 +15,17 @@ use machine::blob::BLOB_MIN;
 use machine::{ConnId, Dial, Input, Piece, TlsRole};
 
 impl Dht {
-    /// Dials the leader, unless none is known or the session has a link. This node may itself be the leader, if it has requests to repeat.
+    /// Dials the leader, unless none is known, the session has a link, or it must wait for its turn.
+    /// This node may itself be the leader, if it has requests to repeat.
     pub(super) fn open_pipe(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let term = self.view().term;
+        let has_link = session.pipe.as_ref().is_some_and(|pipe| pipe.link.is_some());
+        if has_link || !self.access.dial_queue.admit(session.reply_to().conn, term, cx) {
+            return;
+        }
         let view = self.view();
         let Some(leader) = view.leader.and_then(|leader| view.member(leader)) else { return };
         let pipe = session.pipe.get_or_insert_with(|| Box::new(Pipe::new(cx.now())));
-        if pipe.link.is_some() {
-            return;
-        }
         pipe.has_new_settings = false;
         let to =
             if leader.is_plain { leader.endpoint.client_address() } else { leader.endpoint.link_address() };
@@ -32,8 +35,8 @@ impl Dht {
         let after_upgrade = (!leader.is_plain)
             .then(|| [self.access.token.bytes(), &[u8::from(session.info.is_tls)], &preamble].concat());
         let counter = ReplyCounter::new(session.is_framed());
-        let link =
-            Link { conn, term: view.term, phase: Phase::Opening, after_upgrade, counter, is_paused: false };
+        let link = Link { conn, term, phase: Phase::Opening, after_upgrade, counter, is_paused: false };
+        self.access.dial_queue.on_dial(conn, term);
         self.clients.link(session, link);
     }
 
@@ -118,6 +121,9 @@ impl Dht {
             if pipe.is_busy() {
                 cx.write_blob(conn, pipe.unanswered_requests().into());
             }
+            if let Some(next) = self.access.dial_queue.on_accepted(conn, cx.now()) {
+                self.retry_client(next, cx);
+            }
         }
         let farewell = self.relay(&mut session, input);
         session.last_request_at = cx.now();
@@ -181,7 +187,7 @@ impl Dht {
     /// leader accepts the pipe in time.
     pub(super) fn repeat_requests(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let Some(pipe) = &session.pipe else { return };
-        if cx.now().since(pipe.unlinked_at) >= self.patience() || (session.is_read_closed && pipe.may_block())
+        if !self.may_wait_for_pipe(pipe.unlinked_at, cx.now()) || (session.is_read_closed && pipe.may_block())
         {
             session.is_closing = true;
             return self.clients.remove_pipe(session, cx);
