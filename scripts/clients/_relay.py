@@ -12,6 +12,8 @@ class Relay:
     def __init__(self, rewrite: Callable[[bytes], bytes] = bytes):
         self.rewrite = rewrite
         self.streams: list[bytearray] = []
+        self.is_holding = False
+        self._held: list[socket.socket] = []
 
     def forward(self, at: tuple[str, int], to: tuple[str, int]) -> None:
         threading.Thread(target=self._accept, args=(socket.create_server(at), to), daemon=True).start()
@@ -24,6 +26,9 @@ class Relay:
             threading.Thread(target=self._serve, args=(listener.accept()[0], to), daemon=True).start()
 
     def _serve(self, client: socket.socket, to: tuple[str, int]) -> None:
+        if self.is_holding:
+            self._held.append(client)
+            return
         with contextlib.suppress(OSError), client, socket.create_connection(to) as server:
             replies = threading.Thread(target=self._copy, args=(server, client), daemon=True)
             replies.start()

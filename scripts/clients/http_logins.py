@@ -10,6 +10,7 @@ import uuid
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from _replicas import until
 from _server import address, addresses, ready, run, stop
 
 PROGRAMS = Path(sys.argv[1]).resolve().parent
@@ -20,7 +21,7 @@ FAILURES_MAX = 5
 @contextmanager
 def token_files():
     with tempfile.TemporaryDirectory() as folder:
-        for name, token in [("full", FULL), ("readers", READER)]:
+        for name, token in [("full", FULL), ("readers", READER), ("stale", "stale-token")]:
             Path(folder, name).touch(0o600)
             Path(folder, name).write_text(token)
         yield folder
@@ -97,10 +98,30 @@ def test_faas():
         check(address(keys["http"]), ["/ui", "/tasks", "/live"], forbidden)
 
 
+def test_faas_workers():
+    with running("faas serve --store memory --mode pull") as keys, token_files() as folder:
+        for file in ["readers", *["stale"] * FAILURES_MAX, "full"]:
+            command = [PROGRAMS / "faas", "worker", "--auth-file", file, "1", f"tcp://{keys['dispatch']}"]
+            log = Path(folder, "log")
+            with log.open("w") as output:
+                worker = subprocess.Popen(command, stdout=output, stderr=output, cwd=folder)
+            try:
+                until(lambda log=log: "refuses this worker" in log.read_text(), "a refusal")
+            finally:
+                stop(worker)
+        assert "too many wrong tokens" in log.read_text()
+
+
 def test_scheduler():
     with running("scheduler up --workers 1") as keys:
         check(address(keys["client"]), ["/api/v1/jobs"], ["POST /api/v1/jobs", "POST /send_payload"])
         check(addresses(keys["nodes"])[0], ["/api/v1/nodes"], ["POST /api/v1/jobs", "GET /stop"])
+        # A local script that is locked out of the nodes does not lock out the page, which has its own limit.
+        page = address(keys["client"])
+        for at in [*addresses(keys["nodes"]), address(keys["log"]), page]:
+            statuses = [ask(at, "GET /api/v1/jobs", "stale").status for _ in range(FAILURES_MAX + 1)]
+            assert statuses == [401] * FAILURES_MAX + [429], (at, statuses)
+        assert ask(page, "GET /api/v1/jobs", FULL, "127.0.0.8").status == 200
 
 
 def test_unsafe_combinations_are_refused():

@@ -7,12 +7,16 @@ Without a release that has no TLS, `--tls-links off` takes its place.
 
 import contextlib
 import hmac
+import os
 import re
+import resource
 import signal
+import socket
 import struct
 import subprocess
 import sys
 import urllib.request
+from pathlib import Path
 
 import redis
 from _certificates import Authority
@@ -27,6 +31,7 @@ METRICS_PORT = PORT + 1
 NEW = [sys.argv[1], "serve"]
 OLD = [sys.argv[2], "serve"] if sys.argv[2:] else [*NEW, "--tls-links", "off"]
 PIPE_UPGRADE = b"\xf5"
+OPENING_PIPES_MAX = 1024
 
 
 class Relayed(Cluster):
@@ -68,6 +73,18 @@ class Relayed(Cluster):
         for at in self.addresses.values():
             until(lambda at=at: ask(at, "SET", "key", value) == b"OK" and ask(at, "GET", "key") == value, "a write")
         return self.relay.has_seen(text)
+
+
+def begin_pipe(cluster, node):
+    pipe = socket.create_connection((cluster.addresses[node][0], LINK_PORT), WAIT_SECONDS_MAX)
+    pipe.sendall(PIPE_UPGRADE)
+    return pipe
+
+
+def is_closed(pipe):
+    with contextlib.suppress(ConnectionResetError):
+        return pipe.recv(1) == b""
+    return True
 
 
 def own_authority(authority, pair):
@@ -150,6 +167,52 @@ def test_pipes_work_with_client_certificates_and_other_certificates_get_no_link(
             wire.send(bytes(33) + b"PING\r\n")
             with contextlib.suppress(Closed, OSError):
                 raise AssertionError(wire.reply())
+
+
+def test_unfinished_pipes_are_evicted_and_time_out():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    authority = Authority()
+    pair = authority.issue("node")
+    with Relayed() as cluster, contextlib.ExitStack() as stack:
+        cluster.launch(1, *NEW, *own_authority(authority, pair), "--cores", min(os.sched_getaffinity(0)))
+        cluster.settle()
+        pipes = []
+        for _ in range(OPENING_PIPES_MAX + 1):
+            pipes.append(stack.enter_context(begin_pipe(cluster, 1)))
+            assert pipes[-1].recv(1) == PIPE_UPGRADE
+        with authority.context(pair).wrap_socket(pipes[-1], server_hostname="localhost") as without_token:
+            pipes[0].setblocking(False)
+            assert is_closed(pipes[0])
+            assert is_closed(without_token)
+
+        cluster.launch(1, *NEW, "--tls-links", "off")
+        cluster.settle()
+        assert is_closed(stack.enter_context(begin_pipe(cluster, 1)))
+        assert "TLS is not configured" not in cluster.log(1).read_text()
+
+
+def test_an_unanswered_pipe_is_dialled_again():
+    with Relayed() as cluster:
+        for node in (1, 2):
+            cluster.launch(node, *NEW)
+        leader = cluster.settle()
+        # The relay accepts the next pipes, but neither forwards nor closes them.
+        cluster.relay.is_holding = True
+        with Wire(cluster.addresses[3 - leader]) as wire:
+            assert wire.ask("SET", "key", 1).startswith(b"-CLUSTERDOWN")
+            cluster.relay.is_holding = False
+            until(lambda: wire.ask("SET", "key", 1) == b"+OK\r\n", "a write through a new pipe")
+
+
+def test_a_reload_refuses_an_authority_of_both_clients_and_nodes():
+    nodes, clients = Authority("Nodes"), Authority("Clients")
+    options = [*nodes.issue("node").server_options(), "--tls-client-ca", clients.cert, "--tls-cluster-ca", nodes.cert]
+    with Relayed() as cluster:
+        cluster.launch(1, *NEW, *options)
+        cluster.await_log(1, "READY")
+        Path(nodes.cert).write_text(Path(nodes.cert).read_text() + Path(clients.cert).read_text())
+        cluster.processes[1].send_signal(signal.SIGHUP)
+        cluster.await_log(1, "separate authority")
 
 
 def test_contradictory_options_are_refused():

@@ -92,6 +92,8 @@ struct Link {
     /// `None` once the link is up.
     handshake: Option<Box<Handshake>>,
     is_encrypted: bool,
+    /// Whether all handshakes have succeeded. With TLS, only the first decrypted input shows that.
+    is_established: bool,
     silent_ticks: u32,
     idle_ticks: u32,
 }
@@ -214,10 +216,11 @@ impl Peers {
                         cx.start_link_tls(conn, role, input);
                     }
                     (link.purpose, link.handshake) = (handshake.purpose(), None);
-                    self.targets
-                        .get_mut(&(link.address.clone(), link.purpose))
-                        .into_iter()
-                        .for_each(|target| target.failures = 0);
+                    link.is_established = !uses_tls;
+                    if uses_tls && link.end == End::Acceptor {
+                        // This empty message resets the dialler's backoff as soon as TLS has succeeded.
+                        cx.write(conn, &0_u32.to_be_bytes());
+                    }
                     if link.purpose == Purpose::Messages {
                         return Some(Event::Up { version });
                     }
@@ -230,6 +233,7 @@ impl Peers {
             }
         } else {
             link.silent_ticks = 0;
+            link.is_established |= !input.bytes().is_empty();
             loop {
                 match input.frame(MESSAGE_MAX) {
                     Ok(Some([])) => {}
@@ -266,10 +270,11 @@ impl Peers {
             .get_mut(&(link.address.clone(), link.purpose))
             .filter(|target| target.link == Some(conn))
         {
+            let failures = if link.is_established { 0 } else { target.failures };
             *target = Target {
                 link: None,
-                failures: (target.failures + 1).min(REDIAL_TICKS_MAX),
-                ticks_until_dial: target.failures,
+                failures: (failures + 1).min(REDIAL_TICKS_MAX),
+                ticks_until_dial: failures,
             };
         }
     }
@@ -327,6 +332,7 @@ impl Peers {
                 purpose,
                 handshake: Some(Box::new(handshake)),
                 is_encrypted: false,
+                is_established: false,
                 silent_ticks: 0,
                 idle_ticks: 0,
             },

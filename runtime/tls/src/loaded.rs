@@ -27,6 +27,7 @@ pub(crate) struct Loaded {
 
 impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
+        refuse_shared_authority(&config)?;
         #[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
         let mut loader = Loader { crypto: ring::default_provider().into(), expiries: Vec::new() };
         Ok(Self {
@@ -37,6 +38,22 @@ impl Loaded {
             config,
         })
     }
+}
+
+fn refuse_shared_authority(config: &TlsConfig) -> Result<(), String> {
+    let (Some(client_ca), Some(LinkConfig::Files { ca, .. })) = (&config.client_ca, &config.links) else {
+        return Ok(());
+    };
+    let of_clients = pem::read_authorities(client_ca)?;
+    if pem::read_authorities(ca)?.iter().any(|authority| of_clients.contains(authority)) {
+        return Err(format!(
+            "the cluster CA {} and the client CA {} share a certificate, so a client's certificate would be valid on \
+             links: use a separate authority for the cluster",
+            ca.display(),
+            client_ca.display()
+        ));
+    }
+    Ok(())
 }
 
 struct Loader {

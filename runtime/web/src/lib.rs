@@ -42,6 +42,7 @@
 
 mod asset;
 pub mod config;
+mod failed_logins;
 mod headers;
 mod host;
 mod limits;
@@ -60,6 +61,7 @@ mod tokens;
 
 pub use asset::{Asset, ICON, SCRIPT, STYLE};
 pub use config::{HttpConfig, Watched};
+pub use failed_logins::{FailedLogins, login_network};
 pub use headers::page_headers;
 pub use host::{MISDIRECTED, is_own_host, misdirected};
 pub use limits::Limits;

@@ -4,17 +4,10 @@
 //! reveal whether a guess was right. A request without credentials is not a guess, and is not counted. Cores share no
 //! data, so each core keeps its own counts.
 
+use crate::failed_logins::{FailedLogins, login_network};
 use crate::tokens::Tokens;
-use core::time::Duration;
 use machine::{Instant, Metrics};
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
-
-/// A client's count starts again this long after its first failure.
-const WINDOW: Duration = Duration::from_secs(60);
-
-/// The maximum number of clients with a count. At the limit, the half with the fewest failures is forgotten.
-const CLIENTS_MAX: usize = 4096;
+use std::net::IpAddr;
 
 /// The result of checking a request's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,16 +47,10 @@ impl Login {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Failures {
-    count: u32,
-    expires: Instant,
-}
-
 /// The recent failed logins on one core.
 #[derive(Clone, Debug, Default)]
 pub struct Logins {
-    by_client: BTreeMap<IpAddr, Failures>,
+    by_client: FailedLogins<IpAddr>,
     failed: u64,
     locked_out: u64,
 }
@@ -80,11 +67,8 @@ impl Logins {
         if tokens.is_empty() || field.is_none() {
             return Login::Anonymous;
         }
-        let client = from.filter(|_| tokens.failed_logins_max > 0).map(network_of);
-        let failures = client.and_then(|client| self.by_client.get(&client));
-        if failures
-            .is_some_and(|failures| now < failures.expires && failures.count >= tokens.failed_logins_max)
-        {
+        let client = from.filter(|_| tokens.failed_logins_max > 0).map(login_network);
+        if client.and_then(|client| self.by_client.lockout(client, tokens.failed_logins_max, now)).is_some() {
             self.locked_out += 1;
             Login::LockedOut
         } else if tokens.allow(field) {
@@ -92,24 +76,11 @@ impl Logins {
         } else if tokens.allow_reading(field) {
             Login::ReadOnly
         } else {
-            self.count_failure(client, now);
-            Login::Anonymous
-        }
-    }
-
-    fn count_failure(&mut self, client: Option<IpAddr>, now: Instant) {
-        self.failed += 1;
-        let Some(client) = client else { return };
-        if self.by_client.len() >= CLIENTS_MAX {
-            let mut all = Vec::from_iter(core::mem::take(&mut self.by_client));
-            all.sort_by_key(|(_, failures)| (now < failures.expires, failures.count));
-            self.by_client.extend(all.drain(CLIENTS_MAX / 2..));
-        }
-        match self.by_client.get_mut(&client) {
-            Some(failures) if now < failures.expires => failures.count += 1,
-            Some(_) | None => {
-                self.by_client.insert(client, Failures { count: 1, expires: now + WINDOW });
+            self.failed += 1;
+            if let Some(client) = client {
+                self.by_client.record(client, now);
             }
+            Login::Anonymous
         }
     }
 
@@ -124,17 +95,10 @@ impl Logins {
     }
 }
 
-/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address, because one host can use all of it.
-fn network_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
-        ip @ IpAddr::V4(_) => ip,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failed_logins::{SOURCES_MAX, WINDOW};
 
     #[test]
     fn a_lockout_covers_one_network_survives_a_full_table_and_expires() {
@@ -147,14 +111,13 @@ mod tests {
         assert_eq!(check("wrong", "2001:db8::1", start), Login::Anonymous);
         assert_eq!(check("right", "2001:db8::1", start), Login::Full);
         assert_eq!(check("wrong", "2001:db8::2", start), Login::Anonymous);
-        for network in 0..2 * CLIENTS_MAX {
+        for network in 0..2 * SOURCES_MAX {
             check("wrong", &format!("2001:db8:1:{network:x}::1"), start);
         }
         assert_eq!(check("right", "2001:db8::3", start), Login::LockedOut);
         assert_eq!(check("right", "2001:db8:0:1::1", start), Login::Full);
         assert_eq!(check("wrong", "2001:db8::1", start + WINDOW), Login::Anonymous);
         assert_eq!(check("right", "2001:db8::1", start + WINDOW), Login::Full);
-        assert!(logins.by_client.len() <= CLIENTS_MAX);
         assert_eq!(Login::RETRY_AFTER, WINDOW.as_secs().to_string());
     }
 }

@@ -29,7 +29,7 @@ mod tracking;
 mod transactions;
 pub(crate) mod with_settings;
 
-use crate::acl::failed_logins::FailedLogins;
+use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLog;
 use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
@@ -79,7 +79,7 @@ pub struct Dht {
     opening_pipes: OpeningPipes,
     acl: AccessControl,
     acl_log: AclLog,
-    failed_logins: FailedLogins,
+    failed_logins: web::FailedLogins<LoginSource>,
     tls: TlsSetup,
     /// The sources of Sentinel's events for plain clients and for TLS clients, which get different addresses.
     announcer: Announcer,
@@ -136,7 +136,7 @@ impl Service for Dht {
             opening_pipes: OpeningPipes::default(),
             acl,
             acl_log: AclLog::default(),
-            failed_logins: FailedLogins::default(),
+            failed_logins: web::FailedLogins::default(),
             tls: TlsSetup::default(),
             announcer: Announcer::default(),
             tls_announcer: Announcer::default(),
@@ -380,6 +380,7 @@ impl Service for Dht {
             Some(Timer::JobReview) => self.engine.on_job_review_timer(),
             Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
             Some(Timer::Access) => self.retry_waiting(cx),
+            Some(Timer::OpeningPipes) => self.opening_pipes.evict(cx),
             Some(Timer::OutdatedPipes) => self.end_outdated_links(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
         }

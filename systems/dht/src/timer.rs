@@ -44,10 +44,12 @@ pub(crate) enum Timer {
     CheckStep,
     /// Ages the pending jobs of job queues, and pushes back those of earlier leaders.
     JobReview,
+    /// Closes the accepted pipes that have not sent their token in time.
+    OpeningPipes,
 }
 
 impl Timer {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -68,6 +70,7 @@ impl Timer {
         Self::OutdatedPipes,
         Self::CheckStep,
         Self::JobReview,
+        Self::OpeningPipes,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -24,6 +24,7 @@ use local_worker::LocalWorker;
 use machine::{ConnId, Context, Instant, Rng};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use web::Logins;
 
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
@@ -31,6 +32,7 @@ pub(crate) struct Dispatcher {
     /// Functions, and the tasks that this core owns.
     pub store: Store,
     workers: BTreeMap<ConnId, Worker>,
+    logins: Logins,
     lending: Lending,
     local_worker: LocalWorker,
     sessions: Rng,
@@ -54,6 +56,7 @@ impl Dispatcher {
             store: Store::new(config.clone(), cx),
             config,
             workers: BTreeMap::new(),
+            logins: Logins::default(),
             lending: Lending::new(cx.shard().cores),
             local_worker: LocalWorker::default(),
             sessions: cx.seed().stream("sessions"),

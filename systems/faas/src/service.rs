@@ -80,8 +80,8 @@ impl Service for Faas {
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Cx) {
         match opened {
-            Opened::Accepted { listener, .. } if self.worker_listener == Some(listener) => {
-                self.dispatcher.on_open(conn, cx);
+            Opened::Accepted { listener, from, .. } if self.worker_listener == Some(listener) => {
+                self.dispatcher.on_open(conn, &from, cx);
             }
             Opened::Accepted { from, .. } => self.api.http.on_open_from(conn, &from, cx),
             Opened::Pipe(child, PipeKind::Error) => self.dispatcher.on_pipe(child, conn),

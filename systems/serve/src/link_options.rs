@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use reactor::ExitError;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tls::{CertificateFiles, LinkConfig, TlsConfig};
 use wire::cluster_auth::Key;
 use wire::link_tls::LinkTls;
@@ -77,12 +77,6 @@ impl LinkOptions {
         }
         let Some(key) = key.filter(|_| self.tls_links != Mode::Off) else { return Ok(None) };
         let Some(ca) = self.tls_cluster_ca.clone() else { return Ok(Some(LinkConfig::Key(key.clone()))) };
-        if config.client_ca.as_ref().is_some_and(|client_ca| is_same_authority(client_ca, &ca)) {
-            return Err(
-                "--tls-cluster-ca is the same as --tls-client-ca, so a client's certificate would be valid on links: \
-                        use a separate authority, or leave out --tls-cluster-ca",
-            );
-        }
         let own = self.tls_cluster_cert.as_ref().zip(self.private_key());
         let certificate = own
             .map(|(chain, key)| CertificateFiles::new(chain, key))
@@ -90,8 +84,4 @@ impl LinkOptions {
             .ok_or("--tls-cluster-ca needs this node's certificate: add --tls-cluster-cert and --tls-cluster-key")?;
         Ok(Some(LinkConfig::Files { ca, certificate }))
     }
-}
-
-fn is_same_authority(one: &Path, other: &Path) -> bool {
-    one == other || matches!((std::fs::read(one), std::fs::read(other)), (Ok(one), Ok(other)) if one == other)
 }

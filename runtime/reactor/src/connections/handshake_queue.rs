@@ -17,6 +17,9 @@ pub(crate) struct Handshakes {
     pub(super) provider: Option<Arc<dyn Provider>>,
     /// The clients whose hello has not been answered, by their number.
     hellos: BTreeMap<u64, ConnId>,
+    /// The accepted links that can take a step. They get every second step, so that neither links nor clients starve.
+    links: VecDeque<ConnId>,
+    prefers_link: bool,
     /// The other handshakes that can take a step. They go first, so that new clients cannot starve them.
     queue: VecDeque<ConnId>,
     /// The accepted connections whose handshake is incomplete, by their number.
@@ -38,6 +41,8 @@ impl Handshakes {
                 .map_or(0, |provider| provider.handshakes_max())
                 .div_ceil(cores.into()),
             hellos: BTreeMap::new(),
+            links: VecDeque::new(),
+            prefers_link: false,
             provider,
             queue: VecDeque::new(),
             accepted: BTreeMap::new(),
@@ -58,7 +63,7 @@ impl Handshakes {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        !self.queue.is_empty() || !self.hellos.is_empty()
+        !self.queue.is_empty() || !self.hellos.is_empty() || !self.links.is_empty()
     }
 
     /// Counts a new client. If that exceeds the limit, returns the oldest client, which the caller must drop.
@@ -78,7 +83,9 @@ impl Handshakes {
         if std::mem::replace(&mut handshake.is_queued, true) {
             return;
         }
-        if !is_answered && let Some(number) = handshake.number {
+        if handshake.accepts_link {
+            self.links.push_back(id);
+        } else if !is_answered && let Some(number) = handshake.number {
             self.hellos.insert(number, id);
         } else {
             self.queue.push_back(id);
@@ -88,10 +95,14 @@ impl Handshakes {
     /// Returns the handshake to advance next. Near the limit, the newest hello is answered first, because the oldest
     /// clients would be dropped before they could finish.
     pub(super) fn next(&mut self) -> Option<ConnId> {
+        self.prefers_link = !self.prefers_link;
+        if self.prefers_link && !self.links.is_empty() {
+            return self.links.pop_front();
+        }
         let is_overloaded = self.hellos.len() > self.accepted_max / 2;
         self.queue.pop_front().or_else(|| {
             let hello = if is_overloaded { self.hellos.pop_last() } else { self.hellos.pop_first() };
-            hello.map(|(_, id)| id)
+            hello.map(|(_, id)| id).or_else(|| self.links.pop_front())
         })
     }
 

@@ -62,7 +62,8 @@ impl<M> CoreContext<M> {
         if self.connections.usable(id).is_none_or(|conn| conn.tls.is_some() || !conn.input.is_empty()) {
             return self.disconnect(id, DisconnectReason::Broken);
         }
-        let handshake = Handshake { input: received.to_vec(), ..Handshake::default() };
+        let accepts_link = matches!(role, TlsRole::Server);
+        let handshake = Handshake { input: received.to_vec(), accepts_link, ..Handshake::default() };
         if self.begin_handshake(id, Purpose::Link(role), handshake) {
             self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + TIMEOUT);
             self.queue_handshake(id);

@@ -36,6 +36,8 @@ pub(super) struct Handshake {
     pub(super) may_be_plain: bool,
     /// The input that waits for the next step of the handshake.
     pub(super) input: Vec<u8>,
+    /// Whether this is the accepting end of a link between nodes.
+    pub(super) accepts_link: bool,
     pub(super) is_queued: bool,
 }
 

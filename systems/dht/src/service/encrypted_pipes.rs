@@ -8,25 +8,48 @@
 use super::Dht;
 use crate::clients::Port;
 use crate::message::DhtContext;
-use machine::{Address, ConnId, CoreId, Input, TlsRole};
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{Address, ConnId, CoreId, Input, Instant, TlsRole};
 use std::collections::BTreeMap;
 use wire::cluster_auth::PROOF;
+use wire::link_tls::LinkTls;
 
 /// No hello, TLS record or text protocol begins with this byte.
 pub(super) const UPGRADE: &[u8] = &[0xF5];
-/// The maximum number of pipes on a core that have not sent their token. Further pipes are closed, and their followers retry.
+/// The maximum number of pipes on a core that have not sent their token. At the limit, the oldest pipe is closed, so that
+/// connections that never finish cannot lock out the followers.
 const OPENING_MAX: usize = 1024;
+/// The time that a pipe has to complete its handshake and send its token.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The accepted pipes that are not sessions yet.
 #[derive(Debug, Default)]
 pub(super) struct OpeningPipes {
-    pub(super) sources: BTreeMap<ConnId, Address>,
+    /// The source address and the deadline of each pipe.
+    pub(super) sources: BTreeMap<ConnId, (Address, Instant)>,
     last_core: u16,
+}
+
+impl OpeningPipes {
+    /// Closes the oldest pipes while they are overdue or too many, and sets the timer for the next deadline.
+    pub(super) fn evict(&mut self, cx: &mut impl DhtContext) {
+        while let Some((deadline, conn)) = self.sources.iter().map(|(conn, (_, at))| (*at, *conn)).min() {
+            if cx.now() < deadline && self.sources.len() <= OPENING_MAX {
+                return cx.set_timer_at(Timer::OpeningPipes.id(), deadline);
+            }
+            self.sources.remove(&conn);
+            cx.abort(conn);
+        }
+    }
 }
 
 impl Dht {
     /// Passes a pipe from the link port to the core that will serve it.
     pub(super) fn assign_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
+        if self.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
+            return cx.abort(conn);
+        }
         self.opening_pipes.last_core = (self.opening_pipes.last_core + 1) % self.shard.cores;
         let core = CoreId(self.opening_pipes.last_core);
         if core == self.shard.core || !cx.move_connection(conn, &from, core) {
@@ -35,12 +58,10 @@ impl Dht {
     }
 
     pub(super) fn encrypt_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
-        if self.opening_pipes.sources.len() >= OPENING_MAX {
-            return cx.abort(conn);
-        }
-        self.opening_pipes.sources.insert(conn, from);
+        self.opening_pipes.sources.insert(conn, (from, cx.now() + OPENING_TIMEOUT));
         cx.write(conn, UPGRADE);
         cx.start_link_tls(conn, TlsRole::Server, &mut Input::lent(&[], cx.now(), None));
+        self.opening_pipes.evict(cx);
     }
 
     /// Reads the token of an opening pipe. Returns whether the pipe has become a session.
@@ -51,7 +72,7 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) -> bool {
         let Some([token @ .., is_client_tls]) = input.bytes().get(..=PROOF) else { return false };
-        let Some(from) = self.opening_pipes.sources.remove(&conn) else { return false };
+        let Some((from, _)) = self.opening_pipes.sources.remove(&conn) else { return false };
         input.consume(PROOF + 1);
         if !self.accepts_token(token) || !self.shutdown.is_running() {
             cx.abort(conn);

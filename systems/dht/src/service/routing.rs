@@ -171,7 +171,18 @@ impl Dht {
     }
 
     fn wait_or_refuse(&mut self, session: &mut Session, need: Need, cx: &mut impl DhtContext) -> Route {
-        if self.await_access(session, cx) { Route::Postponed } else { Route::Refuse(self.obstacle(need)) }
+        if self.await_access(session, cx) {
+            return Route::Postponed;
+        }
+        // The next request replaces a pipe that the leader has not answered. A recent pipe is kept, because it may still open.
+        if let Some(pipe) = &session.pipe
+            && pipe.phase() == Some(Phase::Opening)
+            && pipe.is_unused()
+            && cx.now().since(pipe.unlinked_at) >= self.patience()
+        {
+            self.clients.remove_pipe(session, cx);
+        }
+        Route::Refuse(self.obstacle(need))
     }
 
     /// Explains why a request cannot be served.

@@ -11,7 +11,8 @@ use crate::data::{self, DataId, add_piece};
 use crate::message::Cx;
 use crate::pickle;
 use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
-use machine::{Blob, ConnId, Context, Input, User};
+use machine::{Address, Blob, ConnId, Context, Input, User};
+use web::Login;
 use wire::Outcome as Read;
 
 /// The maximum size of a worker's first frame, in bytes. The limit is small because the worker is not authenticated
@@ -19,9 +20,10 @@ use wire::Outcome as Read;
 const REGISTRATION_MAX: usize = 64 * 1024;
 
 impl Dispatcher {
-    pub(crate) fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) {
+    pub(crate) fn on_open(&mut self, conn: ConnId, from: &Address, cx: &mut impl Context) {
         let session = Session(self.sessions.next_u64());
-        self.workers.insert(conn, Worker::new(conn, session, cx.now()));
+        let from = if let Address::Ip(from) = from { Some(from.ip()) } else { None };
+        self.workers.insert(conn, Worker::new(conn, from, session, cx.now()));
         let mut opening = Vec::new();
         protocol::write_opening(&mut opening);
         cx.write(conn, &opening);
@@ -120,14 +122,20 @@ impl Dispatcher {
         cx: &mut impl Context,
     ) -> Result<(), String> {
         let config = &self.config;
-        if !config.tokens.know(registration.token.as_bytes()) {
+        let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
+        let field =
+            (!registration.token.is_empty()).then(|| format!("Bearer {}", registration.token).into_bytes());
+        let login = self.logins.check(&config.tokens, field.as_deref(), worker.from, cx.now());
+        if login == Login::LockedOut {
+            return Err("too many wrong tokens came from its address: try again in a minute".to_owned());
+        }
+        if login != Login::Full && !config.tokens.is_empty() {
             return Err("its token is not in the service's --auth-file; give the worker a valid one in its own --auth-file".to_owned());
         }
         let is_open = config.allows_other_users || !config.tokens.is_empty();
         if !is_open && cx.user(conn) == User::Other {
             return Err("the worker belongs to another user, so it needs a token: see --auth-file".to_owned());
         }
-        let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
         worker.info = Some(WorkerInfo::from(registration));
         self.workers_changed = true;
         let version = if registration.version == VERSION { VERSION } else { VERSION_WITH_PARTS };

@@ -11,6 +11,7 @@ use crate::uuid::Uuid;
 use crate::worker_kinds::{Needs, WorkerKind, minor_version};
 use machine::{ConnId, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 /// The maximum expected run time of all tasks that a worker holds, per slot, in microseconds. It limits the reserve.
 const RESERVE_US: u64 = 4000;
@@ -24,6 +25,8 @@ const OVERHEAD_US: u64 = 20;
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(super) conn: ConnId,
+    /// The source address, or `None` on a Unix socket.
+    pub(super) from: Option<IpAddr>,
     /// Reports must carry this session, so that leftovers from an earlier connection are ignored.
     pub(super) session: Session,
     /// Set once the worker has registered.
@@ -106,9 +109,10 @@ pub(super) struct Lease {
 }
 
 impl Worker {
-    pub(super) fn new(conn: ConnId, session: Session, now: Instant) -> Self {
+    pub(super) fn new(conn: ConnId, from: Option<IpAddr>, session: Session, now: Instant) -> Self {
         Self {
             conn,
+            from,
             session,
             info: None,
             has_opened: false,

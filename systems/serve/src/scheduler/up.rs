@@ -300,7 +300,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let wanted = if port == 0 { ports.free()? } else { SocketAddr::new(common.listen, port) };
     let client = bound.bind("--listen", "client", wanted, guard)?;
     let tls_field = tls_field(bound.bind_tls(client, guard)?);
-    let access = NodeAccess::new(tls, bound.requires_tls())?;
+    let access = NodeAccess::new(tls, bound.requires_tls(), !tokens.is_empty())?;
     let all = nodes(args, &mut ports)?;
     let directory = DataDirectory::of(args)?;
     directory.check_members(&all)?;

@@ -1,7 +1,8 @@
 //! Applies the TLS options of `scheduler up` to its nodes, and keeps the nodes reachable for the client page.
 //!
-//! The page may have no certificate that the nodes accept, and their certificate need not name a local address. The page
-//! therefore connects through Unix sockets in a private directory, which is hidden from jobs.
+//! The page may have no certificate that the nodes accept, and their certificate need not name a local address. Other local
+//! clients could also use up the connections or failed logins of its address. The page therefore connects through Unix
+//! sockets in a private directory, which is hidden from jobs.
 
 use crate::scheduler::cluster::ClusterNode;
 use crate::temporary::TemporaryFolder;
@@ -17,8 +18,12 @@ pub(super) struct NodeAccess {
 }
 
 impl NodeAccess {
-    pub(super) fn new(options: &AcceptOptions, requires_tls: bool) -> Result<Self, ExitError> {
-        if !options.has_tls() && options.max_connections_per_address == 0 {
+    pub(super) fn new(
+        options: &AcceptOptions,
+        requires_tls: bool,
+        has_tokens: bool,
+    ) -> Result<Self, ExitError> {
+        if !has_tokens && !options.has_tls() && options.max_connections_per_address == 0 {
             return Ok(Self { sockets: None, shared: Vec::new() });
         }
         let sockets = TemporaryFolder::new("ringwise-nodes-", 0o700)?;

@@ -1,0 +1,82 @@
+//! Counts failed logins, in order to limit the rate at which tokens and passwords can be guessed.
+
+use core::time::Duration;
+use machine::Instant;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+
+/// The count of a source starts again this long after its first failure.
+pub(crate) const WINDOW: Duration = Duration::from_secs(60);
+/// The maximum number of sources. At the limit, the half with the fewest failures is forgotten.
+pub(crate) const SOURCES_MAX: usize = 8192;
+
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    failures: u32,
+    end: Instant,
+}
+
+/// The failed logins of the last minute, for up to 8,192 sources. A source `K` should include the client's [`login_network`].
+#[derive(Clone, Debug)]
+pub struct FailedLogins<K>(BTreeMap<K, Window>);
+
+impl<K> Default for FailedLogins<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Copy + Ord> FailedLogins<K> {
+    /// Returns how long a source must wait, if it has reached the limit. A limit of 0 means none.
+    #[must_use]
+    pub fn lockout(&self, source: K, failures_max: u32, now: Instant) -> Option<Duration> {
+        let window = self.0.get(&source)?;
+        (failures_max > 0 && window.failures >= failures_max && now < window.end)
+            .then(|| window.end.since(now))
+    }
+
+    /// Counts a failed login.
+    pub fn record(&mut self, source: K, now: Instant) {
+        if self.0.len() >= SOURCES_MAX {
+            let mut current: Vec<_> =
+                core::mem::take(&mut self.0).into_iter().filter(|(_, window)| now < window.end).collect();
+            current.sort_by_key(|(_, window)| window.failures);
+            self.0 = current.into_iter().rev().take(SOURCES_MAX / 2).collect();
+        }
+        let window = self.0.entry(source).or_insert(Window { failures: 0, end: now });
+        if now >= window.end {
+            *window = Window { failures: 0, end: now + WINDOW };
+        }
+        window.failures = window.failures.saturating_add(1);
+    }
+}
+
+/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address, because one host can use all of it.
+#[must_use]
+pub fn login_network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        ip @ IpAddr::V4(_) => ip,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lockout_affects_one_source_and_outlasts_a_flood_of_others() {
+        let mut logins = FailedLogins::default();
+        let start = Instant::ZERO;
+        (0..3).for_each(|_| logins.record(0, start));
+        (1..2 * SOURCES_MAX).for_each(|source| logins.record(source, start));
+        assert!(logins.0.len() <= SOURCES_MAX);
+        assert_eq!(logins.lockout(0, 3, start), Some(WINDOW));
+        for (source, limit) in [(1, 3), (0, 4), (0, 0)] {
+            assert_eq!(logins.lockout(source, limit, start), None);
+        }
+        assert_eq!(logins.lockout(0, 3, start + WINDOW), None);
+        logins.record(0, start + WINDOW);
+        assert_eq!(logins.lockout(0, 3, start + WINDOW), None);
+    }
+}
