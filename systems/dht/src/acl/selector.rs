@@ -139,8 +139,8 @@ impl Selector {
                 (granted.reads || !needed.reads)
                     && (granted.writes || !needed.writes)
                     && glob_pattern::matches(pattern, key)
-// As in Redis, `%R~*` does not match the empty key.
-&& key.is_empty() == pattern.is_empty()
+                    // As in Redis, `%R~*` does not match the empty key.
+                    && key.is_empty() == pattern.is_empty()
             })
     }
 

@@ -3,7 +3,9 @@
 use crate::acl::table::UserTable;
 use crate::acl::user::PasswordHash;
 use crate::config::auth::Users;
+use machine::Instant;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// A node's initial users, plus the file access and the source of random bytes that the ACL commands need.
 #[derive(Clone, Debug)]
@@ -50,7 +52,9 @@ impl AccessControl {
 pub struct AclFile {
     pub(crate) path: PathBuf,
     pub(crate) read: fn(&Path) -> Result<String, String>,
-    pub(crate) write: fn(&Path, &str) -> Result<(), String>,
+    write: fn(&Path, &str) -> Result<(), String>,
+    /// When the users in the file were copied. Only pool threads take this lock.
+    saved_at: Arc<Mutex<Instant>>,
 }
 
 impl AclFile {
@@ -61,6 +65,16 @@ impl AclFile {
         read: fn(&Path) -> Result<String, String>,
         write: fn(&Path, &str) -> Result<(), String>,
     ) -> Self {
-        Self { path, read, write }
+        Self { path, read, write, saved_at: Arc::default() }
+    }
+
+    /// Writes the users that were copied at `copied_at`, unless a concurrent ACL SAVE has already written a newer copy.
+    pub(crate) fn save(&self, copied_at: Instant, text: &str) -> Result<(), String> {
+        let mut saved_at = self.saved_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if copied_at >= *saved_at {
+            (self.write)(&self.path, text)?;
+            *saved_at = copied_at;
+        }
+        Ok(())
     }
 }

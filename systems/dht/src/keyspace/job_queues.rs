@@ -26,7 +26,7 @@ impl Keyspace<'_> {
 
     /// Keeps an element that the client has just popped from a job queue.
     pub(crate) fn add_pending_job(&mut self, key: Key<'_>, end: End, element: Box<[u8]>) {
-        if self.store(key).pending_jobs.is_full(key.name) {
+        if self.store(key).pending_jobs.is_full() {
             self.store(key).counters.unprotected_jobs += 1;
             return;
         }

@@ -8,8 +8,8 @@ use crate::values::list::End;
 use state::Slot;
 use std::collections::BTreeMap;
 
-/// While the pending jobs of one key use this many bytes, further jobs of that key are popped without a pending copy.
-const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// While the pending jobs of one core use this many bytes, further jobs are popped without a pending copy.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Job {
@@ -50,8 +50,8 @@ impl PendingJobs {
         self.bytes
     }
 
-    pub(super) fn is_full(&self, key: &[u8]) -> bool {
-        self.keys.get(key).is_some_and(|pending| pending.bytes >= QUEUE_BYTES_MAX)
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
     }
 
     pub(super) fn insert(&mut self, key: &[u8], consumer: Consumer, job: Job) {

@@ -22,7 +22,7 @@ pub(crate) enum UserChange {
 pub(crate) struct UserStore {
     pub(crate) table: Arc<UserTable>,
     configured: Arc<UserTable>,
-    /// A `Clear` is in effect, so a snapshot must contain all users.
+    /// A `Clear` is in effect, so a snapshot must begin with one.
     pub(super) is_cleared: bool,
     pub(super) has_file: bool,
     pub(crate) is_replicated: bool,
@@ -70,7 +70,7 @@ impl UserStore {
         if !self.is_replicated || !self.is_changed() {
             return None;
         }
-        if self.is_cleared {
+        if self.is_cleared && self.has_file {
             return Some(replacement(self.table.iter().cloned()));
         }
         let removed = self.configured.iter().filter(|user| self.table.get(&*user.name).is_none());
@@ -78,7 +78,10 @@ impl UserStore {
             .table
             .iter()
             .filter(|user| self.configured.get(&*user.name).is_none_or(|old| !Arc::ptr_eq(old, user)));
-        let mut changes = vec![UserChange::Reset];
+        let mut changes = match self.is_cleared {
+            true => replacement([self.table.default_user().clone()].into_iter()),
+            false => vec![UserChange::Reset],
+        };
         changes.extend(removed.map(|user| UserChange::Remove(user.name.clone())));
         changes.extend(changed.cloned().map(UserChange::Set));
         Some(changes)
@@ -88,4 +91,28 @@ impl UserStore {
 /// Returns the changes that replace all users. `users` must include the default user.
 pub(crate) fn replacement(users: impl Iterator<Item = Arc<User>>) -> Vec<UserChange> {
     [UserChange::Clear].into_iter().chain(users.map(UserChange::Set)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a replicated store whose configuration has these users, without an ACL file.
+    fn store(names: &[&str]) -> UserStore {
+        let mut configured = UserTable::default();
+        names.iter().for_each(|name| configured.insert(User::unrestricted(name).into()));
+        UserStore { is_replicated: true, ..UserStore::new(configured.into(), false) }
+    }
+
+    #[test]
+    fn snapshot_does_not_revive_deleted_or_unconfigured_users() {
+        let mut before = store(&["deleted", "unconfigured"]);
+        let mut changes =
+            replacement(["default", "stored"].into_iter().map(|name| User::unrestricted(name).into()));
+        changes.push(UserChange::Remove("deleted".into()));
+        changes.iter().for_each(|change| before.apply(change));
+        let mut after = store(&["deleted"]);
+        before.snapshot().unwrap().iter().for_each(|change| after.apply(change));
+        assert_eq!(after.table.iter().map(|user| &*user.name).collect::<Vec<_>>(), ["default", "stored"]);
+    }
 }

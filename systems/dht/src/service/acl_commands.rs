@@ -60,8 +60,9 @@ impl Dht {
             AclCommand::Load => self.use_acl_file(session, |file| (file.read)(&file.path).map(Some), cx),
             AclCommand::Save => {
                 let users = self.engine.users.clone();
+                let now = cx.now();
                 let save = move |file: &AclFile| {
-                    (file.write)(&file.path, &file::write(&users, rule_context(false))?).map(|()| None)
+                    file.save(now, &file::write(&users, rule_context(false))?).map(|()| None)
                 };
                 self.use_acl_file(session, save, cx)
             }

@@ -128,11 +128,11 @@ impl Dht {
         {
             return Err(NOAUTH.into());
         }
-        self.check_permission(session, command, words, cx)?;
         let key_max = self.config.limits.key_max;
         if command.keys_of(words).any(|key| key.len() > key_max) {
             return Err(Error::key_too_long(key_max));
         }
+        self.check_permission(session, command, words, cx)?;
         let slots: SmallVec<[Slot; 16]> = if command.has_one_key {
             smallvec![parsed.key.0]
         } else {
