@@ -54,8 +54,8 @@ impl Transport {
         self.hosts.insert(SocketAddr::new(ip, 0), host.into());
     }
 
-    /// Returns the name that the server's certificate must have, or `None` without TLS. An address that is discovered during
-    /// the run gets the host of a known address on the same machine.
+    /// Returns the name that the server's certificate must have, or `None` without TLS. For an address that is discovered
+    /// during the run, this is the host name of a known address on the same machine.
     pub(crate) fn server_name(&self, server: SocketAddr) -> Option<Box<str>> {
         self.credentials.as_ref()?;
         let same_machine =

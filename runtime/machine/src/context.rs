@@ -128,9 +128,9 @@ pub trait Context {
         self.fail("this context does not support TLS");
     }
 
-    /// Moves a plain connection to another core, which receives it as accepted from `from` by `ListenerId::MOVED`.
-    /// Unread input and unsent output are lost, so the peer must be waiting for an answer. Returns false if the
-    /// connection stays on this core, as it always does in the simulator.
+    /// Moves a plain connection to another core. That core sees a newly accepted connection, with the listener
+    /// `ListenerId::MOVED` and the peer address `from`. Unread input and unsent output are lost, so the peer must be waiting
+    /// for an answer. Returns false if the connection stays on this core, as it always does in the simulator.
     #[doc(hidden)]
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
         let _ = (conn, from, to);

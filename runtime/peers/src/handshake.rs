@@ -61,7 +61,7 @@ impl Handshake {
     }
 
     /// Consumes the other end's part of the handshake, and appends the answer to `output`. Once the handshake is complete, returns the
-    /// agreed version and whether TLS follows. An error is a sentence for the operator.
+    /// agreed version and whether the link switches to TLS next. An error is a message for the operator.
     pub(crate) fn read(
         &mut self,
         key: &Key,

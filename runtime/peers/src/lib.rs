@@ -125,7 +125,7 @@ impl Peers {
         Self { stall_frame: Some([&(message.len() as u32).to_be_bytes(), message].concat().into()), ..self }
     }
 
-    /// Sets the mode of new links, which is `Off` at first. TLS must not be turned on or off once there are links. `Auto` acts like
+    /// Sets the TLS mode for new links. The default is `Off`. TLS must not be turned on or off once there are links. `Auto` acts like
     /// `Optional`, because only the service knows the members.
     pub fn set_tls(&mut self, mode: LinkTls) {
         self.tls = mode;

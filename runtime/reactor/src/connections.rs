@@ -117,8 +117,8 @@ impl Connections {
         })
     }
 
-    /// Returns `bytes` as they must be written to the socket, for a caller that writes there itself. With TLS, the results
-    /// must be written in order, and the connection can send nothing else.
+    /// Encodes `bytes` for a caller that writes directly to the socket. With TLS, the caller must write the returned records in
+    /// order, and nothing else may be sent on the connection.
     pub(crate) fn encode_for_socket(&mut self, id: ConnId, bytes: &[u8]) -> Option<Vec<u8>> {
         let Some(tls) = &mut self.usable(id)?.tls else { return Some(bytes.to_vec()) };
         let mut records = Vec::new();

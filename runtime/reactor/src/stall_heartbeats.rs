@@ -52,7 +52,7 @@ struct Shared {
 struct Heartbeat {
     socket: Socket,
     bytes: Box<[u8]>,
-    /// The next heartbeats, ready for the socket. A partial write leaves the rest of the first one.
+    /// The next heartbeats, ready for the socket. After a partial write, the first entry holds only its unsent bytes.
     supply: VecDeque<Vec<u8>>,
 }
 

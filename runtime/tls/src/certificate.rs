@@ -23,7 +23,7 @@ impl Expiry {
         Self { file: file.into(), unix_seconds: end.timestamp(), date: end.to_datetime().date().to_string() }
     }
 
-    /// Returns the seconds until the expiry, which are negative after it.
+    /// Returns the number of seconds until expiry. The result is negative once that time has passed.
     #[must_use]
     pub fn seconds_left(&self) -> i64 {
         self.unix_seconds - UnixTime::now().as_secs() as i64

@@ -1,6 +1,6 @@
-//! The certificate authority of a cluster that has only a key. Every node derives the same Ed25519 key from the cluster
-//! key, and signs a certificate for a new key of its own. Nothing is stored. The certificates are valid from 1975 to
-//! 4096, so a wrong clock cannot break a link.
+//! The certificate authority for a cluster that has a cluster key but no certificate files. Every node derives the same
+//! Ed25519 CA key from the cluster key, generates its own key pair, and signs its own certificate with the CA key.
+//! Nothing is stored. The certificates are valid from 1975 to 4096, so a wrong clock cannot break a link.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519};
 use reactor::ClusterKey;

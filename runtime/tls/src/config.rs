@@ -19,7 +19,7 @@ pub struct TlsConfig {
     /// The application protocols (ALPN) of listeners, in order of preference. If the list is not empty, a client that
     /// offers only other protocols is refused.
     pub protocols: Vec<String>,
-    /// The protocol versions for clients and dials.
+    /// The TLS versions that are allowed for accepted and outgoing connections.
     pub versions: TlsVersions,
     /// The maximum number of clients whose handshake is incomplete, divided evenly among the cores. At the limit, a new
     /// client replaces the oldest one. The default is 10,000.

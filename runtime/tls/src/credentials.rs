@@ -34,7 +34,8 @@ struct State {
 /// A file's inode, size and change time.
 type Stamp = (u64, u64, i64, i64);
 
-/// Follows symbolic links, which certbot and Kubernetes replace in a renewal.
+/// Returns the stamp of each file. It follows symbolic links, because certbot and Kubernetes renew a certificate by
+/// replacing a link.
 fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
     let files = config.paths().into_iter().map(|path| path.metadata().ok());
     files.map(|file| file.map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()))).collect()
@@ -53,8 +54,8 @@ impl Credentials {
         }))
     }
 
-    /// Switches to other settings for new connections, except for `handshakes_max`. Call it on the main thread, which also
-    /// performs the reloads.
+    /// Replaces the settings for new connections. A change to `handshakes_max` has no effect. Call it on the main thread,
+    /// which also performs the reloads.
     ///
     /// # Errors
     /// Fails like [`load`](Self::load). The previous settings then stay in use.

@@ -1,4 +1,4 @@
-//! Turns the errors of rustls into phrases on which an operator can act. The phrases contain no times or addresses, so
+//! Turns the errors of rustls into messages that an operator can act on. The messages contain no times or addresses, so
 //! the reactor can recognise a repeated failure and log it only once.
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};

@@ -90,7 +90,7 @@ fn malformed(path: &Path, error: &pem::Error) -> String {
     format!("{} is not a valid PEM file: {problem}", path.display())
 }
 
-/// Reads a file as text, without the changes that editors and `cat` introduce.
+/// Reads a file as text, and repairs the formatting problems that editors and `cat` introduce.
 fn read_text(path: &Path) -> Result<String, String> {
     let name = path.display();
     let mut bytes = Vec::new();

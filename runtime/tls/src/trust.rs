@@ -59,7 +59,8 @@ impl Authorities {
         Ok(check_validity(&peer, now)?)
     }
 
-    /// Authorities with name constraints do not count, because this function does not check those constraints.
+    /// Returns whether a listed authority signed `peer` directly. Authorities with name constraints are skipped, because
+    /// this function does not check those constraints.
     fn has_issued(&self, peer: &X509Certificate<'_>) -> bool {
         self.listed.iter().filter_map(|der| certificate::parse(der).ok()).any(|authority| {
             authority.subject().as_raw() == peer.issuer().as_raw()

@@ -27,7 +27,7 @@ impl Login {
     /// The `Retry-After` value for a client that is locked out. No lockout lasts longer.
     pub const RETRY_AFTER: &str = "60";
 
-    /// Returns the status and message with which a request that needs a token is refused, or `None` if it is allowed.
+    /// For a request that needs a token, returns the error status and message, or `None` if the request is allowed.
     #[must_use]
     pub const fn refusal(self, tokens: &Tokens, only_reads: bool) -> Option<(u16, &'static str)> {
         match self {
@@ -56,7 +56,8 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// Checks an `Authorization` header. A client without an address, such as that of a Unix socket, has no limit.
+    /// Checks an `Authorization` header. A client without an IP address, such as a Unix socket client, is never locked
+    /// out.
     pub fn check(
         &mut self,
         tokens: &Tokens,

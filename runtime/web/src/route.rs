@@ -91,7 +91,7 @@ impl<R> Route<R> {
         }
     }
 
-    /// Declares that the route never changes state, which allows other sites to link to it, and read-only tokens to
+    /// Declares that the route never changes state, so other sites may link to it, and a read-only token is enough to
     /// request it.
     ///
     /// # Panics

@@ -175,7 +175,7 @@ impl<R: Copy> HttpServer<R> {
         self.finish_event(session, cx);
     }
 
-    /// Like [`on_open`](Self::on_open), with the client's address, which the limit on failed logins needs.
+    /// Like [`on_open`](Self::on_open), but also takes the client's address, which is needed to limit failed logins.
     pub fn on_open_from(&mut self, conn: ConnId, from: &Address, cx: &mut impl Context) {
         self.on_open(conn, cx);
         if let Address::Ip(from) = from

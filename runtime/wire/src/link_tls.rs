@@ -17,7 +17,7 @@ const PLAIN_REFUSED: &str = "the other node does not offer TLS, but this node ac
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LinkTls {
-    /// The node does not offer TLS, like a release without it.
+    /// The node does not offer TLS, and so behaves like a release without TLS support.
     Off,
     /// The node accepts plain links.
     Optional,

@@ -93,7 +93,7 @@ pub(crate) struct Engine {
     lent_stats: StoreStats,
     /// The users of the store.
     pub(crate) users: Arc<UserTable>,
-    /// The latest users come from the log of a leader, so clients may have logged in with outdated ones.
+    /// Whether the latest change to the users came from the leader's log. If so, clients may have logged in against a stale user table.
     pub(crate) were_users_outdated: bool,
     journal: Journal,
     /// The time that commands see. It never goes back.

@@ -175,7 +175,8 @@ impl Replica {
         self.links.peers.accept(conn, from, cx);
     }
 
-    /// Gives up a new connection on the link port, and returns its source address. Returns `None` if it has already sent a hello.
+    /// Hands a new connection on the link port over to the caller, and returns its source address. Returns `None` if the peer has already
+    /// sent a hello.
     pub(crate) fn release(&mut self, conn: ConnId) -> Option<Address> {
         self.links.peers.release(conn)
     }

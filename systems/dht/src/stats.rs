@@ -38,7 +38,7 @@ pub(crate) struct Stats {
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: LatencyMonitor,
-    /// The commands that running scripts were denied, each with the script's client.
+    /// The denials of commands that running scripts have called. Each is paired with the connection of the script's client.
     pub(crate) script_denials: Vec<(ConnId, Denial)>,
     /// The total bytes read and sent at the end of the last event.
     bytes_until: (u64, u64),

@@ -42,7 +42,7 @@ pub(crate) enum Timer {
     OutdatedPipes,
     /// Hashes the next keys for the comparison with the other nodes.
     CheckStep,
-    /// Ages the pending jobs of job queues, and pushes back those of earlier leaders.
+    /// Ages the pending jobs of job queues, and requeues the jobs that earlier leaders popped.
     JobReview,
     /// Closes the accepted pipes that have not sent their token in time.
     OpeningPipes,

@@ -51,7 +51,7 @@ impl LinkOptions {
         self.tls_cluster_key.as_ref().or(self.tls_cluster_cert.as_ref())
     }
 
-    /// Adds the settings for links to `config`, which must already have those for clients.
+    /// Adds the settings for links to `config`, which must already contain the TLS settings for clients.
     ///
     /// # Errors
     /// Fails with exit status 2 if the options contradict each other.

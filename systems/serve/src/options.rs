@@ -279,7 +279,8 @@ fn with_alias_variables(command: Command, name: &str) -> Command {
     let Some(sub) = command.find_subcommand(name) else { return command };
     let mut found = Vec::new();
     for arg in sub.get_arguments() {
-        // The variables for the aliases of a client's certificate name a server's certificate.
+        // Skip the aliases of the `--tls-client-*` options. Their variables, such as `RINGWISE_TLS_CERT`, refer to the server's
+        // certificate.
         for alias in arg
             .get_all_aliases()
             .filter(|_| !arg.get_id().as_str().starts_with("tls_client_"))

@@ -44,7 +44,7 @@ pub struct Ports {
     is_open: bool,
     /// The policy of the ports for clients.
     policy: PortPolicy,
-    /// The port for TLS beside a plain main port.
+    /// The additional TLS port, if the main port is plain.
     tls_port: Option<u16>,
     credentials: Option<Arc<Credentials>>,
 }
@@ -111,8 +111,8 @@ impl Ports {
         self.policy.tls == TlsMode::Required
     }
 
-    /// Binds `--tls-port` beside the bound port `main`. The service's listener for `main` receives the clients of both.
-    /// Returns the address for TLS clients, which is `main` itself if there is no plain port, or `None` without TLS.
+    /// Binds `--tls-port` in addition to `main`, which is already bound. The service's listener for `main` receives the clients
+    /// of both. Returns the address for TLS clients, which is `main` itself if there is no plain port, or `None` without TLS.
     ///
     /// # Errors
     /// Fails if [`bind`](Self::bind) fails.
@@ -121,7 +121,7 @@ impl Ports {
         self.bind_tls_at(main, port, guard).map(Some)
     }
 
-    /// Binds `port` for TLS beside the plain port `main`.
+    /// Binds `port` for TLS in addition to the plain port `main`.
     pub(crate) fn bind_tls_at(
         &self,
         main: SocketAddr,

@@ -18,7 +18,7 @@ const EXTENSIONS: &[&str] = &["cer", "cert", "crt", "csr", "key", "pem", "srl"];
 const OTHERS_MODE_BITS: u32 = 0o007;
 
 /// Returns the absolute paths to hide, and logs a warning for each key that a renewal would expose. Files without a key
-/// are not listed, because programs may need the same authorities.
+/// are not listed, because sandboxed programs may need the same CA certificates.
 pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
     let has_users = Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users());
     let named: Vec<PathBuf> = config.paths().into_iter().flat_map(std::path::absolute).collect();
@@ -28,7 +28,7 @@ pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
             continue;
         }
         hidden.push(key.clone());
-        // File permissions stop other users without any mount, which a container may forbid.
+        // File permissions already protect this key from other users. That avoids a mount, which a container may forbid.
         if has_users && key.metadata().is_ok_and(|file| file.mode() & OTHERS_MODE_BITS == 0) {
             continue;
         }

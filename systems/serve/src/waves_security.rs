@@ -46,7 +46,7 @@ impl SecurityOptions {
     ) -> Result<(u16, Security), ExitError> {
         let mut config = self.tls.config()?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
-        // Loading the operating system's authorities in each of 60 processes would slow down every plain start.
+        // Loading the operating system's authorities in each of 60 processes would slow down every start without TLS.
         if self.tls.has_tls() || self.dial.is_given() {
             config.dial = Some(self.dial.config()?);
         }
@@ -55,8 +55,8 @@ impl SecurityOptions {
         Ok((ports.secure(&self.tls, config, port)?.ok_or_else(no_port)?, security))
     }
 
-    /// Sets the arguments of the units' processes. If the rules for clients could refuse those processes, it also creates
-    /// the directory for their Unix sockets, which the caller must keep.
+    /// Sets the arguments of the units' processes. If the restrictions on client connections could lock those processes
+    /// out, this also creates a directory for their Unix sockets. The caller must keep that directory alive.
     ///
     /// # Errors
     /// Fails with exit status 3 if the directory cannot be created.
@@ -98,7 +98,8 @@ impl UnitOptions {
     /// # Errors
     /// Fails with exit status 2 if a file has become unusable.
     pub fn apply(&self, ports: &mut Ports, tokens: &[Box<str>]) -> Result<Security, ExitError> {
-        // A unit does not bind the main port. Only whether a plain main port exists decides the policy of its own port.
+        // A unit does not bind the main port. The policy of the unit's own port depends only on whether a plain main port
+        // exists.
         let (_, mut security) = self.security.apply(ports, (!self.requires_tls).then_some(0), tokens)?;
         security.tls_port = self.security.tls.tls_port;
         security.socket_directory = self.socket_directory.as_deref().map(Into::into);
@@ -106,7 +107,7 @@ impl UnitOptions {
     }
 }
 
-/// Adds the Unix socket of process `member`, if it has one, to its listener at `at`.
+/// If process `member` has a Unix socket, makes the listener at `at` accept connections from that socket too.
 ///
 /// # Errors
 /// Fails with exit status 4 if the socket cannot be created.

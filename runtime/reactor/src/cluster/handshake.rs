@@ -28,8 +28,8 @@ impl<M: Message> CoreContext<M> {
     }
 
     /// Handles the dialling side. It reads the acceptor's hello. If the cluster has a key, it then verifies the
-    /// acceptor's proof and sends our proof. The link is then up, unless TLS follows. Returns the number of bytes
-    /// consumed.
+    /// acceptor's proof and sends our proof. The link is then up, unless it still needs a TLS handshake. Returns the
+    /// number of bytes consumed.
     pub(super) fn read_acceptor(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Dialled(index, handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (index, ours) = (*index, handshake.ours);

@@ -127,7 +127,7 @@ impl<M> CoreContext<M> {
     }
 
     /// Ends a plain connection on this core. The other core gets the socket only when the kernel has completed all requests,
-    /// because a receive of this core could otherwise take its input.
+    /// because a pending receive on this core could otherwise consume input that is meant for the other core.
     pub(crate) fn begin_move(&mut self, id: ConnId, from: &Address, to: CoreId) -> bool {
         let is_movable = self.connections.usable(id).is_some_and(|conn| conn.tls.is_none());
         if is_movable {

@@ -9,20 +9,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A core logs each reason for a failure once in this interval, and at most [`WARNINGS_MAX`] reasons.
+/// Within this interval, a core logs each failure reason only once, and logs at most [`WARNINGS_MAX`] different
+/// reasons.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 const WARNINGS_MAX: usize = 16;
 
 pub(crate) struct Handshakes {
     pub(super) provider: Option<Arc<dyn Provider>>,
-    /// The clients whose hello has not been answered, by their number.
+    /// The clients whose hello has not been answered, keyed by order of arrival.
     hellos: BTreeMap<u64, ConnId>,
     /// The accepted links that can take a step. They get every second step, so that neither links nor clients starve.
     links: VecDeque<ConnId>,
     prefers_link: bool,
     /// The other handshakes that can take a step. They go first, so that new clients cannot starve them.
     queue: VecDeque<ConnId>,
-    /// The accepted connections whose handshake is incomplete, by their number.
+    /// The accepted connections whose handshake is incomplete, keyed by order of arrival.
     accepted: BTreeMap<u64, ConnId>,
     accepted_max: usize,
     /// The reasons that were logged recently, with the time of the warning.
@@ -131,7 +132,7 @@ impl Handshakes {
         }
     }
 
-    /// Writes this core's metrics. One core also writes those of the certificates.
+    /// Writes this core's metrics. One core passes `with_certificates` to add the certificate metrics.
     pub(crate) fn write_metrics(&self, with_certificates: bool, into: &mut Metrics) {
         for (name, help, count) in [
             ("reactor_tls_handshakes_total", "completed TLS handshakes", self.completed),

@@ -16,7 +16,7 @@ use std::os::fd::RawFd;
 const SENDS_PER_CLOCK_READING: usize = 8;
 /// The number of sends in one batch when receive timestamps are disabled. One system call submits the whole batch.
 const SENDS_PER_CALL: usize = 1024;
-/// The maximum number of portions of one connection's output that a turn encrypts and sends, about 1.5 MB in total.
+/// The maximum number of chunks that are encrypted and sent per connection in one turn, about 1.5 MB in total.
 const ENCRYPTED_SENDS_MAX: usize = 32;
 
 impl<M> CoreContext<M> {
@@ -125,7 +125,7 @@ impl<M> CoreContext<M> {
         false
     }
 
-    /// Encrypts a connection's output in portions, and sends every portion except the last.
+    /// Encrypts a connection's output in chunks, and sends every chunk except the last.
     fn encrypt_output(&mut self, id: ConnId) {
         for _ in 0..ENCRYPTED_SENDS_MAX {
             let Some(conn) = self.connections.table.get_mut(id.0).filter(|conn| conn.can_send_now()) else {

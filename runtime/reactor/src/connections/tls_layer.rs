@@ -1,8 +1,8 @@
 //! The TLS state of a connection.
 //!
 //! A connection's output buffer always holds the bytes for the socket. With TLS, the owner's writes wait in a second
-//! buffer, and are encrypted when the connection is flushed. Small writes of a turn therefore share a record, and a large
-//! value is encrypted only as fast as the peer reads it.
+//! buffer, and are encrypted when the connection is flushed. Small writes in the same turn therefore share a record, and
+//! a large value is encrypted only as fast as the peer reads it.
 
 use super::output_buffer::OutputBuffer;
 use crate::tls::Stream;
@@ -32,7 +32,7 @@ pub(super) struct Handshake {
     pub(super) dial_deadline: Option<Instant>,
     /// The position of an accepted connection in the order of arrival.
     pub(super) number: Option<u64>,
-    /// Whether the client may still turn out to be a plain one, because TLS is optional and nothing has arrived.
+    /// Whether the client may still turn out not to use TLS, because TLS is optional and nothing has arrived.
     pub(super) may_be_plain: bool,
     /// The input that waits for the next step of the handshake.
     pub(super) input: Vec<u8>,

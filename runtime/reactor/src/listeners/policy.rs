@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct PortPolicy {
     /// Whether clients use TLS.
     pub tls: TlsMode,
-    /// The limit on connections per client address. Ports that have clones of one limit count their connections together.
+    /// The limit on connections per client address. Ports that hold clones of the same limit share their connection
+    /// counts.
     pub address_limit: Option<AddressLimit>,
     /// Another reserved address whose connections the service receives under the same listener id. That address has its
     /// own policy, so a service with one listener can have a plain port and a TLS port.
@@ -41,7 +42,7 @@ pub struct AddressLimit {
     counts: Arc<Mutex<HashMap<IpAddr, u32>>>,
 }
 
-/// Counts one connection towards an [`AddressLimit`] until it is dropped.
+/// Counts one connection towards an [`AddressLimit`] until the permit is dropped.
 pub(crate) struct AddressPermit {
     limit: AddressLimit,
     client: IpAddr,

@@ -59,7 +59,8 @@ impl<S: Service> Simulation<S> {
         self.tls.requires_client_certificates = true;
     }
 
-    /// Returns the session that the acceptor sees, or `None` if both ends are plain. A dialling service gets its own session.
+    /// Returns the session that the acceptor sees, or `None` if both ends are plain. If the caller is a service, this also
+    /// stores the client-side session on its connection.
     pub(super) fn handshake(
         &mut self,
         caller: Owner,

@@ -56,8 +56,9 @@ impl Proxy {
         self.finish_own_request(conn);
     }
 
-    /// Returns the status and message with which the request is refused, if it is. A change requires a local connection
-    /// or a token. If read-only tokens exist, every request but a health check requires a token, even a local one.
+    /// Returns the error status and message if the request must be refused. A request that changes state requires a
+    /// local connection or a token. If read-only tokens exist, all requests except health checks require a token, even
+    /// on a local connection.
     fn check_access(
         &mut self,
         conn: ConnId,

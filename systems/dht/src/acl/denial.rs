@@ -4,7 +4,8 @@ use crate::acl::user::WORD_MAX;
 use crate::protocol::errors::Error;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The part of a request that the user may not use. If the selectors of a user give different reasons, the greatest is reported.
+/// The part of a request that the user may not use. If the selectors of a user give different reasons, the one that is declared last in
+/// this enum is reported.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     Auth,

@@ -6,7 +6,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::VecDeque;
 use wire::resp::Writer;
 
-/// As in Redis, a denial is merged into an equal entry among this many of the newest, if that entry was updated within a minute.
+/// The number of recent entries that are searched for a duplicate. As in Redis, a new denial is merged into a matching entry that was
+/// updated within the last minute.
 const MERGE_DEPTH: usize = 10;
 const MERGE_AGE_MAX_MS: u64 = 60_000;
 

@@ -1,4 +1,4 @@
-//! A selector: a set of commands, keys and channels. A request is allowed if one selector of its user allows all of it.
+//! A selector: a set of commands, keys and channels. A request is allowed if a single one of the user's selectors allows the whole request.
 
 use crate::protocol::glob_pattern;
 use std::sync::OnceLock;
@@ -36,7 +36,8 @@ pub(crate) struct CommandRule {
     pub(crate) name: Box<[u8]>,
 }
 
-/// The access that a key pattern grants, or that a request needs. Commands such as EXISTS need neither kind, so any pattern serves them.
+/// The access that a key pattern grants, or that a request needs. Commands such as EXISTS need neither read nor write access, so any
+/// matching pattern allows them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyAccess {
     pub(crate) reads: bool,
@@ -95,7 +96,7 @@ impl Selector {
             b"nocommands" | b"-@all" => {
                 (self.allows_other_commands, self.command_rules) = (false, Vec::new())
             }
-            // Valkey writes this rule for users that may use all databases, as every user here may.
+            // Valkey writes this rule for users that may use all databases. In dht, every user may do so.
             b"alldbs" => {}
             [b'~' | b'%', ..] if self.has_all_keys => return Err(AFTER_ALL_KEYS),
             [b'&', ..] if self.has_all_channels => return Err(AFTER_ALL_CHANNELS),

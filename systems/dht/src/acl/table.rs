@@ -4,7 +4,7 @@ use crate::acl::user::{DEFAULT, PasswordHash, User};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of users. It bounds the time of a change, because every change copies the table.
+/// The maximum number of users. It bounds the cost of a change, because every change copies the table.
 pub(crate) const USERS_MAX: usize = 10_000;
 
 /// The users by name. The default user always exists.

@@ -11,7 +11,7 @@ pub(crate) const DEFAULT: &str = "default";
 
 /// The maximum length of a user name, and of a password in the configuration, in bytes.
 pub(crate) const WORD_MAX: usize = 1024;
-/// The maximum number of passwords, selectors, patterns and command rules of one user. It bounds the time of a check.
+/// The maximum number of passwords, selectors, patterns and command rules of one user. It bounds the cost of a permission check.
 const RULES_MAX: usize = 4096;
 /// The maximum length of a rule, or of a selector in parentheses, in bytes.
 const RULE_BYTES_MAX: usize = 64 * 1024;
@@ -69,12 +69,12 @@ impl fmt::Display for InvalidRule {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct User {
     pub(crate) name: Box<str>,
-    /// Distinguishes this user from a deleted one of the same name. It is 0 for a user of the configuration.
+    /// Distinguishes this user from a deleted one of the same name. It is 0 for a user that is defined in the configuration.
     pub(crate) id: u64,
     pub(crate) is_enabled: bool,
     /// The flag `nopass`.
     pub(crate) accepts_any_password: bool,
-    /// This flag is only reported, because RESTORE always checks its whole payload.
+    /// This flag is reported but has no effect, because RESTORE always checks its whole payload.
     skips_sanitizing: bool,
     pub(crate) passwords: Vec<PasswordHash>,
     pub(crate) root: Selector,
@@ -101,7 +101,7 @@ impl User {
         Self { name: name.into(), is_enabled: true, root: Selector::unrestricted(), ..Self::default() }
     }
 
-    /// Returns the replacement for this user in the sessions that outlive it. The replacement has no permissions.
+    /// Returns a placeholder without permissions, for the sessions that are still open after this user has been deleted.
     pub(crate) fn revoked(&self) -> Self {
         Self { name: self.name.clone(), id: self.id, ..Self::default() }
     }

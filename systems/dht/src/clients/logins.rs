@@ -17,7 +17,7 @@ impl Session {
         self.require_authentication(false);
     }
 
-    /// Gives the session the identity of a new connection.
+    /// Resets the session's login state to that of a new connection.
     pub(crate) fn log_out(&mut self, users: &UserTable) {
         self.log_in(users.default_user().clone(), PasswordHash::default());
         self.require_authentication(!users.is_open());
@@ -28,7 +28,7 @@ impl Session {
         self.info.user = user;
     }
 
-    /// Returns the user, unless it may do everything.
+    /// Returns the session's user, or `None` if that user has full access.
     #[inline]
     pub(crate) fn restricted_user(&self) -> Option<&Arc<User>> {
         self.is_restricted.then_some(&self.info.user)
@@ -54,8 +54,8 @@ impl Clients {
     /// Gives each session the new rules of its user, and returns the sessions whose user has changed. Clients of deleted users, and
     /// subscribers that have lost a channel, are closed after their outstanding replies.
     ///
-    /// If the previous users `were_outdated`, a client may have logged in with a password that had already been removed. All clients whose
-    /// password is not valid now are then closed too.
+    /// `were_outdated` means that the previous user table was stale, so a client may have logged in with a password that had already been
+    /// removed. In that case, all clients whose password is no longer valid are closed too.
     pub(crate) fn set_users(
         &mut self,
         users: Arc<UserTable>,
@@ -79,7 +79,7 @@ impl Clients {
             if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
                 session.require_authentication(false);
             }
-            // The leader closes an opaque pipe itself. Only the leader knows its user, because AUTH is forwarded on such a pipe.
+            // The leader closes an opaque pipe itself. Only the leader knows the pipe's user, because AUTH is forwarded on such a pipe.
             let is_opaque = session.pipe.as_ref().is_some_and(|pipe| pipe.is_opaque());
             if (is_revoked && !is_opaque) || session.has_forbidden_subscription() {
                 session.is_closing = true;

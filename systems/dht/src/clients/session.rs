@@ -74,7 +74,7 @@ pub(crate) struct Session {
     /// The client has to authenticate before it can do anything else. Changed by
     /// [`require_authentication`](Self::require_authentication).
     pub(crate) must_authenticate: bool,
-    /// The user has rules, so each request must be checked.
+    /// The user's permissions are restricted, so each request must be checked.
     pub(crate) is_restricted: bool,
     /// The selected database.
     pub(crate) database: u8,

@@ -141,7 +141,7 @@ pub(super) fn static_address(nodes: &[Node], node: NodeId, tls: Option<&TlsSetup
     Some((name.map_or_else(|| host_text(resp.unwrap_or(*frame).ip()), str::to_owned), port))
 }
 
-/// Formats an address for clients. A wildcard becomes an empty string, which means the host that they are connected to.
+/// Formats an address for clients. A wildcard becomes an empty string, which clients interpret as the host that they are connected to.
 fn host_text(ip: IpAddr) -> String {
     if ip.is_unspecified() { String::new() } else { ip.to_string() }
 }

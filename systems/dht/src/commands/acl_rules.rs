@@ -1,4 +1,4 @@
-//! Parses ACL rules with the names of the command table, for the ACL commands and for the configuration.
+//! Parses ACL rules, and checks the names in them against the command table. Both the ACL commands and the configuration use this module.
 
 use crate::acl::file;
 use crate::acl::selector::{CommandRule, RuleContext, RuleResult, SYNTAX};
@@ -56,7 +56,7 @@ impl AccessControl {
     /// Defines the users in the text of an ACL file.
     ///
     /// # Errors
-    /// Returns a message, which contains no password, about the first invalid line. No user has then changed.
+    /// Returns a message, which contains no password, about the first invalid line. In that case, no user is changed.
     pub fn define_all(&mut self, text: &str, settings: &Settings) -> Result<(), String> {
         let users = file::parse(text.as_bytes(), rule_context(settings.grants_all_channels))?;
         users.into_iter().for_each(|user| self.users.insert(user.into()));

@@ -9,7 +9,7 @@ use crate::commands::sort::options::first_pattern_option;
 use crate::commands::table::COMMANDS;
 use crate::protocol::errors::Result;
 
-/// Checks a request that has the right arity. `command` is its resolved row.
+/// Checks a request that has the right arity. `command` is the request's resolved row in the command table.
 pub(crate) fn check(user: &User, command: &Command, words: &[&[u8]]) -> core::result::Result<(), Denial> {
     let mut furthest = (Reason::Command, 0);
     for selector in user.selectors() {

@@ -126,7 +126,7 @@ impl Users {
     }
 }
 
-/// Splits a line of the format of [`Users::read`], as framed text sends it, into a user name and a password.
+/// Splits the credentials of a framed text login into a user name and a password. They have the line format of [`Users::read`].
 pub(crate) fn split_line(line: &[u8]) -> Option<(&str, &str)> {
     let found = auth::read(str::from_utf8(line).ok()?).ok()?;
     Some((found[0].name.unwrap_or(DEFAULT), found[0].secret))

@@ -15,11 +15,11 @@ pub struct FullConfig {
     pub base: Config,
     /// The further settings.
     pub settings: Settings,
-    /// The TLS of the ports for clients.
+    /// The TLS settings of the client ports.
     pub tls: TlsSetup,
     /// Present if the node is a member of a replicated cluster.
     pub replication: Option<Replication>,
-    /// The users with their permissions. If it is present, clients are authenticated with it instead of with [`Config::users`].
+    /// The users with their permissions. If this field is set, clients are authenticated against it instead of against [`Config::users`].
     pub acl: Option<AccessControl>,
     /// The tokens that the status page and the metrics require. By default, they require none.
     pub page_tokens: web::Tokens,
@@ -62,8 +62,8 @@ pub struct Settings {
     pub grants_all_channels: bool,
     /// The maximum number of entries in the ACL LOG (`acllog-max-len`). The default is 128.
     pub acl_log_max: u32,
-    /// After this many failed logins as one user from one address within a minute, that pair cannot log in for the rest of the minute
-    /// (`max-failed-logins`). Zero means no limit. The default is 200.
+    /// After this many failed logins as one user from one address within a minute, that address cannot log in as that user for the rest of
+    /// the minute (`max-failed-logins`). Zero means no limit. The default is 200.
     pub failed_logins_max: u32,
 }
 

@@ -1,4 +1,5 @@
-//! The service's knowledge of TLS. The runtime encrypts, so the service only has to give TLS clients addresses that they can use.
+//! The TLS settings that the service needs. The runtime handles encryption, so the service only has to give TLS clients addresses that they
+//! can use.
 
 use crate::config::Config;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -19,7 +20,7 @@ pub struct TlsSetup {
     pub parameters: Vec<(&'static str, String)>,
 }
 
-/// A node's address for TLS clients. A missing part is the same as for plain clients.
+/// A node's address for TLS clients. If the host or the port is `None`, the value for plain clients is used.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsAddress {
@@ -30,7 +31,7 @@ pub struct TlsAddress {
 }
 
 impl TlsAddress {
-    /// Combines the two parts.
+    /// Creates an address from an optional host and an optional port.
     #[must_use]
     pub fn new(host: Option<String>, port: Option<u16>) -> Self {
         Self { host, port }

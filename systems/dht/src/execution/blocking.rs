@@ -189,7 +189,8 @@ impl Engine {
         stores: &mut [Box<Store>],
         holder: Option<&Transaction>,
     ) -> Wake {
-        // The client's core ends a wait that has lost its permission, but may not have received the new rules yet.
+        // The client's core cancels a blocked command that is no longer permitted. That core may not have received the new rules yet, so
+        // the permission is checked here too.
         let user = stores[0].users.table.get(&*waiter.user.name).filter(|user| user.id == waiter.user.id);
         let is_allowed = |user| {
             Arc::ptr_eq(user, &waiter.user)

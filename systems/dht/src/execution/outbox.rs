@@ -58,9 +58,9 @@ pub(crate) enum Shipment {
 #[derive(Debug)]
 pub(crate) enum AclEvent {
     FailedLogin(LoginSource),
-    /// A script of one of the receiver's clients has called a forbidden command.
+    /// A script has called a forbidden command. The script's client is connected to the receiving core.
     DeniedInScript(ConnId, Denial),
-    /// An entry for the ACL LOG, which the receiver keeps.
+    /// A new entry, sent to the core that keeps the ACL LOG.
     Log(AclLogEntry),
 }
 

@@ -44,7 +44,7 @@ pub(super) struct Environment<'a> {
     pub(super) limits: &'a Limits,
     pub(super) stats: &'a mut Stats,
     pub(super) admission: &'a Admission,
-    /// The user of the client, unless it may do everything.
+    /// The client's user, or `None` if that user has full access.
     pub(super) user: Option<&'a User>,
     /// Returns whether a key is available. It is `None` if the keyspace has the stores of all cores.
     pub(super) scope: Option<&'a dyn Fn(&[u8]) -> bool>,

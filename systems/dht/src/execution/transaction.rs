@@ -56,7 +56,7 @@ pub(crate) struct Transaction {
     /// The transaction contains connection or server commands, so its reply is assembled on the client's core.
     pub(super) has_server_commands: bool,
     pub(super) has_scripts: bool,
-    /// The user whose rules restrict the commands of scripts, if any. A blocking command always has its user.
+    /// The user whose rules restrict the commands of scripts, if any. This field is always set for a blocking command.
     pub(crate) user: Option<Arc<User>>,
     pub(super) changes_users: bool,
     /// A command outside scripts may publish a message.

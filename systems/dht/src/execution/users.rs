@@ -1,4 +1,4 @@
-//! This core's copy of the users, which stays available while the store is lent, and the reports of denials to other cores.
+//! Keeps this core's copy of the users, which stays available while the store is lent. This module also reports denials to other cores.
 
 use super::{AT_HOME, Engine};
 use crate::acl::table::UserTable;
@@ -26,7 +26,7 @@ impl Engine {
         self.outbox.ship(to, Shipment::Acl(Box::new(event)));
     }
 
-    /// Sends the denials of the scripts that have just ended to the core of their client, which adds the client's description.
+    /// Sends each denial from the scripts that have just ended to the client's core. That core adds the description of the client.
     #[inline]
     pub(super) fn report_script_denials(&mut self, home: CoreId) {
         for (conn, denial) in core::mem::take(&mut self.stats.script_denials) {

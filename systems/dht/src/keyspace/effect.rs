@@ -24,7 +24,7 @@ use streams::StreamEffect;
 /// The size in bytes of a bitmap with one bit for each slot.
 const BITMAP_BYTES: usize = Slot::COUNT / 8;
 
-/// Identifies the connection that has popped a job, among the connections of all leaders.
+/// Identifies the connection that has popped a job. The value is unique across all leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Consumer {
     pub(super) term: u64,

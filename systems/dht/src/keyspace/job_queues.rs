@@ -11,7 +11,8 @@ use crate::protocol::glob_pattern;
 use crate::values::list::End;
 use state::Slot;
 
-/// The grace period, counted in reviews. A job is only known to be committed at its second review, so ten intervals remain for the client.
+/// The grace period, counted in reviews. A pop is not known to be committed until the job's second review, which leaves the client ten
+/// review intervals to receive the job.
 const AGE_MAX: u8 = 12;
 
 impl Keyspace<'_> {
@@ -37,7 +38,7 @@ impl Keyspace<'_> {
         self.store(key).pending_jobs.insert(key.name, consumer, job);
     }
 
-    /// Removes the client's pending jobs of these keys, because it asks for its next job.
+    /// Removes the client's pending jobs for these keys. By asking for its next job, the client confirms that it has received them.
     #[inline]
     pub(crate) fn confirm_jobs(&mut self, names: &[&[u8]]) {
         if !self.journal.job_queues.is_empty() {
@@ -64,7 +65,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Pushes the jobs of earlier leaders back. A job is dropped if its key now has another type.
+    /// Requeues the pending jobs that earlier leaders popped. A job is dropped if its key now has another type.
     pub(crate) fn requeue_jobs(&mut self, is_unlocked: impl Fn(Slot) -> bool) {
         let term = self.journal.term;
         // The term alone is not enough, because terms start again after the recovery from a lost majority.

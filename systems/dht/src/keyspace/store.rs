@@ -210,7 +210,7 @@ impl Store {
         self.garbage.add_table(table);
     }
 
-    /// Removes all keys, pending jobs, libraries and scripts, before a snapshot is loaded. The users stay until it replaces them.
+    /// Removes all keys, pending jobs, libraries and scripts, before a snapshot is loaded. The users stay until the snapshot replaces them.
     pub(crate) fn clear(&mut self) {
         self.databases.numbers().for_each(|database| self.flush(database));
         self.pending_jobs = PendingJobs::default();

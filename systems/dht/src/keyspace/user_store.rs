@@ -1,7 +1,7 @@
 //! The users of a store. Every store has the same users, because a command that changes them borrows all stores.
 //!
-//! A replicated node logs the changes, but not the users of its configuration. A configured user that no command has changed can therefore
-//! still get a new password by a restart.
+//! A replicated node logs the changes, but not the users that its configuration defines. If no command has changed such a user, the
+//! operator can therefore still change its password by editing the configuration and restarting.
 
 use crate::acl::selector::RuleContext;
 use crate::acl::table::UserTable;
@@ -39,11 +39,11 @@ impl UserStore {
 
     pub(super) fn apply(&mut self, change: &UserChange) {
         match change {
-            // The copy keeps `is_changed` true.
+            // `is_changed` compares pointers, so copying the table keeps its result true.
             UserChange::Reset => {
                 (self.table, self.is_cleared) = (UserTable::clone(&self.configured).into(), false)
             }
-            // Users from other sources stay, so that an operator who has lost access can configure one.
+            // Users that were configured without an ACL file are kept, so that a locked-out operator can configure a new user.
             UserChange::Clear if !self.has_file => {
                 (self.table, self.is_cleared) = (self.configured.clone(), true)
             }
@@ -57,15 +57,15 @@ impl UserStore {
         !Arc::ptr_eq(&self.table, &self.configured)
     }
 
-    /// Returns the configured users that logged changes have removed or given other rules.
+    /// Returns the configured users that have been removed or modified by changes in the log.
     pub(crate) fn overridden(&self) -> impl Iterator<Item = &Arc<User>> {
         self.configured
             .iter()
             .filter(|user| self.table.get(&*user.name).is_none_or(|current| current.rules() != user.rules()))
     }
 
-    /// Returns the changes for a snapshot. They lead to the current users from any earlier state, so a follower can keep enforcing its old
-    /// users until it has received them.
+    /// Returns the changes for a snapshot. Applying them to any earlier state produces the current users, so a follower can keep enforcing
+    /// its old rules until the changes arrive.
     pub(crate) fn snapshot(&self) -> Option<Vec<UserChange>> {
         if !self.is_replicated || !self.is_changed() {
             return None;

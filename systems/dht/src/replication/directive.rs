@@ -5,7 +5,7 @@ use machine::{Instant, WallTime};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A read on a follower sees every write that was acknowledged this long before the read arrived.
+/// A read on a follower sees every write that was acknowledged at least this long before the read arrived.
 pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]

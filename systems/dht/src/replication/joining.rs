@@ -28,7 +28,8 @@ const WARNING_TICKS: u64 = 600;
 const PATIENCE_TICKS: u64 = 50;
 const WARNINGS_MAX: usize = 16;
 
-/// Ends the message of every failure that means that the data directory cannot be a member. A restart does not help then.
+/// The suffix of every error that reports that a node cannot be a member with its current data directory. A restart does not fix such an
+/// error.
 pub const TO_JOIN_AGAIN: &str =
     "to make this node a new member, move its data directory away and start it with --join";
 
@@ -164,8 +165,8 @@ impl Replica {
     }
 
     pub(super) fn dial_members(&mut self, cx: &mut impl DhtContext) {
-        // A node whose address has changed first dials only its old address. If it is a copy and reached the leader, it would acknowledge
-        // entries in the name of the original, which lacks them.
+        // A node whose address has changed first dials only its old address. The node might be a copy of a member that still runs there. If
+        // a copy reached the leader, it would acknowledge entries on behalf of the original node, which does not have them.
         if self.joining.ticks < CLAIM_TICKS
             && self.member_list().members.len() > 1
             && let Some(me) = self.member_list().member(self.me())

@@ -98,8 +98,9 @@ impl Dht {
         self.engine.replicated.as_ref().is_some_and(|state| state.term() != 0)
     }
 
-    /// On a follower, blocks a session that wants to log in until the users include all acknowledged changes. Returns false if the login
-    /// may proceed. Operators must be able to log in without a leader, so a login waits for at most one election timeout.
+    /// On a follower, blocks a session that wants to log in until this node has applied all acknowledged changes to the users. Returns
+    /// false if the login may proceed. Operators must be able to log in without a leader, so a login waits for at most one election
+    /// timeout.
     pub(super) fn await_current_users(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
         let since = session.unserved_since.take().unwrap_or(cx.now());
         let view = self.view();

@@ -162,7 +162,7 @@ impl Dht {
             is_pipelined: false,
             tracking: RequestTracking::default(),
         };
-        // Within an EXEC, the end of that transaction would otherwise let the client continue.
+        // If this command is part of an EXEC, the barrier keeps the client from continuing as soon as the EXEC ends.
         session.is_at_barrier = true;
         self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
     }

@@ -64,7 +64,7 @@ impl Dht {
         self.opening_pipes.evict(cx);
     }
 
-    /// Reads the token of an opening pipe. Returns whether the pipe has become a session.
+    /// Reads the token from a newly accepted pipe. Returns whether the pipe has become a session.
     pub(super) fn admit_pipe(
         &mut self,
         conn: ConnId,

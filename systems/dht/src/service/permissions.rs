@@ -1,7 +1,7 @@
 //! Authenticates clients, enforces the rules of their users, and records denials.
 //!
-//! A request is checked on the client's core when it is read. Queued commands are checked again by EXEC, and blocked commands when their
-//! user changes. The commands of a script are checked where the script runs.
+//! A request is checked on the client's core when it is read. EXEC checks queued commands again, and blocked commands are checked again
+//! when their user changes. The commands of a script are checked where the script runs.
 
 use super::Dht;
 use crate::acl::denial::{Denial, Reason};
@@ -51,7 +51,8 @@ impl Dht {
         if let Some(user) = users.authenticate(name, password) {
             let was_anonymous = session.must_authenticate;
             session.log_in(user.clone(), password);
-            // A Sentinel client can subscribe without permission before it logs in, and would now receive all matching messages.
+            // A Sentinel client can subscribe without permission before it logs in. If it kept a forbidden subscription after the login, it
+            // would receive all matching messages.
             session.is_closing |= was_anonymous && session.has_forbidden_subscription();
             return Ok(());
         }
@@ -63,7 +64,7 @@ impl Dht {
         Err(WRONGPASS.into())
     }
 
-    /// Fails if the session's user must not send a request. `command` is its resolved row.
+    /// Fails if the session's user is not allowed to send this request. `command` is the request's resolved row in the command table.
     #[inline]
     pub(super) fn check_permission(
         &mut self,
@@ -93,7 +94,7 @@ impl Dht {
         result
     }
 
-    /// Ends the blocked command of a client with an error if its user may no longer send it.
+    /// Fails a client's blocked command if the client's user is no longer allowed to run it.
     pub(super) fn check_blocked_permission(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         let Some(session) = self.clients.get(conn) else { return };
         let (Some(user), Some(waiter)) = (session.restricted_user(), session.waiter()) else { return };
@@ -111,7 +112,7 @@ impl Dht {
         }
     }
 
-    /// Passes changed users on to the sessions. No session may be taken out of `Clients`.
+    /// Applies changed user definitions to the sessions. It must not be called while a session is taken out of `Clients`.
     #[inline]
     pub(super) fn refresh_users(&mut self, cx: &mut impl DhtContext) {
         if !Arc::ptr_eq(&self.engine.users, &self.clients.users) {

@@ -96,7 +96,7 @@ impl Dht {
         if !self.accepts_token(token) {
             return Err(REFUSED);
         }
-        // The token may have been recorded earlier in this term, while a follower still used plain pipes.
+        // An eavesdropper may have captured the token earlier in this term, while a follower still used plain pipes.
         if self.view().requires_tls && !session.is_encrypted_pipe {
             session.is_closing = true;
             return Err("ERR this node accepts only encrypted pipes".into());
@@ -110,7 +110,7 @@ impl Dht {
             return Err(Error::SYNTAX);
         };
         let login = self.check_login(session, login);
-        // A new leader may not have applied this user yet. The follower tries again.
+        // A new leader may not have applied the log entry for this user yet. The follower tries again.
         if session.origin == Origin::Direct && !self.has_leader_data() && login.is_none() {
             return Err(REFUSED);
         }
@@ -154,7 +154,7 @@ impl Dht {
             return user.is_enabled.then(|| (user.clone(), PasswordHash::default()));
         };
         let password = PasswordHash::parse(hash).ok()?;
-        // A repeated preamble keeps its login, as a direct client does when its password is removed.
+        // A pipe that repeats its preamble stays logged in even if its password has been removed, just as a direct client does.
         let is_unchanged = !session.must_authenticate
             && Arc::ptr_eq(user, &session.info.user)
             && session.info.password == password;

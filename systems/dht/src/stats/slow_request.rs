@@ -14,7 +14,7 @@ const LONG_COPY_MAX: usize = 8 * 1024;
 /// The weight of a command on all keys, which exceeds the length of any request.
 pub(super) const ALL_KEYS: usize = usize::MAX;
 
-/// The beginnings of requests whose other words may be secrets. `nodes` is the greeting of a static node.
+/// The command prefixes whose remaining arguments may contain secrets. `nodes` is the greeting of a static node.
 const SECRET_REQUESTS: &[&[&str]] = &[
     &["auth"],
     &["hello"],

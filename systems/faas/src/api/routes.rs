@@ -43,7 +43,7 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::post("/execute_function", Endpoint::Execute).body(body),
         Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
         Route::get("/status/{id}", Endpoint::TaskStatus).read_only(),
-        // A result that has been fetched is evicted first, so a read-only token may not fetch it.
+        // Fetching a result gives it priority for eviction, so a read-only token is not allowed to fetch results.
         Route::get("/result/{id}", Endpoint::TaskResult).read_only().for_readers(false),
         Route::post("/results", Endpoint::ManyResults).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::post("/cancel", Endpoint::CancelTasks).body(BodyRule::Whole(TASK_IDS_BODY)),

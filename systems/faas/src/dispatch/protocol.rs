@@ -216,7 +216,7 @@ pub struct Heartbeat {
 /// Reads an opening and returns the peer's version. A version newer than [`VERSION`] is an error.
 pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
     let no_opening = || Outcome::Fault("the peer is not faas: check the address".to_owned());
-    // A port that requires TLS answers a plain opening with an HTTP error.
+    // A port that requires TLS answers an unencrypted first message with an HTTP error.
     if bytes.starts_with(b"HTTP/") {
         let why = "the peer is not faas, or requires TLS: check the dispatch port, or use tls://HOST:PORT";
         return Outcome::Fault(why.to_owned());

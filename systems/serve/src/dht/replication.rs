@@ -151,7 +151,7 @@ impl ReplicationOptions {
     }
 }
 
-/// Gives status 2 to a node whose data directory cannot be a member, so that systemd does not keep restarting it.
+/// Sets exit status 2 if the node cannot be a member with its current data directory, so that systemd does not keep restarting it.
 pub(super) fn exit_error(error: ExitError) -> ExitError {
     if error.sentence.ends_with(dht::TO_JOIN_AGAIN) { ExitError::misuse(error.sentence) } else { error }
 }

@@ -29,7 +29,7 @@ pub(super) struct TlsSetupOptions {
 
 impl TlsSetupOptions {
     /// Returns the settings for dialling static nodes, or `None` without TLS. As in Redis, a node by default presents its server
-    /// certificate, and trusts the authority of its clients.
+    /// certificate, and trusts the authority that issues its clients' certificates.
     pub(super) fn dial_config(&self, accept: &AcceptOptions) -> Result<Option<DialConfig>, ExitError> {
         let Some(own) = accept.config()?.certificates.into_iter().next() else { return Ok(None) };
         let mut dial = self.dial.config()?;
@@ -45,7 +45,7 @@ impl TlsSetupOptions {
         setup: &TlsSetup,
     ) -> Result<Option<Arc<Credentials>>, ExitError> {
         let Some(mut dial) = self.dial_config(accept)?.filter(|_| setup.dials_nodes) else { return Ok(None) };
-        // Without a list of nodes, the prompt connects only to a socket of its own process, whose address the certificate need not contain.
+        // Without a list of nodes, the prompt connects only to its own process. The certificate does not have to contain that address.
         dial.skips_verification = setup.nodes.is_empty();
         let mut config = TlsConfig::default();
         config.dial = Some(dial);
@@ -111,7 +111,8 @@ impl TlsSetupOptions {
     }
 }
 
-/// Compares this node's TLS port with the field `"tls"` of its entry. Without that field, a ring redirects TLS clients to `"resp"`.
+/// Compares this node's TLS port with the field `"tls"` of its entry. If that field is missing, nodes with `--placement ring` redirect TLS
+/// clients to `"resp"`.
 fn check_listed_port(this: &This, listed: Option<u16>, own: Option<u16>) -> Result<(), ExitError> {
     let id = this.id.0;
     let redirected_to = this.node().resp.filter(|_| this.placement == Rule::Ring);

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use tls::{Credentials, Expiry, TlsConfig};
 
 const SECONDS_PER_DAY: i64 = 86_400;
-/// The options of servers that name certificates and their keys.
+/// The pairs of server options that specify a certificate and its key.
 const PAIR_OPTIONS: [(&str, &str); 3] =
     [("tls_cert", "tls_key"), ("tls_client_cert", "tls_client_key"), ("tls_cluster_cert", "tls_cluster_key")];
 const AUTHORITY_OPTIONS: [&str; 3] = ["tls_client_ca", "tls_ca", "tls_cluster_ca"];

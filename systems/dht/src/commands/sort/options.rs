@@ -120,7 +120,8 @@ pub(super) fn names_keys(words: &[&[u8]]) -> bool {
     arguments_of("BY", words).chain(arguments_of("GET", words)).any(|index| words[index].contains(&b'*'))
 }
 
-/// Returns the name of the first option that needs permission to read all keys. As in Redis, every GET does, even without a `*`.
+/// Returns the name of the first option that needs permission to read all keys. As in Redis, every GET option needs that permission, even
+/// without a `*`.
 pub(crate) fn first_pattern_option(words: &[&[u8]]) -> Option<&'static str> {
     let by = arguments_of("BY", words).find(|index| words[*index].contains(&b'*')).map(|index| (index, "BY"));
     let get = arguments_of("GET", words).next().map(|index| (index, "GET"));
