@@ -88,6 +88,14 @@ def test_unusable_files_are_refused_with_their_cause():
         assert result.returncode == 2 and cause in result.stderr and "written." in result.stderr, (cause, result)
 
 
+def test_node_refuses_a_cluster_certificate_that_other_nodes_would_refuse():
+    other = Authority("Other authority")
+    node = ["--data", other.folder / "data", "--key-file", other.folder / "key", "--tls-cluster-ca", other.cert]
+    for pair in SERVER, other.issue("only a server", "DNS:localhost\nextendedKeyUsage=serverAuth"):
+        result = dht("serve", "--port", 0, *node, *pair.server_options())
+        assert result.returncode == 2 and "would refuse" in result.stderr, result
+
+
 def test_certificate_is_chosen_by_host_name():
     wildcard, exact = AUTHORITY.issue("wildcard", "DNS:*.shop.test"), AUTHORITY.issue("exact", "DNS:www.shop.test")
     with TlsServer(*SERVER.server_options(), *wildcard.server_options(), *exact.server_options()) as server:
@@ -149,9 +157,13 @@ def test_twenty_certificate_changes_under_load_fail_no_request():
             shutil.copy(SERVER.key, live.key)
             wait_until(lambda: "the previous certificates stay in use" in server.log())
             assert served_name(server) == "renewal 19" and server.metric("tls_reloads_failed_total") > 0
+            write_pair(*contents(SERVER))
+            wait_until(lambda: "usable again" in server.log())
         finally:
             is_done.set()
         assert all(load.result() > 0 for load in loads)
+        write_pair(*contents(EXPIRED))
+        wait_until(lambda: "expired on" in server.log())
 
 
 def test_metric_and_doctor_show_the_expiry():

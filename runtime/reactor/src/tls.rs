@@ -33,11 +33,11 @@ pub trait Provider: Debug + Send + Sync {
     /// Returns whether any certificate comes from a file, and can therefore be reloaded.
     fn has_files(&self) -> bool;
 
-    /// Reads the files again. After an error, the previous certificates stay in use.
-    fn reload(&self) -> Result<(), String>;
+    /// Reads the files again. If they are unusable, the previous certificates stay in use. May return a warning to log.
+    fn reload(&self) -> Option<String>;
 
-    /// Reloads the files if they have changed. The main thread calls this periodically.
-    fn reload_if_changed(&self) -> Result<(), String>;
+    /// Like [`reload`](Self::reload), but only if the files have changed. The main thread calls this periodically.
+    fn reload_if_changed(&self) -> Option<String>;
 
     /// Adds the metrics of the certificates.
     fn metrics(&self, into: &mut Metrics);

@@ -4,11 +4,11 @@ use crate::certificate::Expiry;
 use crate::config::TlsConfig;
 use crate::loaded::Loaded;
 use crate::stream;
+use crate::trust::link_server_name;
 use machine::{Metrics, TlsRole};
 use reactor::tls::{LinkTls, Provider, Purpose, Stream};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,6 +29,8 @@ struct State {
     unreported: Option<String>,
     reloads: u64,
     failed_reloads: u64,
+    /// Whether the last reported reload failed.
+    is_failing: bool,
 }
 
 /// A file's inode, size and change time.
@@ -50,7 +52,15 @@ impl Credentials {
         let stamps = stamps(&config);
         let loaded = Loaded::read(config)?.into();
         Ok(Arc::new(Self {
-            state: State { loaded, stamps, unreported: None, reloads: 0, failed_reloads: 0 }.into(),
+            state: State {
+                loaded,
+                stamps,
+                unreported: None,
+                reloads: 0,
+                failed_reloads: 0,
+                is_failing: false,
+            }
+            .into(),
         }))
     }
 
@@ -89,6 +99,25 @@ impl Credentials {
         Ok((config, parsed.to_owned()))
     }
 
+    /// Returns a warning if a certificate has expired.
+    #[must_use]
+    pub fn expiry_warning(&self) -> Option<String> {
+        let expired = self.expiries().into_iter().find(|expiry| expiry.seconds_left() < 0)?;
+        Some(format!("the certificate in {} expired on {}", expired.file.display(), expired.date))
+    }
+
+    /// Records the outcome of a reload, and returns the warning to log, if any.
+    fn report(&self, outcome: Result<(), String>) -> Option<String> {
+        let was_failing = std::mem::replace(&mut self.state().is_failing, outcome.is_err());
+        if let Err(why) = outcome {
+            self.state().failed_reloads += 1;
+            return Some(format!("the previous certificates stay in use: {why}"));
+        }
+        self.expiry_warning().or_else(|| {
+            was_failing.then(|| "the certificate files are usable again, and were reloaded".into())
+        })
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -112,8 +141,7 @@ impl Provider for Credentials {
                     self.loaded().links.clone().ok_or("TLS is not configured for links")?;
                 match role {
                     TlsRole::Server => stream::server(server),
-                    // rustls requires a server name, although links do not check it.
-                    TlsRole::Client => stream::client(client, IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()),
+                    TlsRole::Client => stream::client(client, link_server_name()),
                 }
             }
         }
@@ -136,24 +164,23 @@ impl Provider for Credentials {
         !self.state().stamps.is_empty()
     }
 
-    fn reload(&self) -> Result<(), String> {
-        self.replace(self.loaded().config.clone()).inspect_err(|_| self.state().failed_reloads += 1)
+    fn reload(&self) -> Option<String> {
+        self.report(self.replace(self.loaded().config.clone()))
     }
 
-    fn reload_if_changed(&self) -> Result<(), String> {
+    fn reload_if_changed(&self) -> Option<String> {
         let config = &self.loaded().config;
         let stamps = stamps(config);
-        let mut state = self.state();
-        if state.stamps == stamps {
-            state.failed_reloads += u64::from(state.unreported.is_some());
-            return state.unreported.take().map_or(Ok(()), Err);
+        if self.state().stamps == stamps {
+            let why = self.state().unreported.take()?;
+            return self.report(Err(why));
         }
-        state.stamps = stamps;
-        drop(state);
+        self.state().stamps = stamps;
         if let Err(why) = self.replace(config.clone()) {
             self.state().unreported = Some(why);
+            return None;
         }
-        Ok(())
+        self.report(Ok(()))
     }
 
     fn metrics(&self, into: &mut Metrics) {

@@ -20,7 +20,7 @@ pub(crate) fn describe(error: &Error) -> String {
     }
 }
 
-fn describe_certificate(problem: &CertificateError) -> String {
+pub(crate) fn describe_certificate(problem: &CertificateError) -> String {
     use CertificateError::*;
     match problem {
         Expired | ExpiredContext { .. } => "has expired".into(),

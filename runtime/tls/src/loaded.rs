@@ -2,8 +2,9 @@
 
 use crate::certificate::{self, Expiry};
 use crate::config::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
+use crate::errors::describe_certificate;
 use crate::resolver::Resolver;
-use crate::trust::{Authorities, ClientVerifier, ServerChecks, ServerVerifier};
+use crate::trust::{Authorities, ClientVerifier, ServerChecks, ServerVerifier, verify_both_roles};
 use crate::{cluster_authority, pem};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
@@ -11,7 +12,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, Error, ServerConfig, SupportedProtocolVersion};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -108,10 +109,20 @@ impl Loader {
                 (Authorities::new(vec![authority], &self.crypto), key.into())
             }
         };
-        let verifier = ClientVerifier::new(authorities.clone(), false, &self.crypto);
-        let server = self.server(TlsVersions::Tls13, verifier, vec![key.clone()]);
-        let verifier = ServerVerifier { authorities, checks: ServerChecks::Issuer };
-        Ok((server.into(), self.client(TlsVersions::Tls13, verifier, Some(key)).into()))
+        let of_clients = ClientVerifier::new(authorities.clone(), false, &self.crypto);
+        let of_servers = ServerVerifier { authorities, checks: ServerChecks::Issuer };
+        if let LinkConfig::Files { ca, certificate } = links
+            && let Err(Error::InvalidCertificate(problem)) =
+                verify_both_roles(&key.cert, &of_clients, &of_servers)
+        {
+            let [ca, chain] = [ca, &certificate.chain].map(|path| path.display());
+            return Err(format!(
+                "nodes that trust {ca} would refuse {chain}, because it {}",
+                describe_certificate(&problem)
+            ));
+        }
+        let server = self.server(TlsVersions::Tls13, of_clients, vec![key.clone()]);
+        Ok((server.into(), self.client(TlsVersions::Tls13, of_servers, Some(key)).into()))
     }
 
     /// Returns a configuration that resumes no sessions.

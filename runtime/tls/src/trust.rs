@@ -18,6 +18,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use webpki::RawPublicKeyEntity;
 use x509_parser::prelude::{X509Certificate, X509Version};
@@ -243,4 +244,20 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     signature_methods!();
+}
+
+/// Verifies a node's own certificate chain as the other nodes would, both as a client's and as a server's.
+pub(crate) fn verify_both_roles(
+    chain: &[CertificateDer<'_>],
+    of_clients: &ClientVerifier,
+    of_servers: &ServerVerifier,
+) -> Result<(), Error> {
+    let (own, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+    of_clients.verify_client_cert(own, intermediates, UnixTime::now())?;
+    of_servers.verify_server_cert(own, intermediates, &link_server_name(), &[], UnixTime::now()).map(drop)
+}
+
+/// rustls requires a server name, although links do not check it.
+pub(crate) fn link_server_name() -> ServerName<'static> {
+    IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()
 }

@@ -56,8 +56,19 @@ pub(crate) fn read_file<T>(
     parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Result<T, ExitError> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string());
-    let parsed = bytes.and_then(|bytes| parse(&decode(&bytes)?));
+    let parsed = bytes.and_then(|bytes| {
+        let text = decode(&bytes)?;
+        // Each line would become a token, including guessable ones such as `user default off`.
+        if text.lines().any(is_acl_rule) {
+            return Err("it is an ACL file, not a list of tokens; pass it to dht with --aclfile".into());
+        }
+        parse(&text)
+    });
     parsed.map_err(|why| ExitError::misuse(format!("--auth-file {}: {why}", path.display())))
+}
+
+fn is_acl_rule(line: &str) -> bool {
+    matches!(line.split_whitespace().take(3).collect::<Vec<_>>()[..], ["user", _, "on" | "off"])
 }
 
 /// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes the second form. No other
@@ -125,6 +136,8 @@ mod tests {
         std::fs::write(&path, "\u{feff}# nobody\r\n").expect("the file is writable");
         let refused = tokens(Some(&path)).expect_err("the file has no token");
         assert!(refused.status == 2 && refused.sentence.contains("no token"), "{refused}");
+        std::fs::write(&path, "user default off\n").expect("the file is writable");
+        assert!(tokens(Some(&path)).is_err_and(|refused| refused.sentence.contains("--aclfile")));
         std::fs::remove_file(&path).expect("the file exists");
         assert!(tokens(Some(&path)).is_err());
     }

@@ -174,12 +174,14 @@ pub(crate) fn certificate_files(chains: &[PathBuf], keys: &[PathBuf]) -> Vec<Cer
     chains.iter().enumerate().map(pair).collect()
 }
 
-/// Lets the subcommands that only dial accept `--tls-cert` and `--tls-key` for their client certificate.
+/// Lets the subcommands that only dial accept `--tls-cert` and `--tls-key` for their client certificate, and
+/// the `--cacert` of curl and redis-cli.
 pub(crate) fn with_client_aliases(command: Command) -> Command {
     let is_server = command.get_arguments().any(|arg| arg.get_id() == "tls_cert");
     command.mut_subcommands(with_client_aliases).mut_args(|arg| match arg.get_id().as_str() {
         "tls_client_cert" if !is_server => arg.alias("tls-cert"),
         "tls_client_key" if !is_server => arg.alias("tls-key"),
+        "tls_ca" if !is_server => arg.alias("cacert"),
         _ => arg,
     })
 }
@@ -187,11 +189,8 @@ pub(crate) fn with_client_aliases(command: Command) -> Command {
 /// Loads the files of `config`. An expired certificate causes only a warning, because it can be replaced without a restart.
 pub(crate) fn load(config: TlsConfig) -> Result<Arc<Credentials>, ExitError> {
     let credentials = Credentials::load(config).map_err(ExitError::misuse)?;
-    for expiry in credentials.expiries().iter().filter(|expiry| expiry.seconds_left() < 0) {
-        logs::say(
-            Level::Warn,
-            &format!("the certificate in {} expired on {}", expiry.file.display(), expiry.date),
-        );
+    if let Some(warning) = credentials.expiry_warning() {
+        logs::say(Level::Warn, &warning);
     }
     Ok(credentials)
 }

@@ -325,11 +325,11 @@ impl<C: Clone> MainThread<'_, C> {
         GRACE.min(self.config.shutdown_timeout / 4)
     }
 
-    fn reload_certificates(&self, reload: impl FnOnce(&dyn Provider) -> Result<(), String>) {
+    fn reload_certificates(&self, reload: impl FnOnce(&dyn Provider) -> Option<String>) {
         if let Some(provider) = self.config.listen.tls()
-            && let Err(why) = reload(&*provider)
+            && let Some(warning) = reload(&*provider)
         {
-            (self.config.warn)(&format!("the previous certificates stay in use: {why}"));
+            (self.config.warn)(&warning);
         }
     }
 

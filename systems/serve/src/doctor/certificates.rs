@@ -18,13 +18,13 @@ const AUTHORITY_OPTIONS: [&str; 3] = ["tls_client_ca", "tls_ca", "tls_cluster_ca
 #[derive(Args, Clone, Debug)]
 pub struct Certificates {
     /// Check this certificate, and show when it expires. Repeatable
-    #[arg(long, env = "RINGWISE_TLS_CERT", value_name = "FILE")]
+    #[arg(long, aliases = ["tls-client-cert", "tls-cluster-cert"], env = "RINGWISE_TLS_CERT", value_name = "FILE")]
     tls_cert: Vec<PathBuf>,
     /// Private key of --tls-cert [default: the certificate's file]
-    #[arg(long, env = "RINGWISE_TLS_KEY", value_name = "FILE")]
+    #[arg(long, aliases = ["tls-client-key", "tls-cluster-key"], env = "RINGWISE_TLS_KEY", value_name = "FILE")]
     tls_key: Vec<PathBuf>,
     /// Check this file of certificate authorities. Repeatable
-    #[arg(long, visible_alias = "tls-ca", env = "RINGWISE_TLS_CLIENT_CA", value_name = "FILE")]
+    #[arg(long, visible_aliases = ["tls-ca", "tls-cluster-ca"], env = "RINGWISE_TLS_CLIENT_CA", value_name = "FILE")]
     tls_client_ca: Vec<PathBuf>,
     /// Check the certificates that this configuration file names
     #[arg(long = "config", value_name = "FILE")]
