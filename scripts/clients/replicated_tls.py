@@ -154,7 +154,9 @@ def test_pipes_work_with_client_certificates_and_other_certificates_get_no_link(
         assert not cluster.relay.has_seen("a secret value")
         assert not cluster.relay.has_seen("DHT.PIPE")
 
-        cluster.launch(3, *NEW, *own_authority(nodes, user))
+        # The third node trusts both authorities, so only the other nodes can refuse the link.
+        shutil.copy(nodes.cert, clients.folder)
+        cluster.launch(3, *NEW, *own_authority(clients.folder, user))
         cluster.await_log(3, "a TLS connection")
         assert until(lambda: cluster.status(3), "the status")["members"] == []
 
