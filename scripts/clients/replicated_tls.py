@@ -10,6 +10,7 @@ import hmac
 import os
 import re
 import resource
+import shutil
 import signal
 import socket
 import struct
@@ -87,8 +88,8 @@ def is_closed(pipe):
     return True
 
 
-def own_authority(authority, pair):
-    return ["--tls-cluster-ca", authority.cert, "--tls-cluster-cert", pair.cert, "--tls-cluster-key", pair.key]
+def own_authority(trusted, pair):
+    return ["--tls-cluster-ca", trusted, "--tls-cluster-cert", pair.cert, "--tls-cluster-key", pair.key]
 
 
 def test_a_cluster_is_upgraded_node_by_node_and_then_refuses_plain_links():
@@ -176,7 +177,7 @@ def test_unfinished_pipes_are_evicted_and_time_out():
     authority = Authority()
     pair = authority.issue("node")
     with Relayed() as cluster, contextlib.ExitStack() as stack:
-        cluster.launch(1, *NEW, *own_authority(authority, pair), "--cores", min(os.sched_getaffinity(0)))
+        cluster.launch(1, *NEW, *own_authority(authority.cert, pair), "--cores", min(os.sched_getaffinity(0)))
         cluster.settle()
         pipes = []
         for _ in range(OPENING_PIPES_MAX + 1):

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import random
 import socket
 import ssl
@@ -178,7 +179,8 @@ def test_two_thousand_unfinished_handshakes_do_not_lock_out_other_clients():
                         ping(newcomer)
             assert (server.metric("reactor_tls_handshakes_evicted_total") > 0) == bool(options)
             if options:
-                assert server.metric("reactor_tls_handshakes_in_progress") < 512
+                # Each core's share of the limit is rounded up.
+                assert server.metric("reactor_tls_handshakes_in_progress") < 256 + os.cpu_count()
             else:
                 # The handshake timeout closes the connections.
                 assert read_to_end(last) == b""

@@ -60,7 +60,7 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     );
     into.counter(
         "ringwise_dht_unprotected_jobs_total",
-        "elements of --job-queues popped without a pending copy, because their list had too many",
+        "elements of --job-queues popped without a pending copy, because too many were pending",
         stats.unprotected_jobs,
     );
     into.gauge("ringwise_dht_keys", "keys stored", stats.keys as i64);
