@@ -29,8 +29,7 @@ pub(crate) struct Loaded {
 impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
         refuse_shared_authority(&config)?;
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
-        let mut loader = Loader { crypto: ring::default_provider().into(), expiries: Vec::new() };
+        let mut loader = Loader { crypto: crypto_provider().into(), expiries: Vec::new() };
         Ok(Self {
             accept: (!config.certificates.is_empty()).then(|| loader.accept(&config)).transpose()?,
             dial: config.dial.as_ref().map(|dial| loader.dial(dial, config.versions)).transpose()?,
@@ -39,6 +38,13 @@ impl Loaded {
             config,
         })
     }
+}
+
+/// The default key exchange of rustls is P-384, which takes more than a millisecond with ring. Browsers and OpenSSL prefer X25519.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
+fn crypto_provider() -> CryptoProvider {
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 fn refuse_shared_authority(config: &TlsConfig) -> Result<(), String> {
