@@ -33,7 +33,7 @@ impl Replay {
         self.store.replay(Record::read(record)?)
     }
 
-    /// Treats all entries as committed. This is for a node that leaves its group for good, and wants every entry that may have been
+    /// Treats all entries as committed. This is for a node that leaves its group for good, and must apply every entry that may have been
     /// committed.
     pub fn commit_all(&mut self) {
         self.store.hard.commit = self.store.last();

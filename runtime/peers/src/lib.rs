@@ -92,7 +92,7 @@ struct Link {
     /// `None` once the link is up.
     handshake: Option<Box<Handshake>>,
     is_encrypted: bool,
-    /// Whether all handshakes have succeeded. With TLS, only the first decrypted input shows that.
+    /// Whether all handshakes have succeeded. With TLS, this is known only once the first decrypted input has arrived.
     is_established: bool,
     silent_ticks: u32,
     idle_ticks: u32,
@@ -218,7 +218,7 @@ impl Peers {
                     (link.purpose, link.handshake) = (handshake.purpose(), None);
                     link.is_established = !uses_tls;
                     if uses_tls && link.end == End::Acceptor {
-                        // This empty message resets the dialler's backoff as soon as TLS has succeeded.
+                        // Send an empty message, so that the dialler resets its backoff as soon as the TLS handshake has succeeded.
                         cx.write(conn, &0_u32.to_be_bytes());
                     }
                     if link.purpose == Purpose::Messages {

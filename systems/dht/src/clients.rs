@@ -206,7 +206,7 @@ impl Clients {
         session.is_blocked(&self.limits) || self.writer.is_full() || self.is_held_up(session)
     }
 
-    /// Whether a client waits for the disk, for its previous request or for other nodes. A client that is itself a node never waits for
+    /// Whether a client must wait for the disk, for its previous request or for other nodes. A client that is itself a node never waits for
     /// other nodes, because two nodes could deadlock.
     #[inline]
     fn is_held_up(&self, session: &Session) -> bool {
@@ -281,13 +281,13 @@ impl Clients {
         self.sessions.conns(predicate)
     }
 
-    /// Returns the tracking state of a client that has disconnected.
+    /// Removes and returns the tracking state of a client that has disconnected.
     #[inline]
     pub(crate) fn take_abandoned_tracking(&mut self) -> Option<(ConnId, Box<Tracking>)> {
         self.sessions.abandoned_tracking.pop()
     }
 
-    /// Returns the watches of a client that has disconnected.
+    /// Removes and returns the watches of a client that has disconnected.
     #[inline]
     pub(crate) fn take_abandoned_watches(&mut self) -> Option<(ConnId, WatchedKeys)> {
         self.sessions.abandoned_watches.pop()

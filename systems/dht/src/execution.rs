@@ -91,7 +91,7 @@ pub(crate) struct Engine {
     store: Option<Box<Store>>,
     /// The store's statistics as they were when it was last lent.
     lent_stats: StoreStats,
-    /// The users of the store.
+    /// This core's copy of the store's user table.
     pub(crate) users: Arc<UserTable>,
     /// Whether the latest change to the users came from the leader's log. If so, clients may have logged in against a stale user table.
     pub(crate) were_users_outdated: bool,
@@ -381,7 +381,7 @@ impl Engine {
         self.schedule_resume(cx);
     }
 
-    /// The counters of everything in this layer and below.
+    /// Returns the counters of the execution layer and of the layers below it.
     pub(crate) fn report(&self) -> CoreStats {
         let mut stats =
             self.stats.report(self.store().map_or_else(|| self.lent_stats.clone(), StoreStats::of));

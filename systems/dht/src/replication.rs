@@ -63,7 +63,8 @@ pub(crate) struct Replica {
     config: Replication,
     /// The names and values of the options that other nodes should share.
     options: Vec<(String, String)>,
-    /// The last known election timeout of each member. It outlives the link, because the member may just have confirmed a lease.
+    /// The last known election timeout of each member. An entry is kept after the member's link has closed, because the member may just
+    /// have confirmed a lease.
     election_timeouts: BTreeMap<u16, Duration>,
     cores: u16,
     warn: Option<fn(&str)>,
@@ -81,12 +82,12 @@ pub(crate) struct Replica {
     checks: Checks,
     transfers: Vec<Transfer>,
     transfers_begun: u64,
-    /// The cores that wait for a report of progress, each with the sum of the last report that it has.
+    /// The cores that wait for a progress report, each with the `Progress::sum` of the last report that the core received.
     progress_requests: BTreeMap<CoreId, Option<u64>>,
     install: Option<Install>,
     log_state: LogState,
     is_disk_full: bool,
-    /// The view that the cores have.
+    /// The view that was last sent to the cores.
     published: View,
     /// The number of leaders that this node has known since its start, and the term of the last one.
     elections: u64,
@@ -294,7 +295,8 @@ impl Replica {
                 self.set_disk_full(false, cx);
             }
             StorageEvent::DiskFull => {
-                // Only a durable record shows that the disk has space again. If a snapshot has filled it, no record may be waiting.
+                // Only a record that becomes durable shows that the disk has space again. If a snapshot filled the disk, there might be no
+                // pending record, so append an empty record.
                 cx.append_record(record::EMPTY);
                 self.set_disk_full(true, cx);
             }
@@ -342,7 +344,7 @@ impl Replica {
         let mut wake_at = self.next_tick;
         if !self.is_suspended() {
             self.group.on_timer(cx.now());
-            // The first call reports commits, which allow further proposals.
+            // This first call to `drive` reports commits, which allow further proposals.
             self.drive(cx);
             let has_more = self.propose_records(false, cx);
             self.continue_handover(cx);
@@ -404,7 +406,7 @@ fn start_group(node: u16, replay: Replay, config: &Replication, cx: &impl DhtCon
         heartbeat: config.election_timeout * 4 / 25,
         election: config.election_timeout,
         pipeline_max: 16,
-        // These two limits count entries. They are disabled because the replica enforces its own limits in bytes.
+        // These two limits are disabled, because the replica enforces its own limits in bytes.
         uncommitted_max: usize::MAX / 2,
         tail: u64::MAX,
         ..consensus::Config::default()

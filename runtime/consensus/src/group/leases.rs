@@ -1,6 +1,6 @@
 //! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each of them.
 //!
-//! A node grants no vote, and starts no election, for a fixed time after each message from a leader and after its own start. A confirmed
+//! For a fixed time after startup and after each message from a leader, a node neither grants a vote nor starts an election. A confirmed
 //! read index shows that a majority has received a heartbeat since the read began. No other leader can therefore be elected until that
 //! fixed time has passed since the read began.
 
@@ -18,7 +18,8 @@ impl Group {
         self.votes_withheld_until = Some(self.time.now);
         self.withhold_votes();
         self.raft().skip_bcast_commit(true);
-        // The library merges appends without a size limit, so a follower that answers many heartbeats at once would get one huge message.
+        // Disable batching. The library would merge appends without a size limit, so a follower that answers many heartbeats at once would
+        // get one huge message.
         self.raft().set_batch_append(false);
     }
 

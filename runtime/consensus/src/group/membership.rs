@@ -110,8 +110,8 @@ impl Membership {
         }
     }
 
-    /// Returns the new cluster that this node should create, if this node has the lowest number and no node belongs to
-    /// a cluster yet.
+    /// Returns the new cluster that this node should create, if any. A node creates a cluster only if it has the lowest number and no node
+    /// belongs to a cluster yet.
     fn cluster_to_found(&self) -> Option<Cluster> {
         let (first, others) = self.nodes.split_first()?;
         if self.cluster_id.is_some() || node_id(self.identity.member) != Some(*first) {

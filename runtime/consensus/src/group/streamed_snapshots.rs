@@ -71,8 +71,8 @@ impl Group {
         })
     }
 
-    /// Continues from a snapshot that `leader` has sent in the current term, and reports this node's new position to the leader. Also call
-    /// it for a snapshot that has no [restoration](Self::restoration), so that the leader learns that the snapshot is not needed.
+    /// Continues from a snapshot that `leader` has sent in the current term, and reports this node's new position to the leader. Call this
+    /// method even if [`restoration`](Self::restoration) returned `None`, so that the leader learns that the snapshot is not needed.
     pub fn restore_streamed(&mut self, leader: NodeId, SnapshotPosition(meta): SnapshotPosition) {
         if meta.is_valid() && meta.term <= self.term() {
             self.take_part(raft_id(leader), self.term(), meta, 0, 0, &[]);

@@ -34,7 +34,7 @@ impl Group {
         let withheld = self.ticks_of_withheld_votes();
         let raft = &mut self.raft().raft;
         if raft.leader_id == id && !raft.promotable() {
-            // A learner has no election timeout, so it would otherwise name this leader forever.
+            // A learner has no election timeout, so it would otherwise keep reporting the unreachable node as its leader.
             raft.leader_id = raft::INVALID_ID;
         } else if raft.leader_id == id {
             raft.election_elapsed =

@@ -1,4 +1,4 @@
-//! The clients of a leader that are in WAIT or WAITAOF.
+//! On the leader, handles the clients that are blocked in WAIT or WAITAOF.
 //!
 //! A wait begins when the client's writes are committed. Delivery between cores is causal, so the commit index in the next report of
 //! [`Progress`] includes those writes. The client then waits until enough followers have reached that index.

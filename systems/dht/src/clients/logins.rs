@@ -1,4 +1,4 @@
-//! The user of each session, and the effect of changed users on the sessions of this core.
+//! Tracks the user of each session, and applies changed user definitions to the sessions of this core.
 
 use super::Clients;
 use crate::acl::table::UserTable;
@@ -52,7 +52,7 @@ impl Session {
 
 impl Clients {
     /// Gives each session the new rules of its user, and returns the sessions whose user has changed. Clients of deleted users, and
-    /// subscribers that have lost a channel, are closed after their outstanding replies.
+    /// subscribers that have lost access to a channel, are closed after their outstanding replies.
     ///
     /// `were_outdated` means that the previous user table was stale, so a client may have logged in with a password that had already been
     /// removed. In that case, all clients whose password is no longer valid are closed too.
@@ -75,7 +75,8 @@ impl Clients {
             let is_revoked =
                 new.as_ref().is_none_or(|new| must_recheck && !new.accepts(session.info.password));
             session.set_user(new.unwrap_or_else(|| old.revoked().into()));
-            // A pipe whose login the leader has rejected must not continue as another user.
+            // Only direct clients are logged in automatically. A pipe whose login the leader has rejected must not continue as another
+            // user.
             if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
                 session.require_authentication(false);
             }

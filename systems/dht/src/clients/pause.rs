@@ -32,7 +32,7 @@ impl Clients {
         self.writer.buffer = own_replies;
     }
 
-    /// Makes a client wait if the current pause applies to its next request. Returns whether it does.
+    /// Makes a client wait if the current pause applies to its next request. Returns whether the client must wait.
     #[inline]
     pub(crate) fn wait_if_paused(&mut self, session: &mut Session, is_write: bool) -> bool {
         let is_paused =

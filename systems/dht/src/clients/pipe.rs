@@ -80,7 +80,7 @@ struct LeaderState {
 #[derive(Clone, Copy, Debug)]
 struct Repeatable {
     length: usize,
-    /// The leader had state for the client before this request.
+    /// The leader already held state for the client, such as a transaction or watches, when this request was forwarded.
     follows_state: bool,
 }
 
@@ -108,7 +108,7 @@ impl Pipe {
         let state = &mut self.state;
         match change {
             Change::Blocks => self.may_block = true,
-            // A setting is forwarded only within MULTI, and takes effect only if EXEC succeeds.
+            // A command that changes a setting is forwarded only within MULTI, and takes effect only if EXEC succeeds.
             Change::Setting | Change::Uncountable => state.is_opaque = true,
             Change::Multi => state.is_in_multi = true,
             Change::EndOfMulti if state.is_in_multi => {
@@ -180,7 +180,8 @@ impl Pipe {
         !self.is_busy() && !self.has_state()
     }
 
-    /// Whether the unanswered requests would have the same meaning on a new connection, and all of them have been kept.
+    /// Whether the unanswered requests can be sent again. All of them must have been kept, and they must have the same meaning on a new
+    /// connection.
     pub(crate) fn can_repeat(&self) -> bool {
         self.kept.len() as u64 == self.unanswered
             && self.kept.front().is_some_and(|first| !first.follows_state)

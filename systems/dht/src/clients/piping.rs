@@ -86,8 +86,8 @@ impl Clients {
         cx.write(session.conn, &[farewell as u8]);
     }
 
-    /// On the leader, asks the follower to disconnect the client of a pipe that is being killed. If replies are still outstanding, nothing
-    /// is sent, because the follower then disconnects the client anyway.
+    /// On the leader, handles a pipe that is being killed by asking the follower to disconnect the pipe's client. If replies are still
+    /// outstanding, nothing is sent, because the follower then disconnects the client anyway.
     pub(super) fn announce_kill(&self, conn: ConnId, cx: &mut impl Context) {
         if self
             .sessions

@@ -84,7 +84,7 @@ impl Clients {
         self.sessions.end_subscriptions(session);
     }
 
-    /// Returns the oldest change of subscriptions that has yet to be recorded in the directory.
+    /// Returns the oldest change of subscriptions that has yet to be recorded in the topic directory.
     #[inline]
     pub(crate) fn take_topic_change(&mut self) -> Option<TopicChange> {
         self.sessions.subscribers.changes.pop_front()
@@ -131,7 +131,8 @@ impl Clients {
         }
     }
 
-    /// Like [`deliver_event`](Self::deliver_event), for an event of Sentinel. `is_tls` selects the subscribers.
+    /// Like [`deliver_event`](Self::deliver_event), for a Sentinel event. `is_tls` selects either the TLS subscribers or the plain
+    /// subscribers.
     pub(crate) fn announce(
         &mut self,
         channel: &str,

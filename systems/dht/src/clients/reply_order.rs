@@ -1,4 +1,4 @@
-//! The order of replies: every client gets them in the order of its requests, whichever is ready first.
+//! The order of replies: every client gets them in the order of its requests, even if a later reply is ready first.
 //!
 //! The replies of one event are appended to one buffer, which is written once. A reply that must wait for earlier ones is moved from
 //! there to the session's [`ReplyQueue`](machine::ReplyQueue). A send costs far more than a hop between cores, so the first replies

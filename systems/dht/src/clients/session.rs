@@ -54,7 +54,7 @@ pub(crate) struct Session {
     pub(crate) is_closing: bool,
     /// One of the client's transactions or blocking commands is running. No request is read, because it could overtake the running one.
     pub(crate) is_in_transaction: bool,
-    /// The client's next request must not overtake a SAVE or a CONFIG SET, so none is read until all replies have arrived.
+    /// The client's next request must not overtake a SAVE or a CONFIG SET, so no request is read until all replies have arrived.
     pub(crate) is_at_barrier: bool,
     /// The next request waits until this node may serve it, or until the pipe can take it.
     pub(crate) awaits_access: bool,
@@ -405,7 +405,7 @@ impl Session {
         self.unread_at_shutdown > 0 || self.awaits_replies()
     }
 
-    /// Whether a request that is read now follows one that has no reply yet.
+    /// Whether an earlier request is still unanswered, so that a request that is read now counts as pipelined.
     #[inline]
     pub(crate) fn is_pipelining(&self) -> bool {
         !self.replies.is_idle()

@@ -18,9 +18,9 @@ use machine::Context;
 const REPLIES_PER_EVENT: usize = 256 * 1024;
 /// How long a paused client may accept no bytes before it is closed.
 const STUCK_MAX: Duration = Duration::from_secs(10);
-/// [`STUCK_MAX`] during a shutdown. It leaves half of the default drain timeout for the remaining steps.
+/// Replaces [`STUCK_MAX`] during a shutdown. This value leaves half of the default drain timeout for the remaining steps.
 const STUCK_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(5);
-/// [`STUCK_MAX`] for a client that is not paused, but whose reply keeps an old version of a collection in memory.
+/// Replaces [`STUCK_MAX`] for a client that is not paused, but whose reply keeps an old version of a collection in memory.
 const STUCK_IN_LONG_REPLY_MAX: Duration = Duration::from_secs(60);
 
 impl Clients {

@@ -16,7 +16,7 @@ impl Clients {
             && cx.writable_bytes(conn) > 0
     }
 
-    /// Sends parts of a reply that no other reply precedes, unless the client has disconnected.
+    /// Sends parts of a reply, unless the client has disconnected. No earlier reply may be outstanding.
     pub(crate) fn send_parts(
         &mut self,
         to: ReplyTo,

@@ -12,7 +12,7 @@ pub(super) type Subscriptions = ByKind<BTreeSet<Arc<[u8]>>>;
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
     pub(super) topics: ByKind<BTreeMap<Arc<[u8]>, BTreeSet<ConnId>>>,
-    /// The changes that have yet to be recorded in the directory.
+    /// The changes that have yet to be recorded in the topic directory.
     pub(super) changes: VecDeque<TopicChange>,
 }
 

@@ -19,7 +19,7 @@ pub(crate) enum Mode {
     Broadcast,
 }
 
-/// The client that receives the invalidations of another one.
+/// The target of REDIRECT, which receives the invalidations on behalf of a tracking client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Redirect {
     pub(crate) id: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Tracking {
     pub(crate) mode: Mode,
     pub(crate) is_no_loop: bool,
     pub(crate) redirect: Option<Redirect>,
-    /// An invalidation has found that the client of `redirect` is gone.
+    /// An invalidation could not be delivered, because the client that `redirect` names has disconnected.
     pub(crate) is_redirect_broken: bool,
     pub(crate) prefixes: BTreeSet<Box<[u8]>>,
 }

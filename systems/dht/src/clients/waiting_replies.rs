@@ -32,7 +32,8 @@ struct Pieces {
 
 #[derive(Debug, Default)]
 struct LongReplies {
-    /// The continuations of unfinished long replies. The marker of each is either among the pieces or still waiting for earlier replies.
+    /// The continuations of unfinished long replies. Each continuation has a marker, which is either among the buffered pieces or still
+    /// queued behind earlier replies.
     unfinished: VecDeque<Marked>,
     /// The total bytes that the continuations in `unfinished` count towards the limits on unread replies.
     bytes: usize,

@@ -128,7 +128,7 @@ impl Clients {
     }
 
     /// Ends the wait of a blocked client as if it had timed out, or with an error. Returns false if the client is not blocked, is paused,
-    /// or is being served.
+    /// or is already being served.
     pub(crate) fn interrupt_wait(
         &mut self,
         conn: ConnId,

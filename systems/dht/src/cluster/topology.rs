@@ -196,7 +196,7 @@ impl View<'_> {
         (self.own_host().unwrap_or_else(|| host_text(listener.ip())), listener.port())
     }
 
-    /// Returns the host that the client gets for this node instead of the listener's address.
+    /// Returns the host name or IP address that replaces the listener's address when a reply describes this node.
     fn own_host(&self) -> Option<String> {
         // With several nodes, the requested name may resolve to any of them.
         let requested = self.client.server_name.filter(|_| self.config.nodes.len() <= 1);

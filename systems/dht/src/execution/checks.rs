@@ -40,7 +40,7 @@ fn hash_value(seed: u64, value: ValueRef<'_>) -> u64 {
     let chain = XxHash3_64::oneshot_with_seed;
     match value {
         ValueRef::String(value) => chain(seed, value.as_bytes()),
-        // The order of members and fields differs between nodes.
+        // Add up the hashes, because the order of members and fields differs between nodes.
         ValueRef::Set(set) => {
             set.iter().map(|member| member.with_bytes(|bytes| chain(!seed, bytes))).fold(0, u64::wrapping_add)
         }

@@ -22,7 +22,7 @@ const STEP_ENTRIES: usize = 512;
 const STEP_BYTES: usize = 64 * 1024;
 /// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute its checksum.
 const PART_BYTES: usize = 512 * 1024;
-/// The smallest limit on a core's backlog. The scan itself must not reach it.
+/// The lower bound on a core's backlog limit, in bytes. It must be high enough that the scan alone never reaches the limit.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
 /// The interval at which requests are retried while the store is lent.
 const RETRY_INTERVAL: Duration = Duration::from_micros(250);
@@ -31,7 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_micros(250);
 pub(super) struct Exports {
     /// The requests that the next step will handle. Each export has at most one request of each kind.
     requests: Vec<(ExportId, ExportRequest)>,
-    /// The large keys of which only the beginning has been sent.
+    /// The large keys that have been only partly sent.
     writers: Vec<(ExportId, LargeKeyWriter)>,
 }
 

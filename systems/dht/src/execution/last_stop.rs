@@ -57,7 +57,8 @@ impl Engine {
         self.conclude(collected, None);
     }
 
-    /// Executes the units of a transaction from its position on. `is_first` is false if the transaction has returned from a pool thread.
+    /// Executes the remaining atomic units of a transaction. A unit is one command or a whole EXEC. `is_first` is false if the transaction
+    /// has returned from a pool thread.
     pub(super) fn execute_rest(&mut self, mut collected: Collected, is_first: bool) {
         let Collected { transaction, stores, .. } = &mut collected;
         let mut budget = BUDGET;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
-    /// Others may read the slots too.
+    /// Other transactions may read the slots too.
     Shared,
     Exclusive,
     /// Nothing else may use the store.

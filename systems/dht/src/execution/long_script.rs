@@ -51,7 +51,7 @@ struct Job {
 }
 
 impl Engine {
-    /// Lets a pool thread execute the next unit of a transaction that has all stores.
+    /// Moves a transaction's next command, or its whole EXEC, to a pool thread. The transaction must hold all stores.
     #[cold]
     pub(super) fn move_to_thread(&mut self, mut collected: Collected) {
         collected.transaction.needs_thread = false;

@@ -69,7 +69,7 @@ pub(crate) enum AclEvent {
 pub(crate) enum TrackingMessage {
     /// Invalidations for the tracking clients of the receiver.
     Invalidate(Vec<Invalidation>),
-    /// A broadcast prefix has gained its first client on the sender, or lost its last one.
+    /// The first client on the sending core has registered this broadcast prefix, or the last client has unregistered it.
     Prefix {
         prefix: Box<[u8]>,
         is_registered: bool,
@@ -101,7 +101,8 @@ pub(crate) enum TrackingMessage {
 /// The keys of an invalidation message. `None` stands for all keys.
 pub(crate) type InvalidKeys = Option<Vec<Box<[u8]>>>;
 
-/// A change in the state of a [script on a pool thread](super::long_script), which its core sends to all others.
+/// A change in the state of a [script on a pool thread](super::long_script). The core that started the script sends the change to all other
+/// cores.
 #[derive(Clone, Debug)]
 pub(crate) enum LongScriptEvent {
     Began(Arc<ScriptControl>),
@@ -187,7 +188,7 @@ pub(crate) struct Outbox {
 #[derive(Debug, Default)]
 struct Destination {
     shipments: Shipments,
-    /// The requests that follow the shipments.
+    /// The requests that were queued after the last entry of `shipments`.
     requests: Buffer,
     replies: Buffer,
     is_touched: bool,

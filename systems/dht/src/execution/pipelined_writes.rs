@@ -71,8 +71,8 @@ impl PipelinedWrites {
         }
     }
 
-    /// Whether one of the slots has a pipelined write for which an earlier request of the same pipeline may have been sent at `since` or
-    /// later.
+    /// Whether a pipelined write to one of `slots` may have overtaken a request that was sent at `since` or later. Only earlier requests of
+    /// the write's own pipeline count.
     pub(super) fn has_any_since(&self, since: Instant, mut slots: impl Iterator<Item = Slot>) -> bool {
         let recent = self.sent_by.partition_point(|sent_by| *sent_by >= since);
         let is_recent =

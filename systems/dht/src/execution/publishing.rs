@@ -36,7 +36,7 @@ impl Engine {
         must_wait
     }
 
-    /// Sends a transaction to its next attempt once the events that wait on this core have left.
+    /// Retries a transaction after the events that are waiting on this core have been sent.
     pub(super) fn retry_after_events(&mut self, transaction: Box<Transaction>) {
         match self.outgoing_events.back() {
             Some(&(batch, _)) => self.outgoing_events.push_back((batch, Outgoing::Retry(transaction))),

@@ -49,7 +49,7 @@ enum Role {
     Leading {
         term: u64,
     },
-    /// The leader is handing over. `round` is cleared once the replica knows that this core has settled.
+    /// The leader is handing over. `round` is cleared once this core has sent `Settled` to the replica.
     Pausing {
         term: u64,
         round: Option<u64>,
@@ -59,7 +59,7 @@ enum Role {
 #[derive(Debug, Default)]
 struct Lease {
     until: Instant,
-    /// A use of the lease after this time requests the next one.
+    /// Using the lease after this time triggers its renewal.
     renew_at: Instant,
     renewal: Renewal,
 }

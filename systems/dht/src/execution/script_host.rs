@@ -289,7 +289,7 @@ impl ScriptHost<'_, '_, '_> {
         Err(error)
     }
 
-    /// Interrupts the script if this attempt cannot make the call.
+    /// Interrupts the script if the command cannot run in this attempt, for example because it needs an undeclared key or a pool thread.
     fn prepare(&mut self, command: &Command, words: &[&[u8]]) -> core::result::Result<(), Interrupt> {
         if let Some(is_available) = self.environment.scope
             && (command.needs_stores(words) || !command.keys_of(words).all(is_available))

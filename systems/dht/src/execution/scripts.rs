@@ -1,4 +1,4 @@
-//! Scripts on this core: the fast path, and what the core has learned about the scripts that use undeclared keys.
+//! The fast path for scripts on this core, and the core's record of which scripts use undeclared keys.
 
 use super::Engine;
 use crate::acl::user::User;

@@ -157,8 +157,8 @@ impl Engine {
             return;
         }
         self.snapshot.changes_saved = self.snapshot.changes_at_start;
-        // Logs that were written with another number of cores, or in an older format, are removed by the runtime only once every core's log
-        // has a snapshot. So each core commits one empty snapshot.
+        // Old logs may have been written with another number of cores, or in an older format. The runtime removes them only once every
+        // core's log has a snapshot, so each core commits one empty snapshot.
         if self.shard.core != SEQUENCER && !core::mem::replace(&mut self.snapshot.has_own_snapshot, true) {
             cx.commit_snapshot(LogPosition::default());
         }

@@ -29,7 +29,7 @@ impl Engine {
 
     /// Takes a transaction to its next stop.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
-        // A follower applies no effects while a transaction is in strict order.
+        // On a follower, a transaction with several stops uses strict order, because the follower then applies no effects until it ends.
         if self.journal.is_following
             && transaction.order != Order::Strict
             && transaction.next_stop == 0
@@ -74,8 +74,8 @@ impl Engine {
         }
     }
 
-    /// Gives a transaction that serves waiters the next lock on the awaited key, ahead of all other requests for that key. The caller must
-    /// then release its own lock on the key, and call [`run_granted`](Self::run_granted).
+    /// Queues `wake`, a transaction that serves waiters, for the lock on the awaited key, ahead of all other requests for that key. The
+    /// caller must then release its own lock on the key, and call [`run_granted`](Self::run_granted).
     pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
         match &wake.stops[0].loans[..] {
             [key] => self.locks.request_first(key.slot, wake),

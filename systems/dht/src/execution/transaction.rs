@@ -67,7 +67,7 @@ pub(crate) struct Transaction {
     /// The digest of a script that has used an undeclared key. Each core that the transaction visits remembers it.
     pub(super) undeclared: Option<u64>,
     pub(super) admission: Admission,
-    /// A scan continues on later cores up to this number, exclusive.
+    /// The exclusive upper bound on the numbers of the cores on which a scan may continue.
     pub(super) scan_end: u16,
     pub(super) is_at_core_port: bool,
     /// The latest wall-clock time among the cores that the transaction has visited.
@@ -106,8 +106,8 @@ pub(crate) enum Order {
     /// At each stop but the first, the transaction checks for [pipelined writes](super::pipelined_writes). If it finds one, it releases
     /// its locks and starts again in strict order.
     Optimistic { began_at: Instant },
-    /// The transaction first visits every core. From then until it ends, no core reads a client's request while an earlier one has no
-    /// reply, so a second restart is never needed.
+    /// The transaction first visits every core. From then until it ends, no core reads a client's request while an earlier request of that
+    /// client is unanswered, so a second restart is never needed.
     Strict,
 }
 

@@ -10,7 +10,7 @@ const MIDDLE_PIECE: u8 = 130;
 const LAST_PIECE: u8 = 131;
 /// This kind is followed by the number of the snapshot in eight bytes, and no effects.
 const SNAPSHOT_START: u8 = 132;
-/// The last four kinds exist only on a [replicated](super::replicated) node. This one is followed by a record of the Raft group.
+/// The next four kinds exist only on a [replicated](super::replicated) node. `GROUP` is followed by a record of the Raft group.
 pub(crate) const GROUP: u8 = 133;
 pub(crate) const MEMBERSHIP: u8 = 134;
 /// These two kinds appear only inside an entry of the Raft group.
@@ -93,7 +93,7 @@ pub(crate) struct RecordReader {
 }
 
 impl RecordReader {
-    /// Returns pieces from which another reader continues an incomplete record.
+    /// Returns the buffered part of an incomplete record as pieces. Another reader can read them and then continue the record.
     pub(crate) fn buffered_pieces(&self, piece_max: usize) -> Vec<Vec<u8>> {
         let kinds = core::iter::once(FIRST_PIECE).chain(core::iter::repeat(MIDDLE_PIECE));
         kinds.zip(self.pieces.chunks(piece_max)).map(|(kind, piece)| [&[kind][..], piece].concat()).collect()

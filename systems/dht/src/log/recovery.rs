@@ -59,7 +59,7 @@ impl Recovery {
                 let is_read =
                     self.replicated.as_mut().is_some_and(|stored| stored.group.push(record).is_ok());
                 self.summary.unreadable += u64::from(!is_read);
-                // The entries in a snapshot follow its data, which may not have been read yet.
+                // Raft entries that are stored in a snapshot must be applied after the snapshot's data, which may not have been read yet.
                 if matches!(stored, Recovered::Record(_)) {
                     self.apply_committed(store);
                 }

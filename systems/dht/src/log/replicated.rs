@@ -1,8 +1,8 @@
 //! The log of a replicated node.
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group begins with the leader's wall-clock time
-//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, or the mark of a checksum. A snapshot
-//! has a membership record and the state of the group, in addition to the data.
+//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, or a marker that starts a checksum. A
+//! snapshot has a membership record and the state of the group, in addition to the data.
 
 use crate::log::record::{CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, Record, RecordReader};
 use crate::membership::member_list::{FOUNDER, MemberList};

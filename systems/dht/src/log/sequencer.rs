@@ -65,7 +65,7 @@ pub(crate) struct Sequencer {
 
 #[derive(Debug, Default)]
 struct Group {
-    /// The number of the last batch in this group that each core waits for.
+    /// For each waiting core, the number of the last batch in this group that the core waits for.
     batches: Vec<(CoreId, u64)>,
     changes: u64,
     bytes: usize,

@@ -17,7 +17,7 @@ use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
 /// After a failure, no snapshot starts automatically for this long. A client can still request one.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
-/// The corresponding pause after replication has interrupted a snapshot.
+/// After replication has interrupted a snapshot, no snapshot starts automatically for this long.
 const INTERRUPTION_PAUSE: Duration = Duration::from_secs(1);
 /// The interval at which a busy disk is polled for room.
 const DISK_INTERVAL: Duration = Duration::from_millis(1);

@@ -22,7 +22,7 @@ pub(crate) enum Directive {
     Fresh { until: Instant },
     /// Execute the commands of clients, and report `Settled` at once.
     Lead { term: u64, round: u64 },
-    /// Read no more commands, and report `Settled` when the earlier ones have their replies.
+    /// Read no more commands, and report `Settled` once all earlier commands have been answered.
     Pause { round: u64 },
 }
 

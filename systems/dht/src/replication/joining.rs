@@ -1,8 +1,9 @@
 //! Decides which cluster this node belongs to, from the statuses that other nodes send.
 //!
-//! A node without a cluster joins one if it has `--join`, or if a cluster dials it because it expects a member at this address. The second
-//! case is a member whose disk was wiped. Otherwise the node creates a cluster, but first waits long enough for such a dial. A node whose
-//! data cannot belong to the cluster around it stops with an error, and leaves its data unchanged.
+//! A node without a cluster joins an existing cluster in two cases: it was started with `--join`, or it is dialled by a cluster that
+//! expects a member at this address. The second case occurs when a member's disk was wiped. Otherwise the node creates a cluster, but first
+//! waits long enough for such a dial. A node whose data cannot belong to the cluster around it stops with an error, and leaves its data
+//! unchanged.
 
 use super::{Replica, start_group};
 use crate::config::replication::Replication;
@@ -18,7 +19,8 @@ use std::collections::BTreeSet;
 /// The only member of a cluster waits for this many ticks after start-up before it serves, in case another cluster expects a member at its
 /// address. The nodes of such a cluster redial a refused address within this time.
 const CLAIM_TICKS: u64 = 7;
-/// The ticks that a node waits before it creates a cluster. This also covers a dial that had no answer while the node's machine was down.
+/// The ticks that a node waits before it creates a cluster. This is long enough for another node to redial, even if its last dial went
+/// unanswered because this machine was down.
 const FOUNDING_TICKS: u64 = peers::REDIAL_TICKS + 2;
 /// The interval, in ticks, at which the status is repeated.
 const STATUS_TICKS: u64 = 10;
@@ -42,7 +44,7 @@ pub(super) struct Joining {
     /// Whether the node has data from before it was replicated.
     has_data: bool,
     ticks: u64,
-    /// The tick at which a node without a cluster, and without `--join`, creates one.
+    /// The tick at which this node creates a cluster, if it has no cluster and was started without `--join`.
     founds_at: u64,
     /// The warnings that were logged recently.
     warnings: BTreeSet<String>,
@@ -372,7 +374,7 @@ impl Replica {
         // The --join of a recovered node still names a member of the cluster that it has replaced.
         let is_expected = status.expects_member || (is_seed && ours.predecessor.is_none());
         let is_alone = ours.members.len() == 1 && (self.me() == FOUNDER || status.expects_member);
-        // A former member may have created a cluster of one at an address in --join. Its old cluster must not stop because of that.
+        // A former member may have created a single-node cluster at an address in --join. That must not stop the nodes of its old cluster.
         let is_stray = status.member_list.members.len() > 1
             && self.joining.ticks >= FOUNDING_TICKS
             && self.elections == 0
@@ -384,7 +386,8 @@ impl Replica {
         }
     }
 
-    /// A node that has lost its key together with its disk must not create a second cluster at the address of its old one.
+    /// Postpones the creation of a cluster. This node may have lost its key together with its disk, and must not create a second cluster at
+    /// an address that its old cluster still dials.
     pub(super) fn on_dial_with_other_key(&mut self) {
         if self.member_list().is_empty() && !self.is_joining() {
             self.joining.founds_at = self.joining.ticks + FOUNDING_TICKS;

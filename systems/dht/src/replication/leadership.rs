@@ -11,18 +11,18 @@ use crate::replication::handover::Handover;
 use machine::CoreId;
 use std::collections::VecDeque;
 
-/// While this many entries are uncommitted, effects are gathered for the next entry until they fill a piece. Each entry costs every node a
-/// disk write and two messages, so this is the group commit of the cluster.
+/// While this many entries are uncommitted, effects are gathered for the next entry until they reach `PIECE_MAX` bytes. Each entry costs
+/// every node a disk write and two messages, so this is the group commit of the cluster.
 const SMALL_ENTRIES_MAX: usize = 2;
 /// The most bytes that are proposed in one turn, so that a large record does not delay heartbeats.
 const TURN_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The corresponding limit for the turn in which a snapshot or a checksum begins.
+/// The most bytes that are proposed in a turn in which a snapshot or a checksum begins.
 const STEP_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     pub(super) term: u64,
-    /// The last round of directives, and the number of cores that have settled in it.
+    /// The number of the last `Lead` or `Pause` directive, and the number of cores that have answered it with `Settled`.
     round: u64,
     settled: u16,
     /// The effects of the next record, and the batches that they come from.
@@ -106,7 +106,8 @@ impl Replica {
         self.leadership = Some(Leadership { term, ..Leadership::default() });
         self.publish_view(cx);
         self.let_cores_lead();
-        // Any entry of this term lets all nodes discard the pieces that the previous leader did not complete.
+        // If the previous leader left a record incomplete, propose an empty entry. Any entry of this term lets all nodes discard the pieces
+        // of that record.
         if self.entries.is_inside_record()
             && self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY)).is_ok()
         {
@@ -167,8 +168,8 @@ impl Replica {
             leadership.close_record(cx);
         }
         let mut turn_bytes = 0;
-        // A proposal is refused only if this node is transferring or losing its leadership. The entries then stay queued until that is
-        // decided.
+        // A proposal is refused only if this node is transferring or losing its leadership. The entries then stay queued until the outcome
+        // is known.
         while self.group.role() == consensus::Role::Leader
             && self.group.term() == leadership.term
             && !self.group.is_transferring()

@@ -13,7 +13,7 @@ use machine::Instant;
 pub(super) struct Leases {
     /// A core is waiting for a lease.
     pub(super) is_wanted: bool,
-    /// The time of the read index request that is in progress, and this node's term as the leader at that time.
+    /// The time at which the pending read index request was made, and this node's term if it was the leader then.
     requested: Option<(Instant, Option<u64>)>,
     /// The end of the last lease that was granted.
     pub(super) granted_until: Instant,

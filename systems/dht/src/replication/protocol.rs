@@ -1,7 +1,7 @@
 //! The messages between nodes. Each is one byte for its kind, usually followed by an rkyv archive.
 //!
-//! The layout of an archive is fixed within a protocol version. A release that changes one adds a version to [`VERSIONS`], and keeps using
-//! the old layout on links that have agreed on the old version.
+//! The layout of an archive is fixed within a protocol version. A release that changes a layout adds a version to [`VERSIONS`], and keeps
+//! using the old layout on links that have agreed on the old version.
 
 use crate::config::tls::TlsAddress;
 use crate::log::replicated::Checkpoint;

@@ -9,8 +9,8 @@ use consensus::{ArchivedMessage, Effect, ParseError, Role};
 use machine::{ConnId, NodeId, WallTime};
 use rkyv::rancor::Failure;
 
-/// For a follower that is catching up, the leader keeps up to this many times the configured tail of the log, or as much as the size of
-/// a snapshot if that is more.
+/// Limits the log that the leader keeps for a follower that is catching up. The limit is this factor times `tail_bytes`, or the size of a
+/// snapshot if that is larger.
 const TAIL_FACTOR_MAX: usize = 8;
 
 impl Replica {
@@ -18,7 +18,7 @@ impl Replica {
         let Some(from) = self.links.node_of(conn).filter(|_| !self.is_suspended()) else { return };
         let aligned = archive::aligned(bytes);
         let result = match rkyv::access::<ArchivedMessage, Failure>(&aligned) {
-            // The leader repeats the entries until they are accepted.
+            // The message can be dropped, because the leader resends the entries until they are accepted.
             Ok(message) if message.has_entries() && (self.is_disk_full || self.directives.is_full()) => {
                 Ok(())
             }
@@ -59,7 +59,7 @@ impl Replica {
             Effect::Leads { term } => self.begin_leadership(term, cx),
             Effect::ReadReady { .. } => self.grant_lease(cx),
             Effect::Members(_) => self.publish_view(cx),
-            // A proposal is lost only after a change of the role, and the snapshots are streamed outside the group.
+            // These effects need no handling. A proposal is lost only after a role change, and snapshots are streamed outside the group.
             Effect::ProposalLost { .. } | Effect::Restore { .. } | Effect::SnapshotWanted => {}
         }
     }

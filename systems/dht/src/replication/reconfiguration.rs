@@ -49,7 +49,8 @@ impl Replica {
         is_proposed
     }
 
-    /// Returns the member list with current addresses, with a node that wants to join, and without the members that have left the group.
+    /// Returns an updated member list. The update refreshes the addresses, adds a node that wants to join, and removes the members that
+    /// have left the group.
     fn next_member_list(&mut self, group: &Members) -> MemberList {
         let mut member_list = self.member_list().clone();
         member_list.members.retain(|member| !member.is_leaving || is_in(group, member.node));
@@ -73,7 +74,7 @@ impl Replica {
             }
             let is_full =
                 member_list.members.iter().filter(|member| !member.is_leaving).count() >= MEMBERS_MAX;
-            // A new disk at the address of a member replaces that member.
+            // A node with a new disk at the address of a member replaces that member.
             match member_list
                 .members
                 .iter_mut()

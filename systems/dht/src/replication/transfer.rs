@@ -14,7 +14,8 @@ use std::collections::VecDeque;
 
 /// The most bytes that are sent but not acknowledged. Heartbeats wait behind them.
 const WINDOW: u64 = 2 * 1024 * 1024;
-/// Writes can force keys to be copied faster than a follower accepts them. Its transfer is abandoned when this many bytes are waiting.
+/// Writes can force keys to be copied faster than a follower accepts them. The follower's transfer is abandoned when this many bytes are
+/// waiting.
 const QUEUED_MAX: u64 = 256 * 1024 * 1024;
 /// A transfer is abandoned if the follower acknowledges nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ impl Replica {
             MemberView {
                 node: member.node,
                 disk: member.disk,
-                // A member that has moved is reachable at its new address before the member list has it.
+                // A member that has moved is reachable at its new address before the member list is updated.
                 endpoint: [is_me.then_some(&self.links.endpoint), status.map(|status| &status.endpoint)]
                     .into_iter()
                     .flatten()

@@ -26,7 +26,8 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 /// The interval between attempts is a quarter of the time since the wait began or the leader last changed, within these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 const RETRY_MAX: Duration = Duration::from_millis(100);
-/// The pipes to a former leader may deliver their last replies for this many tenths of an election timeout after its successor is known.
+/// The grace period in which pipes to a former leader may deliver their last replies, in tenths of an election timeout. It begins when the
+/// new leader is known.
 const HANDOVER_GRACE_TENTHS: u32 = 4;
 /// Pipes stay open for longer while no leader is known, because the same leader may become reachable again.
 const LEADERLESS_GRACE_TENTHS: u32 = 8;
@@ -59,7 +60,7 @@ impl Dht {
         self.election_timeout() * PATIENCE_TIMEOUTS
     }
 
-    /// Whether a client that has waited since `since` may wait on. It gets more time while the queue for pipes is advancing.
+    /// Whether a client that has waited since `since` may keep waiting. It gets more time while the dial queue is advancing.
     pub(super) fn may_wait_for_pipe(&self, since: Instant, now: Instant) -> bool {
         let is_recent = |at: Instant| now.since(at) < self.patience();
         is_recent(since)

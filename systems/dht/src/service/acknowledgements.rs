@@ -1,4 +1,5 @@
-//! WAIT and WAITAOF. Without replication there are no replicas, so a client that asks for one waits until its timeout.
+//! WAIT and WAITAOF. Without replication there are no replicas, so a client that asks for a replica's acknowledgement waits until its
+//! timeout.
 //!
 //! These commands are read only when the client's earlier requests have their replies. Under `sync`, its writes are durable by then. Under
 //! `batch`, their effects have been sent to the log, so it is enough to wait for the next batch of this core.

@@ -113,7 +113,7 @@ impl Dht {
         }
     }
 
-    /// Executes a CONFIG SET that includes `requirepass`. An empty password lets clients use the default user without one.
+    /// Executes a CONFIG SET that includes `requirepass`. An empty password lets clients use the default user without a password.
     pub(super) fn set_default_password(
         &mut self,
         session: &mut Session,

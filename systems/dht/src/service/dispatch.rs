@@ -161,7 +161,7 @@ impl Dht {
         }
         match command.handler {
             Handler::Keys(_) if command.has(PUBSUB) && self.engine.store().is_some() => {
-                // A cluster client adds up the replies of all ports to PUBSUB.
+                // A cluster client adds up the PUBSUB replies of all ports, so a core's own port reports only that core's subscribers.
                 self.engine.report_own_subscribers(session.is_at_core_port);
                 self.execute_here(session, request, None);
                 self.engine.report_own_subscribers(false);

@@ -26,9 +26,9 @@ pub(super) struct InvalidationDelivery {
 #[derive(Debug)]
 enum Push {
     Own(InvalidKeys),
-    /// An invalidation for another client, which redirects to this one.
+    /// An invalidation that another client has redirected to the recipient.
     Redirected(InvalidKeys),
-    /// The client with this ID, to which this one redirects, is gone.
+    /// The recipient's redirection target, which had this client ID, has disconnected.
     BrokenRedirect(u64),
 }
 

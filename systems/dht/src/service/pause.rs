@@ -42,7 +42,7 @@ impl Dht {
         self.submit_scripts_before(session, None) || self.clients.wait_if_paused(session, is_write)
     }
 
-    /// A program counts as a write unless it is known to declare `no-writes`.
+    /// A script or function counts as a write unless it is known to declare `no-writes`.
     fn may_write(&self, command: &Command, words: &[&[u8]]) -> bool {
         let flags = || {
             let Handler::Script(name) = command.handler else { return None };

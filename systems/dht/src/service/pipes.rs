@@ -15,8 +15,8 @@ use machine::blob::BLOB_MIN;
 use machine::{ConnId, Dial, Input, Piece, TlsRole};
 
 impl Dht {
-    /// Dials the leader, unless none is known, the session has a link, or it must wait for its turn.
-    /// This node may itself be the leader, if it has requests to repeat.
+    /// Dials the leader. Does nothing if no leader is known, the session already has a link, or the session must wait in the dial queue. A
+    /// node that has become the leader may dial itself in order to resend requests.
     pub(super) fn open_pipe(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let term = self.view().term;
         let has_link = session.pipe.as_ref().is_some_and(|pipe| pipe.link.is_some());
@@ -171,7 +171,7 @@ impl Dht {
             }
             return self.clients.release(session, cx);
         }
-        // After a failed attempt, the session is still among those that wait, and tries again with them.
+        // If the pipe failed to open, the session is still among the waiting clients, and is retried together with them.
         let keeps_waiting = pipe.phase() == Some(Phase::Opening);
         let is_expected = farewell == Some(Farewell::Ended);
         session.is_closing |= farewell == Some(Farewell::Close) || !(is_expected || pipe.is_unused());

@@ -2,8 +2,8 @@
 //! of the follower's clients.
 //!
 //! `DHT.PIPE token member address login database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
-//! repeats it when the client has changed a setting, and then gets no reply. The first request has as many words as a connection may send
-//! before AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
+//! repeats it when the client has changed a setting, but a repeated request gets no reply. The first request already has the maximum number
+//! of words that a connection may send before AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
 //!
 //! `login` is the client's user name, a NUL, and the hash of its password. The leader checks the hash, because the users of a follower may
 //! be out of date. A follower of a version without ACLs sends only the name.

@@ -31,7 +31,7 @@ impl Dht {
         must_wait
     }
 
-    /// Records the changes of this core's subscriptions in the directory.
+    /// Records the changes of this core's subscriptions in the topic directory.
     #[inline]
     pub(super) fn announce_topics(&mut self) {
         while let Some(change) = self.clients.take_topic_change() {

@@ -68,7 +68,8 @@ impl Dht {
                 self.forward(session, link, change, input, length, cx);
             }
             Route::Postponed => {}
-            // The commands after a refused MULTI would run one by one. So the transaction begins here, where its commands are refused.
+            // If MULTI were refused, the commands after it would run individually. So the transaction begins on this node, which then
+            // refuses its commands.
             Route::Refuse(_) if change == Change::Multi => {
                 self.clients.remove_pipe(session, cx);
                 return false;
@@ -174,7 +175,8 @@ impl Dht {
         if self.await_access(session, cx) {
             return Route::Postponed;
         }
-        // The next request replaces a pipe that the leader has not answered. A recent pipe is kept, because it may still open.
+        // Remove a pipe that the leader has not accepted in time, so that the next request opens a new pipe. A recent pipe is kept, because
+        // it may still open.
         if let Some(pipe) = &session.pipe
             && pipe.phase() == Some(Phase::Opening)
             && pipe.is_unused()

@@ -1,4 +1,4 @@
-//! Carries out the commands about the connection or the server.
+//! Executes connection commands and server commands.
 
 use super::Dht;
 use crate::clients::session::Session;

@@ -59,7 +59,7 @@ impl Dht {
         cx.send_to_core(SEQUENCER, Message::ToSequencer(message));
     }
 
-    /// SHUTDOWN. The client gets no reply, because its connection ends with the process.
+    /// Executes SHUTDOWN. The client gets no reply, because its connection ends with the process.
     pub(super) fn request_shutdown(
         &mut self,
         session: &mut Session,

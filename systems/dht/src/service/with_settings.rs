@@ -1,4 +1,5 @@
-//! A second service type, because the configuration type of [`Dht`] is released and cannot get new fields.
+//! A wrapper service that accepts additional settings. It exists because the configuration type of [`Dht`] is part of a released API and
+//! cannot get new fields.
 
 use super::Dht;
 use crate::config::settings::FullConfig;
@@ -15,7 +16,7 @@ use machine::{
 pub struct DhtWithSettings(Dht);
 
 impl DhtWithSettings {
-    /// On core 0 of a replicated node, returns the state of the cluster. Simulations use this to aim their faults.
+    /// On core 0 of a replicated node, returns the state of the cluster. Simulations use this to choose the targets of their faults.
     #[doc(hidden)]
     #[must_use]
     pub fn view(&self) -> Option<View> {

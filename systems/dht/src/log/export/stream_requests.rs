@@ -24,7 +24,7 @@ pub struct StreamRequests {
     /// The pending IDs that are greater than that of the last written entry.
     unwritten: BTreeSet<Id>,
     length: u64,
-    /// The number of placeholders before the first entry, and the IDs of the later ones.
+    /// The number of placeholders before the first entry, and the IDs of the placeholders after it.
     trimmed: u64,
     deleted: Vec<Id>,
 }

@@ -49,7 +49,8 @@ struct PartialTransaction {
     undo: Vec<Undo>,
     /// The value of `Recovery::changes` after this transaction's last change.
     last_change: u64,
-    /// The cores whose logs contain the transaction's parts, and the first snapshot that started after it in one of those logs.
+    /// The cores whose logs contain the transaction's parts, and the first snapshot that started after the transaction in one of those
+    /// logs.
     cores: Vec<CoreId>,
     snapshot_point: Option<u64>,
 }
