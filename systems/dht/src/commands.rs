@@ -1,4 +1,4 @@
-//! The commands. Each command has one row in the command table and one function. Both are in the file of its family.
+//! The commands. Each command has one row in the command table and one function. Both are in the file of the command's family.
 //!
 //! A data command is a synchronous function of its arguments, a [`Keyspace`](crate::keyspace::Keyspace) and a reply writer. It does
 //! not know which core executes it, or whether it is part of a transaction. A command about the connection or the server is parsed

@@ -116,11 +116,11 @@ pub struct Limits {
     pub pending_max: usize,
     /// The maximum bytes of replies per connection that wait for an earlier request. At the limit, reading pauses.
     pub buffered_max: usize,
-    /// The maximum size of a reply that can be much longer than the data (MGET, HMGET, HRANDFIELD, KEYS), in bytes. A
-    /// larger reply is an error. It must be below the runtime's `output_max`.
+    /// The maximum size of a reply, in bytes, for commands whose reply can be much longer than the stored data (MGET, HMGET, HRANDFIELD,
+    /// KEYS). A larger reply is an error. The limit must be below the runtime's `output_max`.
     pub reply_max: usize,
     /// The maximum memory for keys and values on this node, in bytes (`maxmemory`); 0 for no limit. A write that would exceed the limit
-    /// evicts keys first. If the policy allows none to be evicted, it gets
+    /// evicts keys first. If the policy allows no key to be evicted, the write gets
     /// `-OOM command not allowed when used memory > 'maxmemory'.`
     pub memory_max: u64,
     /// The limits on one client's unread replies (`client-output-buffer-limit`).

@@ -144,14 +144,14 @@ impl<'a> Keyspace<'a> {
         self.stores.iter().any(|store| store.slots.contains(slot))
     }
 
-    /// Locates a key whose slot is known, if there is only one store.
+    /// Locates a key whose slot is known. Returns `None` unless the keyspace has exactly one store.
     #[inline]
     pub(crate) fn locate(&self, slot: Slot, name: &[u8]) -> Option<EntryLocation> {
         let [store] = &*self.stores else { return None };
         Some(store.locate(slot, name))
     }
 
-    /// Returns a key in the selected database that has been located in the only store.
+    /// Returns a key in the selected database, given the location that `locate` has returned. The keyspace must have only one store.
     #[inline]
     pub(crate) fn located_key<'k>(&self, name: &'k [u8], location: EntryLocation) -> Key<'k> {
         Key { name, location, store: 0, database: self.database }

@@ -142,7 +142,8 @@ impl Interpreter {
                 let Scripts { compiled, state } = self.scripts();
                 let code = compiled_script(compiled, state, script).map_err(Failure::Error)?;
                 let result = state.run(code, &call(&script.sha), host, reply);
-                // A failed run can leave its arguments reachable, and they must not make later scripts fail.
+                // A failed run can leave its arguments reachable. If memory use is high, close the state, so that those arguments cannot
+                // make later scripts run out of memory.
                 if result.is_err() && state.memory() > state.memory_max / 2 {
                     self.forget_scripts();
                 }

@@ -43,7 +43,8 @@ pub(crate) fn install(lua: &Lua) -> Result<()> {
         lua.exec_raw((), |state| {
             ffi::lua_pushcfunction(state, execute);
             ffi::lua_rawsetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
-            // `lua_pcall` creates this message after its protection has ended. If the string already exists, that cannot fail.
+            // `lua_pcall` creates this message after its protection has ended. Keeping the string in the registry ensures that creating it
+            // then cannot fail.
             ffi::lua_pushstring(state, c"error in error handling".as_ptr());
             ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
         })

@@ -201,8 +201,8 @@ impl State {
 
     /// Collects all garbage if there may be much of it.
     ///
-    /// Lua 5.1 collects nothing when an allocation fails or while it is idle. Without this, the garbage of one script could stay for a long
-    /// time and make later scripts fail.
+    /// Lua 5.1 collects nothing when an allocation fails or while it is idle. Without a full collection, the garbage of one script could
+    /// stay for a long time and make later scripts fail.
     fn collect_if_needed(&mut self, is_out_of_memory: bool) {
         let threshold =
             (4 * self.live_bytes + GARBAGE_BYTES_MIN).min(self.live_bytes.midpoint(self.memory_max));

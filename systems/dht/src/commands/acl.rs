@@ -98,7 +98,8 @@ fn log(args: Args<'_>) -> Result<ServerCommand<'_>> {
 
 /// `ACL SETUSER name [rule …]`. After an error, nothing has changed.
 fn set_user(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    // A cluster client sends the request to the port of every core. It must take effect once, because some rules are not idempotent.
+    // A cluster client sends the request to the port of every core. The request must take effect only once, because some rules are not
+    // idempotent.
     let request = keyspace.is_at_core_port.then(|| args.from(1).fold(0, XxHash3_64::oneshot_with_seed));
     if request.is_none() || request != keyspace.users().last_request {
         let new_id = keyspace.random().next_u64();

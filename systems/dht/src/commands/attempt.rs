@@ -29,7 +29,7 @@ pub(crate) enum Attempt<'a> {
 #[derive(Debug)]
 pub(crate) struct Blocked {
     pub(crate) condition: Condition,
-    /// These replace the last words of the request for later attempts. XREAD uses them to pin the meaning of `$`.
+    /// In later attempts, these words replace the last words of the request. XREAD uses them to pin the meaning of `$`.
     pub(crate) last_words: Vec<Vec<u8>>,
 }
 
@@ -55,7 +55,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Makes the client wait. If it must not wait, the reply is null, as after a timeout.
+    /// Makes the client wait. If the command is not allowed to wait, the reply is null, as after a timeout.
     pub(super) fn block(&mut self, condition: Condition, last_words: Vec<Vec<u8>>, reply: &mut Reply<'_>) {
         match self {
             Self::Immediate if condition.destination.is_some() => reply.null(),

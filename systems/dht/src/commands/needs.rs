@@ -3,7 +3,8 @@
 use crate::commands::row::{Command, Handler, READONLY};
 use crate::config::parameters::new_password;
 
-/// The name of the hidden command that begins a pipe. It has no row in the table of commands.
+/// The name of the hidden command that begins a pipe, the connection over which a follower forwards one client's requests to the leader.
+/// The command has no row in the table of commands.
 pub(crate) const PIPE_COMMAND: &[u8] = b"DHT.PIPE";
 
 /// The channels on which Sentinel announces events, without the leading `+` or `-`. Other names that begin with one of these signs, such as
@@ -20,13 +21,13 @@ pub(crate) enum Need {
     AnyNode,
     /// The request subscribes to events that every node publishes itself.
     Events,
-    /// The request ends all state of the connection, so its pipe must end first.
+    /// The request discards all state of the connection, so the client's pipe must be closed first.
     NoPipe,
     /// The data of a follower are sufficient, if they are recent.
     RecentData,
     /// The request concerns the leader, but reads no data.
     Leader,
-    /// The request needs the leader's data, and therefore its lease.
+    /// The request needs the leader's data, so the leader must hold a valid lease.
     Lease,
 }
 

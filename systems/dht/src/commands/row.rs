@@ -319,8 +319,8 @@ pub(crate) const COPIES: Flags = 1 << 19;
 pub(crate) const UPDATES_CACHE: Flags = 1 << 20;
 /// With `ON_FIELD`, the last word is prefetched instead of word 2.
 pub(crate) const FIELD_IS_LAST: Flags = 1 << 21;
-/// The changes of the command cannot be rolled back. If it is used together with a script, it is therefore executed only in the script's
-/// last attempt, which is never retried.
+/// The changes of the command cannot be rolled back. When a script is involved, the command is therefore executed only in the script's last
+/// attempt, which is never retried.
 pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
 /// The command is not a write, but Redis may replicate it. Read-only scripts cannot use it, and CLIENT PAUSE WRITE delays it.
 pub(crate) const MAY_REPLICATE: Flags = 1 << 23;

@@ -35,7 +35,7 @@ pub(crate) enum ServerCommand<'r> {
     Watch(&'r [&'r [u8]]),
     Unwatch,
     Subscribe(TopicKind, &'r [&'r [u8]]),
-    /// Without names, all subscriptions of this kind end.
+    /// If no topic is named, all subscriptions of this kind end.
     Unsubscribe(TopicKind, &'r [&'r [u8]]),
     Monitor,
     /// COMMAND and its subcommands.
@@ -148,7 +148,7 @@ pub(crate) struct Hello<'r> {
     pub(crate) version: Option<Version>,
     pub(crate) credentials: Option<Credentials<'r>>,
     pub(crate) name: Option<&'r [u8]>,
-    /// A word that is not an option. As in Redis, credentials are checked before this is reported.
+    /// A word that is not an option. As in Redis, credentials are checked before the unknown word is reported.
     pub(crate) unknown: Option<&'r [u8]>,
 }
 

@@ -53,12 +53,12 @@ pub struct AclFile {
     pub(crate) path: PathBuf,
     pub(crate) read: fn(&Path) -> Result<String, String>,
     write: fn(&Path, &str) -> Result<(), String>,
-    /// When the users in the file were copied. Only pool threads take this lock.
+    /// The time at which the last saved copy of the users was taken. Only pool threads take this lock.
     saved_at: Arc<Mutex<Instant>>,
 }
 
 impl AclFile {
-    /// The functions run on pool threads, possibly at the same time. Their errors are sent to the client.
+    /// `read` and `write` run on pool threads, possibly at the same time. Their errors are sent to the client.
     #[must_use]
     pub fn new(
         path: PathBuf,

@@ -20,8 +20,8 @@ pub struct Replication {
     pub links: SocketAddr,
     /// Whether links and forwarded requests use mutual TLS. The default is `Off`, because the runtime needs certificates for the other modes.
     pub link_tls: LinkTls,
-    /// The host name or IP address at which other nodes and clients reach this node. With `None`, it is the address of `links`. If that is
-    /// a wildcard, the node uses the local address of its first link.
+    /// The host name or IP address at which other nodes and clients reach this node. With `None`, the address of `links` is used. If that
+    /// address is a wildcard, the node uses the local address of its first link.
     pub host: Option<Box<str>>,
     /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
     pub(crate) tls_address: TlsAddress,
@@ -36,8 +36,9 @@ pub struct Replication {
     pub check_interval: Duration,
     /// The name under which Sentinel clients find this cluster. All nodes must use the same name. The default is `mymaster`.
     pub sentinel_name: Box<str>,
-    /// Glob patterns of the lists that are job queues. A new leader pushes back the elements that BLPOP and BRPOP have taken from these
-    /// lists and may not have delivered, so an element can be delivered twice. All nodes must use the same patterns. The default is none.
+    /// Glob patterns of the lists that are job queues. If BLPOP or BRPOP has popped an element from such a list but the client may not have
+    /// received it, a new leader pushes the element back. An element can therefore be delivered twice. All nodes must use the same
+    /// patterns. The default is none.
     pub job_queues: Vec<String>,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,

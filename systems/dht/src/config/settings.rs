@@ -62,8 +62,8 @@ pub struct Settings {
     pub grants_all_channels: bool,
     /// The maximum number of entries in the ACL LOG (`acllog-max-len`). The default is 128.
     pub acl_log_max: u32,
-    /// After this many failed logins as one user from one address within a minute, that address cannot log in as that user for the rest of
-    /// the minute (`max-failed-logins`). Zero means no limit. The default is 200.
+    /// The limit on failed logins per minute for each pair of a user and an address (`max-failed-logins`). At the limit, that address
+    /// cannot log in as that user for the rest of the minute. Zero means no limit. The default is 200.
     pub failed_logins_max: u32,
 }
 

@@ -17,7 +17,7 @@ impl Keyspace<'_> {
         self.store(key).waiters.signal(key.database, key.name);
     }
 
-    /// Records that a transaction will serve the waiters of a key. Returns false if one is already on its way.
+    /// Records that a transaction will serve the waiters of a key. Returns false if such a transaction is already on its way.
     pub(crate) fn begin_waking(&mut self, key: Key<'_>) -> bool {
         let Some(queue) = self.store(key).waiters.queues.get_mut(key.name) else { return false };
         let is_new = queue.waking & 1 << key.database == 0;
@@ -42,7 +42,8 @@ impl Keyspace<'_> {
         })
     }
 
-    /// Returns the first waiter from `position` on that the key's current value may satisfy, and advances the position past it.
+    /// Searches the key's queue from `position` on, and returns the first waiter that the key's current value may satisfy. Advances
+    /// `position` past that waiter.
     pub(crate) fn next_waiter(&mut self, key: Key<'_>, position: &mut usize) -> Option<Arc<Waiter>> {
         let found = self.peek(key).map(|entry| Type::of(&entry));
         let queue = self.store(key).waiters.queues.get(key.name)?;
@@ -66,8 +67,8 @@ impl Keyspace<'_> {
             == length
     }
 
-    /// Records that `count` waits for a key have ended. The queue is compacted once half of it may consist of waiters whose waits have
-    /// ended, so the cost for each wait is constant.
+    /// Records that `count` waits for a key have ended. The queue is compacted once the number of ended waits reaches half its length, so
+    /// the amortized cost of each wait is constant.
     pub(crate) fn remove_ended_waiters(&mut self, key: Key<'_>, count: usize) {
         let queues = &mut self.store(key).waiters.queues;
         let Some(queue) = queues.get_mut(key.name) else { return };

@@ -30,7 +30,7 @@ impl Checksum {
         Self { cutoff, hash, sum: 0, large: Vec::new(), bytes: 0 }
     }
 
-    /// Returns a function that computes the sum of the large values so far, or `None` if there are none.
+    /// Takes the large values collected so far, and returns a function that sums their hashes. Returns `None` if there are no such values.
     pub(crate) fn take_large(&mut self) -> Option<impl FnOnce() -> u64 + Send + use<>> {
         let (large, hash) = (core::mem::take(&mut self.large), self.hash);
         (!large.is_empty()).then_some(move || {

@@ -49,7 +49,7 @@ pub(crate) struct TopicChange {
     pub(crate) subscribers: usize,
 }
 
-/// The cores on which a topic has subscribers, each with their number.
+/// The cores on which a topic has subscribers, each with its number of subscribers.
 pub(crate) type Counts = [(CoreId, usize)];
 
 type OwnedCounts = SmallVec<[(CoreId, usize); 1]>;

@@ -1,7 +1,7 @@
 //! The invalidations for client-side caches that this core has yet to send.
 //!
 //! A spurious invalidation costs the client one read, while a lost one leaves it with stale data. Invalidations therefore survive a
-//! rollback. They do not wait for the log either, because the client's next read of the key waits for it.
+//! rollback. They do not wait for the log either, because the client's next read of the key waits until the change is durable.
 
 use machine::{ConnId, CoreId};
 use std::collections::{BTreeMap, BTreeSet};

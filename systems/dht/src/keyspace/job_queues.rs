@@ -1,8 +1,8 @@
 //! At-least-once delivery across a change of the leader, for the lists that `--job-queues` names.
 //!
 //! A new leader cannot know whether the reply to a committed pop has reached its client. BLPOP and BRPOP therefore log a
-//! [pending](super::pending_jobs) copy of the element together with the pop. The same leader removes the copy when the connection pops from
-//! the list again, or after a grace period. Any other leader pushes the element back.
+//! [pending](super::pending_jobs) copy of the element together with the pop. The leader that executed the pop removes the copy when the
+//! connection pops from the list again, or after a grace period. Any other leader pushes the element back.
 
 use super::{Key, Keyspace};
 use crate::keyspace::effect::{Consumer, Effect};
@@ -11,8 +11,8 @@ use crate::protocol::glob_pattern;
 use crate::values::list::End;
 use state::Slot;
 
-/// The grace period, counted in reviews. A pop is not known to be committed until the job's second review, which leaves the client ten
-/// review intervals to receive the job.
+/// The grace period, counted in reviews, which are the periodic calls of `age_jobs`. A pop is not known to be committed until the job's
+/// second review, which leaves the client ten review intervals to receive the job.
 const AGE_MAX: u8 = 12;
 
 impl Keyspace<'_> {
@@ -38,7 +38,8 @@ impl Keyspace<'_> {
         self.store(key).pending_jobs.insert(key.name, consumer, job);
     }
 
-    /// Removes the client's pending jobs for these keys. By asking for its next job, the client confirms that it has received them.
+    /// Removes the client's pending jobs for these keys. By asking for its next job, the client confirms that it has received the earlier
+    /// jobs.
     #[inline]
     pub(crate) fn confirm_jobs(&mut self, names: &[&[u8]]) {
         if !self.journal.job_queues.is_empty() {

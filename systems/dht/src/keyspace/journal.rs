@@ -32,7 +32,7 @@ pub(crate) struct Journal {
     batch_of_all: u64,
     /// The next batch must be sent even if it is empty.
     is_barrier: bool,
-    /// Whether a command has used data that is not yet durable since the last [`take_must_wait`](Self::take_must_wait).
+    /// Set when a command uses data that is not yet durable, and cleared by [`take_must_wait`](Self::take_must_wait).
     must_wait: bool,
     /// During CLIENT PAUSE, expired keys stay in their tables, where they are invisible, and no key is evicted.
     pub(crate) are_removals_suspended: bool,

@@ -15,7 +15,7 @@ impl Keyspace<'_> {
         self.journal.notify(class, event, key.database, key.name);
     }
 
-    /// Publishes `new` if a key that is being written had no place in its table.
+    /// Publishes `new` if a key that is being written did not exist before, that is, if `place` is `None`.
     #[inline]
     pub(super) fn notify_if_new(&mut self, key: Key<'_>, place: Option<Place>) {
         if self.journal.notifications.contains(Class::NEW_KEY) & place.is_none() {
@@ -66,8 +66,8 @@ impl Keyspace<'_> {
         result
     }
 
-    /// Lets `remove` delete a key or fields that have expired. This is not a change by the current client, so NOLOOP does not hide it. The
-    /// expiry of a copy is not published, because the key's owner will publish it.
+    /// Lets `remove` delete a key or fields that have expired. This is not a change by the current client, so NOLOOP does not hide it. If
+    /// the key is a copy from another core, no event is published here, because the key's owner will publish it.
     pub(super) fn as_expiry<R>(&mut self, key: Key<'_>, remove: impl FnOnce(&mut Self) -> R) -> R {
         let writer = self.journal.invalidations.writer.take();
         let result = if self.has_copies && !self.owns(key.name) {

@@ -72,7 +72,7 @@ pub(crate) trait Output {
 pub(crate) struct Snapshot<O> {
     /// For each database, where to find the table that it had when the snapshot began.
     sources: [Source; DATABASES as usize],
-    /// The [position](position_of) from which nothing has been copied yet.
+    /// The [position](position_of) at which the scan continues.
     next: u64,
     /// The positions that were copied early, before the scan reached them.
     ahead: BTreeSet<u64>,

@@ -28,7 +28,7 @@ pub(crate) struct UserStore {
     pub(crate) is_replicated: bool,
     /// The context for new rules, which the engine sets.
     pub(crate) context: RuleContext,
-    /// A digest of the last change, if that was an ACL SETUSER at the port of a core.
+    /// A digest of the last change, if that change was an ACL SETUSER received at a core's own port.
     pub(crate) last_request: Option<u64>,
 }
 
@@ -39,7 +39,7 @@ impl UserStore {
 
     pub(super) fn apply(&mut self, change: &UserChange) {
         match change {
-            // `is_changed` compares pointers, so copying the table keeps its result true.
+            // `is_changed` compares pointers. The table is copied, not shared, so that `is_changed` returns true after a reset.
             UserChange::Reset => {
                 (self.table, self.is_cleared) = (UserTable::clone(&self.configured).into(), false)
             }

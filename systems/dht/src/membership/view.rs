@@ -114,8 +114,8 @@ impl View {
         self.voters().count() / 2 + 1
     }
 
-    /// Returns the leader to which clients may be directed. Raft still reports a leader for one election timeout after this node has lost
-    /// its links to the leader, or the leader has lost its links to the majority. Such a leader is not returned.
+    /// Returns the leader to which clients may be directed. Returns `None` if this node has lost its links to the leader, or is itself the
+    /// leader and has lost its links to the majority. In both cases, Raft still reports that leader for one election timeout.
     pub(crate) fn reachable_leader(&self) -> Option<&MemberView> {
         // A member that is leaving may still vote.
         let is_leaving = |member: &&MemberView| member.standing == Standing::Leaving && member.is_reachable;

@@ -6,7 +6,8 @@ use wire::resp::integer;
 /// The maximum length of a line that announces a length, in bytes.
 const HEADER_MAX: usize = 32;
 
-/// The last byte that the leader sends on a pipe. No reply of either protocol begins with one of these bytes.
+/// The last byte that the leader sends on a pipe, the connection over which a follower forwards one client's requests. No reply of either
+/// protocol begins with one of these bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Farewell {
@@ -79,7 +80,8 @@ impl ReplyCounter {
         scanned
     }
 
-    /// Reads the header of a value, and returns its length and the position after it. The error is `None` if the header is incomplete.
+    /// Reads the header of a value, and returns the header's length and the position after it. The error is `None` if the header is
+    /// incomplete.
     fn begin_value(&mut self, bytes: &[u8]) -> Result<(usize, Position), Option<Farewell>> {
         let kind = bytes[0];
         if let Some(farewell) =

@@ -1,7 +1,7 @@
 //! Writes values in the RDB format, for DUMP and for files.
 //!
 //! Every value gets the oldest and plainest encoding that can hold it, so that as many servers as possible can read it. Redis converts
-//! a value to its compact forms when it loads it. Nothing is compressed.
+//! values to its own compact encodings while loading them. Nothing is compressed.
 
 mod encoder;
 pub(crate) mod file;

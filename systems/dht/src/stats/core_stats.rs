@@ -19,7 +19,7 @@ pub struct CoreStats {
     pub core: u16,
     pub slots: u64,
     pub keys: u64,
-    /// The keys of each database, and how many of them expire.
+    /// For each database, the number of keys and the number of keys with an expiry.
     pub databases: Vec<(u64, u64)>,
     /// The memory used by keys and values, in bytes.
     pub bytes: u64,

@@ -209,8 +209,8 @@ impl Segment {
         self.push_long(tag, record);
     }
 
-    /// Returns the body of a record, for a change that keeps its head and length. Returns `None` for a long record that a copy of the
-    /// segment shares.
+    /// Returns the body of a record, for a change that keeps its head and length. Returns `None` if the record is long and is shared with a
+    /// copy of the segment.
     #[inline]
     pub(super) fn body_mut(&mut self, slot: Slot) -> Option<&mut [u8]> {
         if slot.length > 0 {

@@ -232,7 +232,7 @@ impl FieldTable {
     ///
     /// Tables with the same seed have the same order. Only segments whose ranges overlap are compared, and no name is hashed.
     pub(super) fn common_names<'a>(&'a self, other: &'a Self) -> Option<impl Iterator<Item = &'a [u8]>> {
-        /// Every segment of the other table is read, so it may be at most this many times larger.
+        /// Every segment of the other table is read, so that table may be at most this many times as large as `self`.
         const RATIO_MAX: usize = 4;
         if self.seed != other.seed || other.len() > RATIO_MAX * self.len() {
             return None;

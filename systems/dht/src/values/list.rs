@@ -307,8 +307,8 @@ impl List {
         chunks.insert(if end == End::Front { 0 } else { chunks.len() }, Arc::new(chunk));
     }
 
-    /// Merges the two chunks at one end if they fit into one. A chunk grows only to half of the maximum size, so merging halves the
-    /// overhead of such chunks.
+    /// Merges the two chunks at one end if they fit into one. A chunk that grows in small steps reaches only half of the maximum size, so
+    /// merging halves the overhead of such chunks.
     fn merge_at(&mut self, end: End) {
         let first = self.chunk_at(end).saturating_sub(1);
         let (Some(one), Some(other)) = (self.chunks.get(first), self.chunks.get(first + 1)) else { return };

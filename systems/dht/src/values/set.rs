@@ -210,7 +210,7 @@ fn push(sequence: &mut Vec<u8>, member: Element<'_>) -> bool {
     let [_, len, shared_mark, ref members @ ..] = sequence[..] else {
         unreachable!("a sequence has a header")
     };
-    // The limit applies to the size with all marks, so that it does not depend on whether the mark is shared.
+    // The size is computed as if each member stored its own mark, so that sharing the mark does not affect when the limit is reached.
     let omitted_marks = if shared_mark == MIXED { 0 } else { usize::from(len) };
     if usize::from(len) == SEQUENCE_MAX
         || sequence.len() + omitted_marks + 1 + body_length > SEQUENCE_BYTES_MAX

@@ -27,7 +27,7 @@ enum Protocol {
 
 const RESP3: Protocol = Protocol::Resp(Version::Three);
 
-/// One client and all that it must receive.
+/// One client and the replies that it must receive.
 struct Session {
     client: Client,
     protocol: Protocol,
@@ -85,7 +85,7 @@ fn simulation(seed: u64, faults: Faults, broken: BrokenGuarantees) -> Simulation
     Simulation::new(seed, setup)
 }
 
-/// Runs one simulation to its end: replies equal the model's, all connections are closed, no key is lost.
+/// Runs one simulation to its end. Checks that the replies equal the model's, that all connections are closed, and that no key is lost.
 fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, Counts), String> {
     let mut simulation = simulation(seed, Faults::rough(), broken);
     let mut sessions = connect(&mut simulation);

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 const CLIENTS: usize = 4;
 const PIPELINE_MAX: usize = 3;
-/// Disconnections in one round. Each can leave requests with an unknown outcome, which greatly enlarge the search for a serial order.
+/// The maximum number of disconnections in one round. Each can leave requests with an unknown outcome, which greatly enlarge the search for
+/// a serial order.
 const DISCONNECTS_MAX: usize = 3;
 /// The number of later operations with which a request of a disconnected client may race.
 const ABANDONED_FOR: usize = 12;
@@ -132,7 +133,7 @@ impl Run {
         self.clients.drain(..).for_each(|client| self.simulation.reset(client.connection.client));
     }
 
-    /// The operations whose replies had arrived `age` before `time`.
+    /// Returns the operations whose replies had arrived by `time - age`.
     pub(crate) fn ended_before(&self, time: Instant, age: Duration) -> Required {
         let always = self.timeline.iter().rfind(|(at, _)| *at + age <= time).map_or(0, |(_, ended)| *ended);
         Required { always, if_data_changed: 0 }
@@ -141,7 +142,7 @@ impl Run {
     /// The operations that a restart under `sync` must keep.
     pub(crate) fn all_acknowledged(&self) -> Required {
         match self.disk {
-            // While the disk is full, reads do not wait for it, so they can see a write that is in doubt.
+            // While the disk is full, reads do not wait for the log, so they can see a write that may never become durable.
             Disk::Full | Disk::Freed => Required { always: 0, if_data_changed: self.history.acknowledged() },
             Disk::NeverFull => Required { always: self.history.ended(), if_data_changed: 0 },
         }

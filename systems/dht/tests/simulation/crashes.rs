@@ -1,4 +1,4 @@
-//! After a power cut or a kill at any moment, the data are the result of a prefix of the history, which contains every write that the
+//! After a power cut or a kill at any moment, the data are the result of a prefix of the history. That prefix contains every write that the
 //! durability level guarantees.
 
 use crate::concurrent::{Disturbances, Run};

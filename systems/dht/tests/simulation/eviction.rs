@@ -13,7 +13,7 @@ const ROUNDS: usize = 12;
 /// The bytes that a core's table may need in addition to its entries, for example while a segment is split or grows.
 const OVERHEAD: i64 = 64 << 10;
 
-/// The writes and reads of one round, and the two replies that each may get.
+/// Returns the encoded writes and reads of one round, and the two allowed replies to each request.
 fn round(
     rng: &mut Rng,
     policy: EvictionPolicy,
@@ -21,7 +21,7 @@ fn round(
 ) -> (Vec<u8>, Vec<[Vec<u8>; 2]>) {
     let (mut requests, mut allowed) = (Vec::new(), Vec::new());
     for number in 0..200 {
-        // Few slots, so that their tables need little memory beside the entries.
+        // The keys use only a few slots, which keeps the memory overhead of the slots' tables low.
         let key = rng.below(4_000);
         let key = format!("{{{}}}key{key}", key % 32);
         if rng.below(4) == 0 {

@@ -70,7 +70,8 @@ impl History {
         self.acknowledged
     }
 
-    /// Records an operation that follows all that have ended, and also those in `follows`. Returns its index.
+    /// Records an operation, and returns its index. The operation is ordered after all operations that have ended, and after those in
+    /// `follows`.
     pub(crate) fn begin(&mut self, action: Action, follows: Operations) -> usize {
         assert!(self.len() < OPERATIONS_MAX);
         self.operations.push(Operation {
@@ -89,8 +90,8 @@ impl History {
         self.ended |= 1 << index;
     }
 
-    /// Checks that some serial order, starting from `initial`, explains all replies, and that `found` is the data after
-    /// a prefix of that order which includes the operations in `kept`. `found` was read at `now_ms`.
+    /// Checks that some serial order, starting from `initial`, explains all replies. Also checks that a prefix of that order results in the
+    /// data `found`, which was read at `now_ms`. The prefix must include the operations in `kept`.
     pub(crate) fn check(
         &self,
         initial: &Model,

@@ -75,7 +75,7 @@ fn a_client_that_does_not_read_is_not_closed() {
         wire::resp::write_request(&mut requests, &[b"SET", format!("key{key}").as_bytes(), &value]);
     }
     set(&mut simulation, client, 8, requests);
-    // 100 MiB of replies, of which the simulation buffers at most 64: the service must wait for the client.
+    // The replies total 100 MiB, but the simulation buffers at most 64 MiB, so the service must wait for the client.
     simulation.stall(client);
     simulation.send(client, (0..100).map(|number| format!("GET key{}\r\n", number % 8)).collect::<String>());
     simulation.run_for(Duration::from_secs(5));
@@ -348,7 +348,7 @@ fn a_core_is_a_cluster_node_on_its_own_port() {
     let mut simulation = simulation_with_users();
     let (at_core, shared) = (simulation.connect(NODE, 2), simulation.client());
     for client in [at_core, shared] {
-        // Every key is served.
+        // Both ports serve every key, whichever core owns it.
         check(&mut simulation, client, &[("AUTH sesame", "+OK"), ("SET foo 1", "+OK"), ("SET bar 2", "+OK")]);
     }
     let dialog = [("MGET foo bar", CROSSED), ("DEL foo bar", CROSSED), ("EXISTS {foo}x foo", ":1")];

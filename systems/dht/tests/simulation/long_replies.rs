@@ -99,7 +99,7 @@ fn an_unread_reply_is_not_written_ahead() {
             simulation.stall(reader);
             simulation.send(reader, Request::command(read).encode());
             simulation.run_for(Duration::from_secs(1));
-            // A reply that was written at once would wait in about fifty pieces.
+            // If the whole reply were written at once, about fifty pieces would be queued for the reader.
             let list = observer.ask(&mut simulation, &[Request::command("CLIENT LIST")])[0].bytes();
             let list = String::from_utf8_lossy(&list);
             let name = read.split(' ').next().expect("a name").to_lowercase();

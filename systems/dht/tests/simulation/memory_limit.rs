@@ -60,7 +60,7 @@ fn run(seed: u64, policy: EvictionPolicy) -> [usize; 2] {
             simulation.send(filler, request);
         }
         let draw = simulation.workload();
-        // Keys of all cores, with few different tags, so that few slots have tables.
+        // The keys are spread over all cores. They use only a few hash tags, so that only a few slots have tables.
         let (count, first) = (2 + draw.below(5), draw.below(8));
         let keys: Vec<String> = (0..count).map(|key| format!("{{{}}}:{round}", first + key)).collect();
         let mark = format!("<{seed}.{round}>");

@@ -30,8 +30,8 @@ type Outcome<T = Reply> = Result<T, &'static str>;
 pub(crate) struct Model {
     pub(crate) data: Data,
     now_ms: i64,
-    /// Whether the server may hold expired items that it has not removed yet. It counts them, and their removal may
-    /// abort a transaction.
+    /// Whether the server may hold expired items that it has not removed yet. The server includes such items in its counts, and their
+    /// removal may abort a transaction.
     has_expired: bool,
     sessions: BTreeMap<usize, Session>,
 }

@@ -11,7 +11,7 @@ const ROUNDS: usize = 12;
 const WRITERS: usize = 3;
 const READERS: usize = 3;
 
-/// Requests of a writer; each names keys of several cores.
+/// Returns random requests for a writer, which use the keys of several cores.
 fn write_requests(writer: usize, rng: &mut machine::Rng) -> String {
     let value = rng.below(1_000_000);
     match rng.below(6) {
@@ -58,7 +58,7 @@ fn check(received: &str, count: usize) -> Result<(), String> {
 fn run(seed: u64) -> Result<u64, String> {
     let mut simulation: Simulation<Dht> =
         Simulation::new(seed, racing_setup(seed, config(Limits::default())));
-    // The renamed key lives on other cores for each seed.
+    // The seed is part of the key names, so the cores that own the renamed key vary with the seed.
     let place = |requests: &str| requests.replace("here", &format!("here{seed}"));
     let (writers, readers) = (simulation.clients(WRITERS), simulation.clients(READERS));
     simulation.send(writers[0], place("MSET a 0 b 0 c 0 d 0 e 0 here 1\r\n"));

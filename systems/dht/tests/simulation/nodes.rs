@@ -151,7 +151,7 @@ impl PossibleValues {
             (Request::Rem, _) => return wrong(),
         };
         if let Some(was) = was {
-            // An unknown value must still belong to this key: values contain their keys.
+            // Even if the previous value is unknown, the reply must belong to this key. Each value begins with its key.
             let is_possible = match &self.last {
                 Some(last) => {
                     *last == was || self.uncertain.contains(&was) || (self.can_vanish && was.is_none())

@@ -132,7 +132,8 @@ fn a_read_sees_the_earlier_writes_of_a_pipeline() {
     for_seeds(80, run);
 }
 
-/// One client counts up in all keys at once. Another reads the keys in a pipeline, and checks that the numbers never go back.
+/// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never
+/// go back.
 fn run_pipelined_reads(seed: u64, limits: Limits) {
     let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config(limits)));
     let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));

@@ -22,7 +22,8 @@ fn numbers(simulation: &Simulation<Dht>, subscriber: Client) -> Vec<usize> {
         .collect()
 }
 
-/// Returns requests that write a key and then publish `number`, in one of the ways that execute on different cores.
+/// Returns requests that write a key and then publish `number`. `way` selects plain commands, a transaction or a script, which execute on
+/// different cores.
 fn write_and_publish(number: usize, way: u64) -> String {
     let key = format!("key{}", number % KEYS);
     let (set, publish) = (format!("SET {key} {number}\r\n"), format!("PUBLISH channel #{number}\r\n"));
@@ -38,7 +39,8 @@ fn write_and_publish(number: usize, way: u64) -> String {
     }
 }
 
-/// Starts a node with three subscribers, and sends a pipeline that publishes ascending numbers in the first `ways` ways.
+/// Starts a node with three subscribers, and sends a pipeline that publishes ascending numbers. Each number is published by one of the
+/// first `ways` variants of `write_and_publish`.
 fn start(seed: u64, config: Config, ways: u64) -> (Simulation<Dht>, [Client; 3]) {
     let mut simulation = Simulation::new(seed, racing_setup(seed, config));
     let subscribers = [(); 3].map(|()| subscriber(&mut simulation));

@@ -121,7 +121,7 @@ fn replaying_the_log_restores_the_live_data() {
         };
         for _ in 0..2 {
             send_pipelines(&mut simulation, &mut workload);
-            // The log reaches the disk, and the deadlines that count in milliseconds pass.
+            // Wait until the log has reached the disk, and the deadlines that are only milliseconds away have passed.
             simulation.run_for(Duration::from_secs(2));
             let live = dump(&mut simulation);
             evictions += evicted(&simulation);

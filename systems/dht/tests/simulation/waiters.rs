@@ -281,7 +281,7 @@ fn waiters_are_served_in_the_order_of_their_arrival() {
                 .send(&mut simulation, &(0..3 * CONSUMERS).map(lock).collect::<Vec<_>>());
         }
         run_for_up_to(&mut simulation, 300);
-        // The producer's own BLPOP gets nothing, although it directly follows the elements.
+        // The producer's own BLPOP gets nothing, although it directly follows the pushes in the pipeline.
         let elements: Vec<_> = (0..waiters.len()).map(|index| format!("{ELEMENT}{index}")).collect();
         let pushes =
             elements.chunks(1 + seed as usize % 5).map(|chunk| format!("RPUSH queue {}", chunk.join(" ")));

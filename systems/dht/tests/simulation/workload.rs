@@ -222,7 +222,7 @@ impl Workload {
 
     /// A workload that touches only keys with `name` in them.
     pub(crate) fn private(mut rng: Rng, name: &str, keys_per_type: u64, now_ms: i64) -> Self {
-        // The hash tags put the keys on other cores for every seed, and some of them into one slot.
+        // The random hash tags give each seed a different assignment of keys to cores, and put some keys into the same slot.
         let first_tag = rng.below(10_000);
         let keys = ["s", "h", "l", "u", "z", "x"].map(|kind| {
             let key = |index| format!("{{{}}}{name}:{kind}{index}", first_tag + rng.below(6 * keys_per_type));

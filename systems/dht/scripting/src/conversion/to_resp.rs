@@ -92,7 +92,7 @@ impl Encoder<'_> {
             }
             Ok(())
         })?;
-        // The scan misses the elements that Lua stores out of order.
+        // The scan has counted only the array elements that Lua returned in index order. Look up the remaining ones by index.
         while (length as usize) < entries
             && table.with_element(length + 1, |element| Ok(!matches!(element, Item::Nil)))?
         {

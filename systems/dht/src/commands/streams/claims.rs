@@ -12,7 +12,7 @@ use crate::values::stream::{Delivery, Entry, Group, Id, Position, Stream};
 use std::collections::BTreeMap;
 use wire::resp::Writer;
 
-/// XAUTOCLAIM examines this many pending entries for each one that it may claim.
+/// XAUTOCLAIM examines this many pending entries for each entry that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 /// The greatest COUNT that Redis accepts for XAUTOCLAIM.
 const COUNT_MAX: usize = i64::MAX as usize / 16;

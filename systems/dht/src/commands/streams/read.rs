@@ -141,7 +141,7 @@ impl<'r> Read<'r> {
         let condition = Condition {
             keys: key_positions(args.words),
             destination: None,
-            // A consumer also gets an error when its stream is deleted.
+            // XREADGROUP must also wake up when its stream is deleted, because the consumer then gets an error.
             wanted: self.member.is_none().then_some(Type::Stream),
             timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
         };
@@ -323,8 +323,8 @@ pub(super) fn xreadgroup(
     let member = read.member.expect("the parser requires GROUP");
     let sources = read.sources(args, keyspace, attempt)?;
     let is_claimed = sources.iter().any(|source| source.has_reply) && attempt.claim();
-    // A later attempt that has nothing to deliver must change nothing. Only the first attempt creates the consumer even if there are no
-    // entries.
+    // A later attempt that has nothing to deliver must change nothing. The first attempt continues, because it creates the consumer even if
+    // there are no entries.
     if !is_claimed && matches!(attempt, Attempt::Wake { .. }) {
         return Ok(());
     }

@@ -112,7 +112,7 @@ impl Entries {
         }
     }
 
-    /// The number of entries in the whole chunks that a threshold selects. It does not exceed `limit`.
+    /// Like `excess`, but counts only the entries of chunks that the threshold selects entirely. The result does not exceed `limit`.
     pub(crate) fn excess_in_chunks(&self, threshold: Threshold, limit: usize) -> usize {
         let mut count = 0;
         for chunk in self.chunks() {

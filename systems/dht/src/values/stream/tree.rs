@@ -124,7 +124,7 @@ impl<T: Item> Tree<T> {
         Some(result)
     }
 
-    /// Adds an item. Returns the item with the same key that it replaces.
+    /// Adds an item. If an item with the same key exists, that item is replaced and returned.
     pub(super) fn insert(&mut self, item: T) -> Option<T> {
         self.bytes += item.heap_bytes();
         let root =
@@ -238,7 +238,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Returns the first item that is not before a bound, with the rest of its leaf.
+    /// Returns the first item for which `is_before` is false, with the rest of its leaf.
     fn run_from(&self, is_before: &impl Fn(&T::Key) -> bool) -> Option<&[T]> {
         match self {
             Self::Leaf(items) => Some(&items[items.partition_point(|item| is_before(item.key()))..])
@@ -250,7 +250,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Returns the last item that is before a bound, with the items that precede it in its leaf.
+    /// Returns the last item for which `is_before` is true, with the items that precede it in its leaf.
     fn run_before(&self, is_before: &impl Fn(&T::Key) -> bool) -> Option<&[T]> {
         match self {
             Self::Leaf(items) => Some(&items[..items.partition_point(|item| is_before(item.key()))])

@@ -6,7 +6,8 @@
 use super::integer;
 use crate::resp::{Bytes, Command, Reply};
 
-/// Not a command of the server: it makes the script exceed its budget, so that it is rolled back and moved to a pool thread.
+/// A pseudo-command that the script handles itself. It makes the script exceed its budget, so that the script is rolled back and moved to a
+/// pool thread.
 pub(crate) const EXCEED_BUDGET: &str = "EXCEED-BUDGET";
 
 const BODY: &str = "
@@ -25,7 +26,7 @@ const BODY: &str = "
     end
     return replies";
 
-/// All variants have the same meaning, but the server learns about each separately whether it uses undeclared keys.
+/// All variants of the script behave alike, but the server learns separately for each variant whether it uses undeclared keys.
 fn body(variant: u64) -> Bytes {
     Bytes::new(format!("{BODY} -- {variant}"))
 }

@@ -15,7 +15,7 @@ const LISTS: usize = 6;
 const QUEUE: usize = LISTS;
 /// A client gives up on a connection after this long without a reply.
 const TIMEOUT: Duration = Duration::from_millis(2500);
-/// The bound of one second on READONLY reads, as measured by a clock that is 10% slow.
+/// READONLY reads may be stale by at most one second. This is the real duration of that second on a clock that is 10% slow.
 const STALENESS_MAX: Duration = Duration::from_millis(1112);
 /// A value of this length does not fit into one log entry.
 pub(super) const LARGE: usize = 300 * 1024;

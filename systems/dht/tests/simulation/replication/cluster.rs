@@ -20,7 +20,7 @@ const LINK_PORT: u16 = 16_379;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 thread_local! {
-    /// The sentences that the nodes have logged since the last tick.
+    /// The messages that the nodes have logged since the last tick.
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 

@@ -130,7 +130,7 @@ impl Nemesis {
         }
     }
 
-    /// Repeats the request until a leader reports that the node is gone.
+    /// Repeats `REPLICATION REMOVE` until a leader reports that the node is gone.
     fn continue_removal(&mut self, cluster: &mut Cluster<'_>) {
         let (Some((host, node)), Some(leader)) = (self.leaving, cluster.leader()) else { return };
         if cluster.view(leader).members.iter().any(|member| member.node == node) {

@@ -20,7 +20,7 @@ pub(super) enum Step {
 
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// The transaction follows all that have ended by this time.
+    /// The transaction is ordered after all transactions that have ended by this time.
     pub(super) began: Duration,
     /// The time of the reply. Without one, the transaction may take effect at any later time, or never.
     pub(super) ended: Option<Duration>,

@@ -178,7 +178,7 @@ fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
         assert_eq!(cluster.ask(old, &format!("SET padding {}", "x".repeat(200_000))), Reply::ok());
         cluster.run_for(100 * MS);
         if cluster.sim.seed() % 2 == 1 {
-            // The first pieces become durable a heartbeat earlier than the others.
+            // The first pieces of the large write become durable one heartbeat earlier than its other pieces.
             cluster.sim.set_disk_delay(new, 60 * MS);
             let before = cluster.view(old).committed;
             Connection::to(cluster.sim, old)
