@@ -7,7 +7,7 @@
 //! These invariants hold:
 //!
 //! - Commands and transactions are atomic and strictly serializable, whichever cores own their keys.
-//! - After a crash the data are a prefix of the history, which never ends inside a command or a transaction.
+//! - Recovery after a crash restores all writes up to some point in the history. That point is never inside a command or a transaction.
 //! - Each command is implemented once, and changes data only through the methods of `keyspace`.
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.

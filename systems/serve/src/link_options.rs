@@ -12,8 +12,8 @@ pub(crate) struct LinkOptions {
     /// Whether the links between nodes use mutual TLS. Links without --key-file are always plain
     #[arg(long, env = "RINGWISE_TLS_LINKS", default_value = "auto", value_name = "WHEN")]
     tls_links: Mode,
-    /// PEM file or directory with the authority that issues certificates only to the nodes of this cluster [default: an
-    /// authority derived from --key-file]
+    /// PEM file or directory with the cluster's certificate authority. The authority must issue certificates only to the
+    /// nodes of this cluster [default: an authority derived from --key-file]
     #[arg(long, env = "RINGWISE_TLS_CLUSTER_CA", value_name = "FILE")]
     tls_cluster_ca: Option<PathBuf>,
     /// PEM file with this node's certificate from --tls-cluster-ca [default: the first --tls-cert]

@@ -3,7 +3,7 @@
 use crate::protocol::continuation::Continuation;
 use machine::{Blob, Piece};
 
-/// A sequence of copied bytes and of blobs, which are inserted between the bytes by reference.
+/// A sequence of bytes interleaved with blobs. The bytes are copied into the buffer, and the blobs are held by reference.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     pub(crate) bytes: Vec<u8>,
@@ -117,7 +117,7 @@ impl Buffer {
         }
     }
 
-    /// Moves everything from `start` on to the end of another buffer.
+    /// Removes everything after the mark `start`, and appends it to another buffer.
     pub(crate) fn move_tail(&mut self, start: Mark, into: &mut Self) {
         self.copy(start, self.end(), into);
         self.truncate(start);

@@ -119,7 +119,7 @@ pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
     into.gauge("ringwise_dht_is_leader", "1 if this node is the leader", view.is_leader().into());
     into.gauge(
         "ringwise_dht_has_leader",
-        "1 if this node leads a majority or can reach the leader",
+        "1 if this node can reach the leader, or is the leader and can reach a majority",
         has_leader.into(),
     );
     into.gauge(
@@ -133,7 +133,11 @@ pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
         "the last log entry that is known to be committed",
         view.committed as i64,
     );
-    into.counter("ringwise_dht_elections_total", "elected leaders that this node has known", view.elections);
+    into.counter(
+        "ringwise_dht_elections_total",
+        "successful leader elections that this node has observed",
+        view.elections,
+    );
     into.counter(
         "ringwise_dht_snapshot_transfers_total",
         "snapshots that this node has begun to send",
@@ -162,7 +166,7 @@ pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
         );
         gauge(
             "snapshot_bytes",
-            "bytes of the snapshot in transfer that the member has received",
+            "bytes that the member has received in the current snapshot transfer",
             member.snapshot_bytes.unwrap_or(0) as i64,
         );
     }

@@ -32,8 +32,8 @@ pub(super) struct AclOptions {
     #[arg(long, env = "RINGWISE_ACLLOG_MAX_LEN", default_value_t = Settings::default().acl_log_max, value_name = "COUNT",
           value_parser = value_parser!(u32).range(..=i64::from(Settings::ACL_LOG_MAX)))]
     acllog_max_len: u32,
-    /// Failed logins per minute as one user from one address. At the limit, that address cannot log in as that user for the
-    /// rest of the minute. The limit also applies to wrong tokens on the status page; 0 for no limit
+    /// Maximum failed logins per minute for each combination of user and address. At the limit, that address cannot log in
+    /// as that user for the rest of the minute. The limit also applies to wrong tokens on the status page; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = Settings::default().failed_logins_max, value_name = "COUNT")]
     max_failed_logins: u32,
     /// File of read-only tokens, one per line. The status page and the metrics then require one of these tokens, or one
@@ -103,7 +103,7 @@ impl AclOptions {
             return misuse("`user default` with `nopass` would turn off requirepass; remove one of them");
         }
         if !acl.allows_any_login() {
-            return misuse("no client could authenticate: no user is enabled and has a password");
+            return misuse("no client could authenticate: every user is disabled or lacks a password");
         }
         Ok(acl)
     }

@@ -1,4 +1,4 @@
-//! The parts of an RDB file around its keys: the header, the selection of databases and the checksum.
+//! Writes the framing of an RDB file: the header, the opcodes that select a database, and the checksum.
 
 use crate::config::REDIS_VERSION;
 use crate::rdb::format::{crc64, opcode};

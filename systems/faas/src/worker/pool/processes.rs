@@ -121,8 +121,8 @@ impl SlotPool {
         if zygote.is_some_and(|at| at <= now) {
             self.zygote.start(&self.config, cx);
         }
-        // No slot can start without a zygote, so ignore the start times of absent slots until then. `poll` runs again
-        // when the zygote reports that it is ready.
+        // No slot can start without a zygote, so ignore the start times of absent slots until the zygote is ready.
+        // `poll` runs again when the zygote reports that it is ready.
         let slots =
             self.slots.iter().filter(|slot| self.can_start() || !matches!(slot.stage, Stage::Absent(_)));
         let others = [stuck, zygote].into_iter().flatten().filter(|at| *at > now);

@@ -1,7 +1,8 @@
 //! Applies the TLS options of `scheduler up` to its nodes, and keeps the nodes reachable for the client page.
 //!
-//! The page may have no certificate that the nodes accept, and their certificate need not name a local address. Other local
-//! clients could also use up the connections or failed logins of its address. The page therefore connects through Unix
+//! A TCP connection from the page to a node could fail. The page might lack a client certificate that the node accepts, and
+//! the node's certificate might not be valid for a local address. Other local clients also share the page's IP address, so
+//! they could exhaust the per-address limits on connections and failed logins. The page therefore connects through Unix
 //! sockets in a private directory, which is hidden from jobs.
 
 use crate::scheduler::cluster::ClusterNode;
@@ -29,7 +30,8 @@ impl NodeAccess {
         let sockets = TemporaryFolder::new("ringwise-nodes-", 0o700)?;
         let mut shared = options.arguments();
         shared.push(format!("--hide={}", sockets.path().display()));
-        // With --page-socket, this option opens no port. It only lets the node's HTTP port accept plain clients too.
+        // With --page-socket, --tls-port=0 opens no extra port. Its only effect is that the node's HTTP port accepts both
+        // plain and TLS clients.
         shared.extend((options.has_tls() && !requires_tls).then(|| "--tls-port=0".into()));
         Ok(Self { sockets: Some(sockets), shared })
     }
