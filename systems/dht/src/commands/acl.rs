@@ -34,7 +34,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_stores("acl|getuser", 3, OPERATOR, ANY_STORE, get_user, "Describes a user."),
     on_server("acl|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
     on_stores("acl|list", 2, OPERATOR, ANY_STORE, |a, k, r| list(a, k, r, User::line), "Returns the rules of all users."),
-    on_server("acl|load", 2, OPERATOR | NO_MULTI, |_| Ok(ServerCommand::Acl(AclCommand::Load)), "Replaces the users with those of the ACL file."),
+    on_server("acl|load", 2, OPERATOR, |_| Ok(ServerCommand::Acl(AclCommand::Load)), "Replaces the users with those of the ACL file."),
     on_server("acl|log", -2, OPERATOR, log, "Returns or removes the recent denials."),
     on_server("acl|save", 2, OPERATOR, |_| Ok(ServerCommand::Acl(AclCommand::Save)), "Writes the users to the ACL file."),
     on_stores("acl|setuser", -3, CHANGES, Reach::Node, set_user, "Creates or changes a user."),
