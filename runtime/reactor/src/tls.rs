@@ -3,6 +3,7 @@
 
 use machine::{Metrics, TlsRole, TlsSession};
 use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
 pub use wire::link_tls::LinkTls;
 
 /// The purpose of a TLS connection, which determines the certificates that it presents and trusts.
@@ -17,7 +18,7 @@ pub enum Purpose<'a> {
 }
 
 /// The certificates and TLS settings of a process. A core uses the provider only to begin a handshake.
-pub trait Provider: Debug + Send + Sync {
+pub trait Provider: Debug + Send + Sync + RefUnwindSafe {
     /// Creates the TLS state of a new connection.
     fn begin(&self, purpose: Purpose<'_>) -> Result<Box<dyn Stream>, String>;
 
