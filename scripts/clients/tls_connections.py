@@ -136,6 +136,15 @@ def test_request_and_close_arrive_with_the_end_of_the_handshake():
         assert client.read(200_000) == bulk(b"x" * 100_000)
 
 
+def test_handshake_takes_one_round_trip():
+    with TlsServer(*SERVER) as server, ManualClient(server.tls, TLS_13) as client:
+        sent = 0
+        for flight in client.flights():
+            client.socket.sendall(flight)
+            sent += bool(flight)
+        assert sent == 2, "the server has asked for a second hello with another key exchange"
+
+
 def test_sessions_resume_on_every_core():
     with TlsServer(*SERVER) as server, contextlib.ExitStack() as held:
         for context in TLS_13, TLS_12:

@@ -138,7 +138,10 @@ impl Loader {
         verifier: Arc<dyn ClientCertVerifier>,
         keys: Vec<Arc<CertifiedKey>>,
     ) -> ServerConfig {
-        let mut server = ServerConfig::builder_with_provider(self.crypto.clone())
+        // A rustls server chooses P-384 whenever a client supports it, regardless of the order of the groups.
+        let mut crypto = CryptoProvider::clone(&self.crypto);
+        crypto.kx_groups.retain(|group| group.name() != ring::kx_group::SECP384R1.name());
+        let mut server = ServerConfig::builder_with_provider(crypto.into())
             .with_protocol_versions(&protocol_versions(versions))
             .expect("ring supports both versions")
             .with_client_cert_verifier(verifier)
