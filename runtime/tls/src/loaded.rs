@@ -29,7 +29,8 @@ pub(crate) struct Loaded {
 impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
         refuse_shared_authority(&config)?;
-        let mut loader = Loader { crypto: crypto_provider().into(), expiries: Vec::new() };
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
+        let mut loader = Loader { crypto: ring::default_provider().into(), expiries: Vec::new() };
         Ok(Self {
             accept: (!config.certificates.is_empty()).then(|| loader.accept(&config)).transpose()?,
             dial: config.dial.as_ref().map(|dial| loader.dial(dial, config.versions)).transpose()?,
@@ -38,13 +39,6 @@ impl Loaded {
             config,
         })
     }
-}
-
-/// The default key exchange of rustls is P-384, which takes more than a millisecond with ring. Browsers and OpenSSL prefer X25519.
-#[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
-fn crypto_provider() -> CryptoProvider {
-    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
-    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 fn refuse_shared_authority(config: &TlsConfig) -> Result<(), String> {
@@ -138,10 +132,7 @@ impl Loader {
         verifier: Arc<dyn ClientCertVerifier>,
         keys: Vec<Arc<CertifiedKey>>,
     ) -> ServerConfig {
-        // A rustls server chooses P-384 whenever a client supports it, regardless of the order of the groups.
-        let mut crypto = CryptoProvider::clone(&self.crypto);
-        crypto.kx_groups.retain(|group| group.name() != ring::kx_group::SECP384R1.name());
-        let mut server = ServerConfig::builder_with_provider(crypto.into())
+        let mut server = ServerConfig::builder_with_provider(self.crypto.clone())
             .with_protocol_versions(&protocol_versions(versions))
             .expect("ring supports both versions")
             .with_client_cert_verifier(verifier)
