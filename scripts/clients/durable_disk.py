@@ -14,7 +14,7 @@ import tempfile
 import time
 
 from _resp import Error, Wire, decoded
-from _server import Server, root_or_skip, run
+from _server import Server, root_or_skip, run, unshared
 
 VALUE = b"v" * 20_000
 # How long a change may take to be noticed; nothing is measured by it.
@@ -199,4 +199,8 @@ def test_a_start_on_a_read_only_disk_says_so():
 
 if __name__ == "__main__":
     root_or_skip("mounts file systems")
+    # A mount namespace that a parallel test creates would inherit our mounts. The aborted ext4 would then outlive its
+    # unmount, and would still be read-only when it is mounted again.
+    unshared("--mount")
+    command("ip", "link", "set", "lo", "up")
     run(sys.modules[__name__])
