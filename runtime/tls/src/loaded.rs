@@ -7,7 +7,7 @@ use crate::resolver::Resolver;
 use crate::trust::{Authorities, ClientVerifier, ServerChecks, ServerVerifier, verify_both_roles};
 use crate::{cluster_authority, pem};
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -29,8 +29,7 @@ pub(crate) struct Loaded {
 impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
         refuse_shared_authority(&config)?;
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange; see runtime/decisions/tls.md")]
-        let mut loader = Loader { crypto: ring::default_provider().into(), expiries: Vec::new() };
+        let mut loader = Loader { crypto: aws_lc_rs::default_provider().into(), expiries: Vec::new() };
         Ok(Self {
             accept: (!config.certificates.is_empty()).then(|| loader.accept(&config)).transpose()?,
             dial: config.dial.as_ref().map(|dial| loader.dial(dial, config.versions)).transpose()?,
@@ -78,7 +77,7 @@ impl Loader {
         server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
         // All cores share these ticket keys. A reload replaces them, so the clients of a removed CA cannot resume sessions.
         server.ticketer =
-            ring::Ticketer::new().map_err(|error| format!("cannot create ticket keys: {error}"))?;
+            aws_lc_rs::Ticketer::new().map_err(|error| format!("cannot create ticket keys: {error}"))?;
         server.send_tls13_tickets = 1;
         Ok(server.into())
     }
@@ -134,7 +133,7 @@ impl Loader {
     ) -> ServerConfig {
         let mut server = ServerConfig::builder_with_provider(self.crypto.clone())
             .with_protocol_versions(&protocol_versions(versions))
-            .expect("ring supports both versions")
+            .expect("AWS-LC supports both versions")
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(Resolver::new(keys)));
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -150,7 +149,7 @@ impl Loader {
     ) -> ClientConfig {
         let builder = ClientConfig::builder_with_provider(self.crypto.clone())
             .with_protocol_versions(&protocol_versions(versions))
-            .expect("ring supports both versions")
+            .expect("AWS-LC supports both versions")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         match key {

@@ -2,7 +2,7 @@
 
 use crate::certificate;
 use crate::config::CertificateFiles;
-use rustls::crypto::ring::sign::any_supported_type;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
@@ -77,7 +77,7 @@ fn read_key(path: &Path) -> Result<Arc<dyn SigningKey>, String> {
         error => malformed(path, &error),
     })?;
     any_supported_type(&key).map_err(|_| {
-        format!("the private key in {name} is not supported: use RSA with 2,048 to 4,096 bits, ECDSA P-256 or P-384, or Ed25519")
+        format!("the private key in {name} is not supported: use RSA with 2,048 to 8,192 bits, ECDSA P-256, P-384 or P-521, or Ed25519")
     })
 }
 
