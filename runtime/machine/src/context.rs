@@ -52,6 +52,11 @@ pub trait Context {
         self.shard().core
     }
 
+    /// Returns the core of this node that owns `key`. See [`ShardInfo::core_for`].
+    fn core_for(&self, key: impl AsRef<[u8]>) -> CoreId {
+        self.shard().core_for(key)
+    }
+
     /// Returns this core's seed. Derive all random numbers from it, so that simulations are reproducible.
     fn seed(&self) -> Seed;
 
@@ -313,7 +318,8 @@ pub trait Context {
     }
 
     /// Runs `work` on a thread of the process's pool, so that it may block or compute for a long time. `on_work_done`
-    /// receives the result on this core, together with `ticket`, which the service chooses.
+    /// receives the result on this core, together with `ticket`, which the service chooses. Most services use
+    /// [`BlockingWork`](crate::BlockingWork) instead, which has typed results and reports overload and panics as errors.
     ///
     /// At most [`WORK_THREADS_MAX`](crate::WORK_THREADS_MAX) closures run at once. Further work waits, and starts in the
     /// order of the requests. Results may arrive in any order. A core stops reading from its connections while
@@ -327,6 +333,20 @@ pub trait Context {
     fn run_blocking(&mut self, ticket: Ticket, work: Work) {
         let _ = work;
         panic!("this context cannot run the blocking work of {ticket:?}");
+    }
+
+    /// Returns the number of this core's [`run_blocking`](Self::run_blocking) requests that have no result yet, or 0 if
+    /// the context does not count them.
+    #[doc(hidden)]
+    fn pending_work(&self) -> usize {
+        0
+    }
+
+    /// Delivers `result` to `on_work_done`. The reactor and the simulator bypass the pool, and do not count the request
+    /// as pending work.
+    #[doc(hidden)]
+    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
+        self.run_blocking(ticket, Work::new(|| result));
     }
 
     /// Starts a child process in its own process group. `on_child` reports the result.

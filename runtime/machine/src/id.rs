@@ -1,17 +1,46 @@
 //! Identifiers. Each kind has its own type, so that they cannot be confused.
 
+use crate::rng::mix;
 use core::fmt;
 
 #[doc(hidden)]
 pub use crate::released::{LogMark, Seat};
 
 /// Identifies a node, which is one process of a distributed service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct NodeId(pub u16);
 
-/// Identifies a core within a node. Ids start at 0 and follow the order of `--cores`; they are not the kernel's CPU
-/// numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+/// Identifies a core within a node. Ids start at 0 and follow the order of the configured CPUs; they are not the
+/// kernel's CPU numbers.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct CoreId(pub u16);
 
 impl CoreId {
@@ -34,6 +63,20 @@ pub struct ShardInfo {
 }
 
 impl ShardInfo {
+    /// Returns the core of this node that owns `key`. Keys are spread evenly over the cores.
+    ///
+    /// The result depends only on the key and the number of cores. It is the same on every machine and in every
+    /// release, so stored data may rely on it. The hash is not secret, so a client can choose keys that share a core.
+    #[must_use]
+    pub fn core_for(self, key: impl AsRef<[u8]>) -> CoreId {
+        let key = key.as_ref();
+        let (words, rest) = key.as_chunks::<8>();
+        let hash =
+            words.iter().fold(mix(key.len() as u64), |hash, word| mix(hash ^ u64::from_le_bytes(*word)));
+        let last = rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        CoreId((((mix(hash ^ last) >> 32) * u64::from(self.cores)) >> 32) as u16)
+    }
+
     /// All cores of this node, in order.
     pub fn all_cores(self) -> impl Iterator<Item = CoreId> + Clone {
         (0..self.cores).map(CoreId)
@@ -46,7 +89,20 @@ impl ShardInfo {
 }
 
 /// The sender or receiver of a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub enum Peer {
     /// A core of this node.
     Core(CoreId),
@@ -55,7 +111,10 @@ pub enum Peer {
 }
 
 /// A slab index with a generation. The key of a removed value does not match a later value in the same slot.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct Key {
     /// The index of the slot.
     pub index: u32,
@@ -87,7 +146,10 @@ impl fmt::Debug for Key {
 ///
 /// Ids are unique among the cores of a process, so an id that was sent to another core never matches one of that core's
 /// connections. An id has no meaning in another process.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct ConnId(pub Key);
 
 impl ConnId {
@@ -105,7 +167,7 @@ impl ConnId {
         CoreId((self.0.generation.saturating_sub(1) % cores as u32) as u16)
     }
 
-    /// Returns the id as a number, for use in a message to another core.
+    /// Returns the id as a number.
     #[must_use]
     pub const fn to_bits(self) -> u64 {
         self.0.to_bits()
@@ -125,7 +187,20 @@ impl fmt::Debug for ConnId {
 }
 
 /// Identifies a listener of this core.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct ListenerId(pub u32);
 
 impl ListenerId {
@@ -135,15 +210,55 @@ impl ListenerId {
 }
 
 /// Identifies a timer of this core. The service chooses the number, and the runtime passes it back unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct TimerId(pub u64);
 
 /// Identifies a child process of this core. Ids are unique within a node for the lifetime of its process supervisor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct ChildId(pub u64);
 
 /// A position in this core's log. Positions only increase, even across restarts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct LogPosition(pub u64);
 
 #[cfg(test)]
@@ -154,6 +269,27 @@ mod tests {
     fn key_round_trips_through_bits() {
         for key in [Key { index: 0, generation: 1 }, Key { index: u32::MAX, generation: u32::MAX }] {
             assert_eq!(Key::from_bits(key.to_bits()), key);
+        }
+    }
+
+    /// Stored data depends on these values.
+    #[test]
+    fn core_for_is_stable() {
+        let shard = ShardInfo { node: NodeId(0), core: CoreId(0), cores: u16::MAX };
+        let keys = ["", "a", "apples", "12345678", "https://example.com/a"];
+        assert_eq!(keys.map(|key| shard.core_for(key).0), [42758, 24066, 22561, 37598, 9194]);
+    }
+
+    #[test]
+    fn core_for_spreads_similar_keys_evenly() {
+        let patterns: [fn(u64) -> Vec<u8>; 2] = [|n| format!("user:{n}").into(), |n| n.to_be_bytes().into()];
+        for cores in [1, 2, 3, 16] {
+            let shard = ShardInfo { node: NodeId(0), core: CoreId(0), cores };
+            for key in patterns {
+                let mut counts = vec![0; cores.into()];
+                (0..1000 * u64::from(cores)).for_each(|n| counts[shard.core_for(key(n)).index()] += 1);
+                assert!(counts.iter().all(|count| (870..1130).contains(count)), "{counts:?}");
+            }
         }
     }
 

@@ -14,10 +14,13 @@
 
 #[doc(hidden)]
 pub mod address_race;
+mod archived_ids;
 pub mod blob;
 pub mod blob_store;
+mod blocking_work;
 pub mod closing;
 pub mod context;
+mod core_call;
 pub mod event;
 #[doc(hidden)]
 pub mod forward;
@@ -26,6 +29,7 @@ pub mod input;
 pub mod message;
 pub mod metrics;
 pub mod names;
+mod panics;
 pub mod parcel;
 #[doc(hidden)]
 pub mod released;
@@ -42,17 +46,21 @@ pub mod work;
 
 pub use blob::Blob;
 pub use blob_store::{BlobError, BlobEvent, BlobKey, BlobRequest};
+pub use blocking_work::{BlockingWork, WorkError};
 pub use closing::{Closing, Ending, Progress, Reader};
 pub use context::Context;
+pub use core_call::{Caller, CoreCall, CoreCallEvent};
 pub use event::{
     Address, ChildEvent, Command, Dial, DisconnectReason, Identity, Limit, LinkEvent, Listening, Opened,
     PipeKind, Recovered, Signal, StorageEvent, Tls, User,
 };
 pub use id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 pub use input::Input;
-pub use message::{Archived, Message};
+pub use message::{Archived, FromArchived, Message};
 pub use metrics::Metrics;
 pub use names::distinct_addresses;
+#[doc(hidden)]
+pub use panics::{catch_panic, is_catching_panics};
 pub use parcel::Parcel;
 #[doc(hidden)]
 pub use released::*;

@@ -24,7 +24,7 @@ use rkyv::ser::allocator::ArenaHandle;
 use rkyv::util::{AlignedVec, with_arena};
 use rkyv::validation::Validator;
 use rkyv::validation::archive::ArchiveValidator;
-use rkyv::{Archive, Portable, Serialize};
+use rkyv::{Archive, Deserialize, Portable, Serialize};
 use std::fmt;
 
 /// The alignment of a batch and of each archive in it, in bytes.
@@ -115,6 +115,32 @@ where
 
 /// The archived form of a message, which the receiver reads in place.
 pub type Archived<M> = <M as Message>::Archived;
+
+/// Copies a received message, or a part of one, into an owned value.
+///
+/// Numbers, strings, collections and ids implement this trait, as do types marked `#[ringwise::message(owned)]` and
+/// other types that derive `rkyv::Deserialize`.
+#[diagnostic::on_unimplemented(
+    note = "mark `{Self}` and your types in it with `#[ringwise::message(owned)]`"
+)]
+pub trait FromArchived: Archive + Sized {
+    /// Returns the value that was sent.
+    ///
+    /// # Panics
+    /// Panics if a hand-written implementation of `rkyv::Deserialize` fails.
+    fn from_archived(archived: &Self::Archived) -> Self;
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Archive<Archived: Deserialize<T, Strategy<(), Failure>>>> FromArchived for T {
+    #[inline]
+    fn from_archived(archived: &T::Archived) -> T {
+        let value = archived.deserialize(Strategy::wrap(&mut ()));
+        value.unwrap_or_else(|_| {
+            panic!("a message of {} could not be deserialized", std::any::type_name::<T>())
+        })
+    }
+}
 
 /// One serialized message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,20 @@ use core::ops::{Add, AddAssign, Sub};
 use core::time::Duration;
 
 /// A monotonic time, in nanoseconds since an origin that the runtime chooses at startup. The range is 584 years.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct Instant(u64);
 
 impl Instant {
@@ -74,7 +87,21 @@ impl fmt::Debug for Instant {
 }
 
 /// A wall-clock time, in microseconds since the Unix epoch, excluding leap seconds. It may jump in either direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct WallTime(u64);
 
 impl WallTime {

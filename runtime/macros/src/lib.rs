@@ -8,11 +8,18 @@ use proc_macro::TokenStream;
 ///
 /// For a type `X`, the attribute generates `ArchivedX`, which the receiving core reads in place. An archived `Vec<u8>`
 /// dereferences to a slice, and `to_native` converts an archived number to a native one.
+///
+/// `#[ringwise::message(owned)]` also derives `rkyv::Deserialize`, so that `X::from_archived(message)` of the trait
+/// `FromArchived` copies a received message into an `X`.
 #[proc_macro_attribute]
-pub fn message(_: TokenStream, item: TokenStream) -> TokenStream {
+pub fn message(options: TokenStream, item: TokenStream) -> TokenStream {
+    // `Deserialize` is optional because it would conflict with the user's own implementation, which a macro cannot see.
+    let deserialize = if options.to_string() == "owned" { "::ringwise::rkyv::Deserialize" } else { "" };
     // These paths let a service depend on `ringwise` alone, without `rkyv`.
-    let attributes = "#[derive(::ringwise::rkyv::Archive, ::ringwise::rkyv::Serialize)] \
-                      #[rkyv(crate = ::ringwise::rkyv)]";
+    let attributes = format!(
+        "#[derive(::ringwise::rkyv::Archive, ::ringwise::rkyv::Serialize, {deserialize})] \
+         #[rkyv(crate = ::ringwise::rkyv)]"
+    );
     let mut marked: TokenStream = attributes.parse().expect("the attributes are valid Rust");
     marked.extend(item);
     marked

@@ -286,6 +286,14 @@ impl<M: Message> Context for CoreContext<M> {
         self.queue_work(ticket, work);
     }
 
+    fn pending_work(&self) -> usize {
+        self.pending_work
+    }
+
+    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
+        self.pending.push_back(PendingEvent::WorkDone(ticket, result));
+    }
+
     fn spawn(&mut self, command: Command) -> ChildId {
         let (child, failed) = self.children.spawn(&command);
         self.report_spawn_failure(child, failed);

@@ -45,6 +45,8 @@ pub use machine::{
     Ticket, TimerId, Timers, Tls, TlsSession, User, WallTime, Work,
 };
 #[doc(inline)]
+pub use machine::{BlockingWork, Caller, CoreCall, CoreCallEvent, FromArchived, WorkError};
+#[doc(inline)]
 pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};
 #[doc(inline)]
 pub use ringwise_macros::message;

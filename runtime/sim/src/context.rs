@@ -84,6 +84,7 @@ pub(crate) enum Request {
     BlobStore(BlobRequest),
     Resolve(Ticket, Box<str>),
     Work(Ticket, Work),
+    RefuseWork(Ticket, Parcel),
     /// The service closed a connection. The fields are the service's end of the wire and the output that is not yet flushed.
     Close(Option<Ends>, Vec<u8>),
     Abort(Option<Ends>),
@@ -162,7 +163,7 @@ pub(crate) struct SimContext<M> {
     /// processed.
     pub(crate) lane_waiting: Vec<usize>,
     pub(crate) backlog: bool,
-    /// The number of requests for blocking work whose result has not been delivered.
+    /// The number of requests for blocking work that have no result yet.
     pub(crate) pending_work: usize,
     /// Received messages, by sending core.
     pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
@@ -479,6 +480,14 @@ impl<M: Message> Context for SimContext<M> {
     fn run_blocking(&mut self, ticket: Ticket, work: Work) {
         self.pending_work += 1;
         self.requests.push(Request::Work(ticket, work));
+    }
+
+    fn pending_work(&self) -> usize {
+        self.pending_work
+    }
+
+    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
+        self.requests.push(Request::RefuseWork(ticket, result));
     }
 
     fn spawn(&mut self, command: Command) -> ChildId {

@@ -11,7 +11,20 @@ use wire::http::RequestHead;
 /// Identifies a request that is to be answered. Any core of the process that received the request can answer it. If
 /// another node computes the result, that node must send the result back to this process. A response issued on another
 /// node is dropped, and an error is logged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Hash,
+    PartialOrd,
+    Ord,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub struct RequestId {
     pub(crate) conn: ConnId,
     pub(crate) ticket: Ticket,
@@ -20,7 +33,20 @@ pub struct RequestId {
 }
 
 /// The properties of a request that determine how its response is framed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Hash,
+    PartialOrd,
+    Ord,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 pub(crate) struct ResponseForm {
     /// Whether the connection stays open after the response.
     pub(crate) keep_alive: bool,
@@ -45,6 +71,14 @@ const NODE_SHIFT: u32 = 37;
 
 /// A connection is closed after this many requests, so that its tickets fit into the bits below [`NODE_SHIFT`].
 pub(crate) const REQUESTS_MAX: u64 = 1 << (NODE_SHIFT - 1);
+
+impl ArchivedRequestId {
+    /// Returns the id that was sent.
+    #[must_use]
+    pub fn to_native(&self) -> RequestId {
+        machine::FromArchived::from_archived(self)
+    }
+}
 
 impl RequestId {
     /// Returns the connection on which the request arrived.

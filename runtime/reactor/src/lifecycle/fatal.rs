@@ -1,10 +1,13 @@
 //! Fatal errors. An operational error prints a one-line message for the operator and exits with a specific status. A
 //! panic prints the details that a bug report needs and exits with status 101.
 //!
-//! A panic in any thread ends the whole process, because running with a dead core is worse than not running at all.
+//! A panic in any thread ends the whole process, because running with a dead core is worse than not running at all. The
+//! exception is a panic within `machine::catch_panic`, which is only logged.
 
 use core::fmt;
 use machine::CoreId;
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::Write;
 use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -87,6 +90,9 @@ pub fn install(name: &'static str) {
         return;
     }
     std::panic::set_hook(Box::new(|panic| {
+        if machine::is_catching_panics() {
+            return log_caught(panic);
+        }
         eprintln!("{}", report(panic));
         // SAFETY: `_exit` has no preconditions. `process::exit` would run exit handlers, which might wait for the
         // panicking thread or for a lock that it holds.
@@ -109,15 +115,30 @@ fn name() -> String {
     file.to_string_lossy().into_owned()
 }
 
+fn place(panic: &PanicHookInfo<'_>) -> String {
+    panic.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string)
+}
+
+/// Logs a panic that the program survives. This bypasses the logger, whose lock the panicking thread may hold.
+fn log_caught(panic: &PanicHookInfo<'_>) {
+    let message = panic.payload_as_str().unwrap_or("no message");
+    let mut text = format!("{}: caught a panic at {}: {message}\n", name(), place(panic));
+    let stack = Backtrace::capture();
+    if stack.status() == BacktraceStatus::Captured {
+        text += &stack.to_string();
+    }
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
 /// Formats a bug report with the panic message, its location, the version and the backtrace. If no backtrace was
 /// captured, the report explains how to get one.
 fn report(panic: &PanicHookInfo<'_>) -> String {
     let what = panic.payload_as_str().unwrap_or("no message");
-    let place = panic.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
+    let place = place(panic);
     let thread = std::thread::current().name().unwrap_or("unnamed").to_owned();
-    let stack = std::backtrace::Backtrace::capture();
+    let stack = Backtrace::capture();
     let stack = match stack.status() {
-        std::backtrace::BacktraceStatus::Captured => stack.to_string(),
+        BacktraceStatus::Captured => stack.to_string(),
         _ => "  (run again with RUST_BACKTRACE=1 for the stack)".to_owned(),
     };
     let name = name();

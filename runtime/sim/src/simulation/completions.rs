@@ -61,7 +61,6 @@ impl<S: Service> Simulation<S> {
                 self.call(node, core, "on_stored blob", (0, 0), |shard, out| shard.on_blob_store(event, out));
             }
             CoreReport::WorkDone(ticket, result) => {
-                self.core_mut(node, core).context.pending_work -= 1;
                 let ids = (ticket.0, result.bytes() as u64);
                 self.call(node, core, "on_gathered work", ids, |shard, out| {
                     shard.on_work_done(ticket, result, out)

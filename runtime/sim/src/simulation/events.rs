@@ -5,7 +5,8 @@ use super::Simulation;
 use crate::net::Owner;
 use machine::id::Key;
 use machine::{
-    Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Service, Ticket, Work,
+    Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Parcel, Service,
+    Ticket, Work,
 };
 
 /// A node and its generation, which together identify one run of its process.
@@ -71,6 +72,8 @@ pub(super) enum NodeEvent {
     BlobStore(CoreId, BlobRequest),
     /// The duration of blocking work has passed, so its closure runs.
     WorkEnds(CoreId, Ticket, Work),
+    /// The service learns that its blocking work was refused.
+    WorkRefused(CoreId, Ticket, Parcel),
     /// A commit ends.
     Commit(CoreId),
     /// A commit that found the disk full is retried.
@@ -139,6 +142,7 @@ impl<S: Service> Simulation<S> {
             NodeEvent::Count(asker, ticket, core) => self.report_metrics(node, asker, ticket, core),
             NodeEvent::Resolved(core, ticket, host) => self.resolved(node, core, ticket, &host),
             NodeEvent::BlobStore(core, request) => self.carry_out_blob_request(node, core, request),
+            NodeEvent::WorkRefused(core, ticket, result) => self.report_work(node, core, ticket, result),
             NodeEvent::WorkEnds(core, ticket, work) => self.finish_work(node, core, ticket, work),
             NodeEvent::Commit(core) => self.commit_ends(node, core),
             NodeEvent::Retry(core) => self.commit_begins(node, core),

@@ -89,6 +89,7 @@ impl<S: Service> Simulation<S> {
             Request::BlobStore(request) => self.request_blob(node, core, request),
             Request::Resolve(ticket, host) => self.resolve(node, core, ticket, host),
             Request::Work(ticket, work) => self.queue_work(node, core, ticket, work),
+            Request::RefuseWork(ticket, result) => self.refuse_work(node, core, ticket, result),
             Request::Close(ends, pending) => self.closed_by_service(node, ends, pending),
             Request::Abort(ends) => {
                 if let Some(Ends { wire, side }) = ends {

@@ -8,7 +8,10 @@ use crate::context::CoreReport;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use machine::time::nanos;
-use machine::{CoreId, NodeId, Service, Ticket, WORK_THREADS_MAX, Work};
+use machine::{CoreId, NodeId, Parcel, Service, Ticket, WORK_THREADS_MAX, Work};
+
+/// A refusal takes time, so that the clock advances even if a service retries immediately.
+const REFUSAL_DELAY: Duration = Duration::from_micros(10);
 
 impl<S: Service> Simulation<S> {
     /// Sets the range from which the duration of [blocking work](machine::Context::run_blocking) is drawn. It applies
@@ -29,6 +32,15 @@ impl<S: Service> Simulation<S> {
         self.start_next_work(node);
     }
 
+    pub(super) fn refuse_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, result: Parcel) {
+        self.schedule_on(node, self.time + REFUSAL_DELAY, NodeEvent::WorkRefused(core, ticket, result));
+    }
+
+    pub(super) fn report_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, result: Parcel) {
+        self.core_mut(node, core).context.reports.push_back(CoreReport::WorkDone(ticket, result));
+        self.wake_soon(node, core);
+    }
+
     fn start_next_work(&mut self, node: NodeId) {
         let pool = &mut self.node_mut(node).pool;
         if pool.busy < WORK_THREADS_MAX
@@ -42,8 +54,8 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn finish_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, work: Work) {
-        self.core_mut(node, core).context.reports.push_back(CoreReport::WorkDone(ticket, work.run()));
-        self.wake_soon(node, core);
+        self.core_mut(node, core).context.pending_work -= 1;
+        self.report_work(node, core, ticket, work.run());
         self.node_mut(node).pool.busy -= 1;
         self.start_next_work(node);
     }
