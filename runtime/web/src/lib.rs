@@ -41,6 +41,7 @@
 #![forbid(unsafe_code)]
 
 mod asset;
+pub mod client;
 pub mod config;
 mod failed_logins;
 mod headers;

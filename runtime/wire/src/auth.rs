@@ -65,6 +65,12 @@ pub fn password(encoded: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
+/// Returns the value of an `Authorization` header for basic authentication (RFC 7617).
+#[must_use]
+pub fn basic(user: &[u8], password: &[u8]) -> String {
+    format!("Basic {}", data_encoding::BASE64.encode(&[user, b":", password].concat()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
