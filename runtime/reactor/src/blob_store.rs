@@ -5,6 +5,7 @@ mod files;
 
 use crate::cores::channels::CoreHandles;
 use crate::lifecycle::commands::CoreCommand;
+use crate::missing_settings::no_data;
 use crate::unpin::unpin_this_thread;
 use files::{BlobFiles, io_error};
 use machine::{BlobError, BlobEvent, BlobRequest, CoreId};
@@ -43,7 +44,7 @@ impl BlobStore {
     }
 
     fn start(&self) -> io::Result<(flume::Sender<BlobRequest>, JoinHandle<()>)> {
-        let data = self.data.clone().ok_or_else(|| io::Error::other("there is no data directory"))?;
+        let data = self.data.clone().ok_or_else(|| io::Error::other(no_data()))?;
         let (cores, core) = (self.cores.clone(), self.core);
         let (sender, requests) = flume::unbounded();
         let work = move || {

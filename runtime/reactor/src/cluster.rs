@@ -53,6 +53,8 @@ pub(crate) struct Links {
     pub(crate) order: LinkOrder,
     /// Whether the timer for [`liveness`] is set.
     is_watched: bool,
+    /// Whether a message to a node that is not configured has been logged.
+    is_unknown_reported: bool,
     tls_support: MemberSupport,
 }
 
@@ -114,12 +116,28 @@ impl Links {
             warnings: BTreeMap::new(),
             order: LinkOrder::default(),
             is_watched: false,
+            is_unknown_reported: false,
             tls_support,
         }
     }
 
     fn key(&self) -> Option<&Key> {
         self.config.as_ref().and_then(|config| config.key.as_ref())
+    }
+
+    /// Logs the first message to a node that is not configured. The advice applies only to users of the library.
+    #[cold]
+    fn warn_if_unknown(&mut self, node: NodeId) {
+        let is_known = self.dialled.iter().any(|link| link.node == node);
+        if is_known || self.is_unknown_reported || wire::advice::names_options() {
+            return;
+        }
+        self.is_unknown_reported = true;
+        let cause = match self.config {
+            Some(_) => "it is not among the other nodes in `ClusterConfig::nodes`",
+            None => "this program is not part of a cluster: call `Runtime::cluster`",
+        };
+        (self.warn)(&format!("messages to node {} are dropped, because {cause}", node.0));
     }
 
     /// Logs why a link was refused. Links are retried continually, so the same warning is logged at most once a minute.

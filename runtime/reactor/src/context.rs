@@ -229,13 +229,13 @@ impl<M: Message> Context for CoreContext<M> {
     #[inline]
     fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {
         match to {
-            Peer::Core(core) => self.channels.send(core, message, blob),
+            Peer::Core(core) => self.channels.send(self.existing(core), message, blob),
             Peer::Node(node, core) => self.send_over_link(node, core, message, blob),
         }
     }
 
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
-        self.channels.send_parcel(core, parcel);
+        self.channels.send_parcel(self.existing(core), parcel);
     }
 
     fn forwarding_shard(&self) -> Option<ShardInfo> {
@@ -326,7 +326,7 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn fail(&mut self, why: &str) {
-        self.lifecycle.failure.get_or_insert_with(|| why.to_owned());
+        self.lifecycle.failure.get_or_insert_with(|| self.storage.explain_failure(why));
     }
 
     fn restart(&mut self, why: &str) {
@@ -335,6 +335,14 @@ impl<M: Message> Context for CoreContext<M> {
 }
 
 impl<M> CoreContext<M> {
+    /// Returns `core`, or panics if the service has chosen a core that does not exist.
+    #[inline]
+    fn existing(&self, core: CoreId) -> CoreId {
+        let cores = self.shard.cores;
+        assert!(core.0 < cores, "cannot send to core {}: the last core is {}", core.0, cores - 1);
+        core
+    }
+
     fn report_spawn_failure(&mut self, child: ChildId, why: Option<Box<str>>) {
         if let Some(why) = why {
             self.pending.push_back(PendingEvent::Child(child, ChildEvent::Unstarted(why)));

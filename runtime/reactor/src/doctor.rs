@@ -12,6 +12,7 @@ use crate::syscall::{check, limit_of};
 pub(crate) use core_setup::CoreSetup;
 use std::fs;
 use std::io;
+use wire::advice::option_or_api;
 
 /// The oldest kernel with everything that the runtime uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
 pub const KERNEL_MIN: (u32, u32) = (6, 1);
@@ -192,7 +193,13 @@ fn check_ring(facts: &Facts) -> Finding {
         ),
         Err(libc::EPERM) => (
             "forbidden by the container's seccomp filter (the default in Docker 25 and later)".to_owned(),
-            Some("docker run --security-opt seccomp=scripts/container/seccomp.json …".to_owned()),
+            Some(
+                option_or_api(
+                    "docker run --security-opt seccomp=scripts/container/seccomp.json …",
+                    "docker run --security-opt seccomp=FILE …, with a profile that allows io_uring",
+                )
+                .to_owned(),
+            ),
         ),
         Err(libc::ENOSYS) => (
             "not supported by this kernel or sandbox".to_owned(),
@@ -226,7 +233,8 @@ fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
     let allowed = facts.cores.len();
     let list = facts.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let found = format!("{allowed} available ({list}), {} needed", needs.cores);
-    let fix = (allowed < needs.cores.max(1)).then(|| format!("--cores {list}"));
+    let fix = (allowed < needs.cores.max(1))
+        .then(|| option_or_api(format!("--cores {list}"), format!("call `Runtime::cores([{list}])`")));
     Finding::new("cores", found, fix)
 }
 
@@ -306,7 +314,12 @@ mod tests {
         check(&files, "open files", "limit 1024, 10000 needed", "sudo prlimit --pid $$ --nofile=10000:10000");
         let files = Facts { open_files: 1024, open_files_most: Some(4096), ..good.clone() };
         check(&files, "open files", "limit 1024, 10000 needed", "sysctl -w fs.nr_open=10000 && sudo prlimit");
-        check(&Facts { cores: vec![3], ..good }, "cores", "1 available (3), 2 needed", "--cores 3");
+        check(
+            &Facts { cores: vec![3], ..good },
+            "cores",
+            "1 available (3), 2 needed",
+            "`Runtime::cores([3])`",
+        );
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod io_uring;
 mod lifecycle;
 mod listeners;
 mod metrics;
+mod missing_settings;
 mod released;
 mod run;
 mod stall_detector;
@@ -54,5 +55,9 @@ pub use supervisor::ProcessSupervisor;
 pub use wal::WalOptions;
 pub use wal::generations::first_snapshot::FirstSnapshot;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};
+#[doc(hidden)]
+pub use wire::advice::option_or_api;
 pub use wire::auth;
 pub use wire::cluster_auth::Key as ClusterKey;
+#[doc(hidden)]
+pub use work::keep_work_priority;

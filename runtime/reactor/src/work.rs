@@ -8,21 +8,43 @@ use crate::lifecycle::commands::CoreCommand;
 use crate::thread_pool::ThreadPool;
 use crate::timers::RuntimeTimer;
 use machine::{Parcel, Ticket, WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The usual stack size of a main thread on Linux, which interpreters and other C libraries expect.
 const STACK_BYTES: usize = 8 << 20;
 /// The interval between attempts to start a thread while the system refuses, for example at a limit on processes.
 const START_RETRY_EVERY: Duration = Duration::from_millis(100);
+/// The amount that a pool thread adds to its nice value. Linux then gives it about a ninth of a core's weight. The maximum of
+/// 19 would leave work almost no time on the CPU of a busy core.
+const NICE_INCREMENT: i32 = 10;
 
+static KEEPS_PRIORITY: AtomicBool = AtomicBool::new(false);
 static POOL: ThreadPool = ThreadPool::new("work", WORK_THREADS_MAX, STACK_BYTES);
+
+/// Runs blocking work at the priority of the cores. This suits a program whose clients all wait for a few closures, as
+/// those of `dht` wait for a long script. Call it before the cores start.
+pub fn keep_work_priority() {
+    KEEPS_PRIORITY.store(true, Ordering::Relaxed);
+}
+
+/// Lowers this thread's priority once, so that a pool full of computations does not starve the cores.
+fn lower_priority() {
+    thread_local!(static IS_LOWERED: Cell<bool> = const { Cell::new(false) });
+    if !IS_LOWERED.replace(true) && !KEEPS_PRIORITY.load(Ordering::Relaxed) {
+        // SAFETY: `nice` has no preconditions. On Linux, it affects only the calling thread.
+        unsafe { libc::nice(NICE_INCREMENT) };
+    }
+}
 
 impl<M> CoreContext<M> {
     pub(crate) fn queue_work(&mut self, ticket: Ticket, work: Work) {
         let (cores, core) = (self.channels.handles().clone(), self.shard.core);
         self.pending_work += 1;
         POOL.queue(move || {
+            lower_priority();
             // The pool outlives the cores if the program continues after `run` has returned.
             let run = || (!cores.has_exited(core)).then(|| work.run());
             if let Some(result) = catch_unwind(AssertUnwindSafe(run)).transpose() {

@@ -52,6 +52,19 @@ fn work_has_a_large_stack_and_all_cpus() {
 }
 
 #[test]
+fn work_has_a_lower_priority_than_the_cores() {
+    fn nice() -> i32 {
+        // SAFETY: `nice` has no preconditions.
+        unsafe { libc::nice(0) }
+    }
+    // The second run reuses the threads of the first.
+    for _ in 0..2 {
+        let results = run_on_two_cores(|| nice().to_string());
+        assert_eq!(results, Ok(vec![Some((nice() + 10).min(19).to_string()); 2]));
+    }
+}
+
+#[test]
 fn panic_in_work_fails_the_program() {
     let error = run_on_two_cores(|| panic!("the work is broken")).unwrap_err();
     assert_eq!(error.status, reactor::fatal::STATUS_BUG);

@@ -2,11 +2,34 @@
 
 use std::fmt;
 
-/// The return type of `main`. The `?` operator converts any error into an [`Error`].
+/// The return type of `main`. The `?` operator converts any error or string into an [`Error`].
 pub type Result<T = ()> = std::result::Result<T, Error>;
 
-/// A fatal error with a human-readable message.
+/// A fatal error with a human-readable message. If it is made from another error, the message includes that error's
+/// sources.
+///
+/// ```
+/// fn port(argument: Option<&str>) -> ringwise::Result<u16> {
+///     match argument.ok_or("the port is missing")?.parse()? {
+///         port @ ..1024 => Err(format!("port {port} is reserved").into()),
+///         port => Ok(port),
+///     }
+/// }
+/// assert_eq!(port(None).unwrap_err().to_string(), "the port is missing");
+/// ```
 pub struct Error(String);
+
+/// The maximum number of sources in a message. It ends a chain that is cyclic.
+const SOURCES_MAX: usize = 32;
+
+impl Error {
+    /// Converts a boxed error that is `Send` and `Sync`, as in `.map_err(Error::from_boxed)?`. The `?` operator alone
+    /// accepts only a plain `Box<dyn Error>`.
+    #[must_use]
+    pub fn from_boxed(error: Box<dyn std::error::Error + Send + Sync + '_>) -> Self {
+        Self::from(error as Box<dyn std::error::Error>)
+    }
+}
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -22,8 +45,17 @@ impl fmt::Debug for Error {
 }
 
 // `Error` cannot implement `std::error::Error`, because this impl would then conflict with `From<T> for T`.
-impl<E: std::error::Error> From<E> for Error {
+impl<'a, E: Into<Box<dyn std::error::Error + 'a>>> From<E> for Error {
     fn from(error: E) -> Self {
-        Self(error.to_string())
+        let error = error.into();
+        let mut message = error.to_string();
+        for source in std::iter::successors(error.source(), |source| source.source()).take(SOURCES_MAX) {
+            let source = source.to_string();
+            // Many errors already end their message with that of their source.
+            if !message.ends_with(&source) {
+                message = format!("{message}: {source}");
+            }
+        }
+        Self(message)
     }
 }

@@ -4,6 +4,8 @@
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]
 pub mod messages {}
+#[doc = include_str!("../guide/blocking.md")]
+pub mod blocking {}
 #[doc = include_str!("../guide/persistence.md")]
 ///
 /// # A complete example

@@ -1,10 +1,11 @@
 //! Tests the simulated thread pool for blocking work.
 
 use machine::{
-    ConnId, Context, CoreId, Input, Instant, NodeId, Parcel, Service, Ticket, WORK_PENDING_MAX,
-    WORK_THREADS_MAX, Work,
+    BlockingWork, ConnId, Context, CoreId, Input, Instant, NodeId, Parcel, Service, Ticket, WORK_PENDING_MAX,
+    WORK_THREADS_MAX, Work, WorkError,
 };
 use sim::Simulation;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -116,5 +117,54 @@ fn crash_drops_running_and_waiting_work() {
         sim.run_for(5 * SECOND);
         assert_eq!(run_before_crash.load(Ordering::Relaxed), 0);
         assert_eq!(service(sim).results.len(), 1);
+    });
+}
+
+/// Requests more work than a core accepts, of which the first panics. Retries refused work immediately.
+struct Retrier {
+    work: BlockingWork<usize, usize>,
+    refused: BTreeSet<usize>,
+    outcomes: BTreeMap<usize, Result<usize, WorkError>>,
+}
+
+impl Retrier {
+    fn request(&mut self, tag: usize, cx: &mut impl Context) {
+        self.work.run(tag, move || tag.checked_sub(1).expect("no predecessor"), cx);
+    }
+}
+
+impl Service for Retrier {
+    type Config = ();
+    type Message = ();
+
+    fn start((): &(), cx: &mut impl Context<Message = ()>) -> Self {
+        let work = BlockingWork::new().pending_max(usize::MAX).ticket(Ticket(7));
+        let mut service = Self { work, refused: BTreeSet::new(), outcomes: BTreeMap::new() };
+        (0..WORK_PENDING_MAX).for_each(|tag| service.request(tag, cx));
+        service
+    }
+
+    fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
+
+    fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = ()>) {
+        assert_eq!(ticket, Ticket(7));
+        match self.work.on_work_done(result) {
+            (tag, Err(WorkError::Busy)) => {
+                self.refused.insert(tag);
+                self.request(tag, cx);
+            }
+            (tag, outcome) => assert_eq!(self.outcomes.insert(tag, outcome), None),
+        }
+    }
+}
+
+#[test]
+fn typed_work_reports_panics_and_is_refused_before_the_core_stops_reading() {
+    sim::seeds(2).run::<Retrier>((), |sim| {
+        sim.run_until(|sim| sim.shard(NodeId(0), CoreId(0)).work.pending() == 0);
+        let Retrier { refused, outcomes, .. } = sim.shard(NodeId(0), CoreId(0));
+        assert_eq!(*refused, BTreeSet::from([WORK_PENDING_MAX - 1]));
+        assert_eq!(outcomes[&0], Err(WorkError::Panicked("no predecessor".into())));
+        assert!((1..WORK_PENDING_MAX).all(|tag| outcomes[&tag] == Ok(tag - 1)));
     });
 }

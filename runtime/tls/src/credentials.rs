@@ -6,6 +6,7 @@ use crate::loaded::Loaded;
 use crate::stream;
 use crate::trust::link_server_name;
 use machine::{Metrics, TlsRole};
+use reactor::option_or_api;
 use reactor::tls::{LinkTls, Provider, Purpose, Stream};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -92,7 +93,7 @@ impl Credentials {
             .dial
             .clone()
             .zip(loaded.config.dial.as_ref())
-            .ok_or("TLS is not configured for outgoing connections")?;
+            .ok_or_else(|| not_configured("outgoing connections", "dial"))?;
         let name = dial.server_name.as_deref().unwrap_or(server_name).trim_matches(['[', ']']);
         let parsed =
             ServerName::try_from(name).map_err(|_| format!("{name:?} is not a valid server name"))?;
@@ -127,6 +128,11 @@ impl Credentials {
     }
 }
 
+fn not_configured(purpose: &str, field: &str) -> String {
+    let advice = option_or_api(String::new(), format!(": set `TlsConfig::{field}`"));
+    format!("TLS is not configured for {purpose}{advice}")
+}
+
 impl Provider for Credentials {
     fn begin(&self, purpose: Purpose<'_>) -> Result<Box<dyn Stream>, String> {
         match purpose {
@@ -138,7 +144,7 @@ impl Provider for Credentials {
             }
             Purpose::Link(role) => {
                 let (server, client) =
-                    self.loaded().links.clone().ok_or("TLS is not configured for links")?;
+                    self.loaded().links.clone().ok_or_else(|| not_configured("links", "links"))?;
                 match role {
                     TlsRole::Server => stream::server(server),
                     TlsRole::Client => stream::client(client, link_server_name()),

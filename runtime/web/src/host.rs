@@ -35,12 +35,16 @@ fn is_own_name(host: Option<&str>, names: &[Box<str>]) -> bool {
         || names.iter().any(|known| known.trim_end_matches('.').eq_ignore_ascii_case(name))
 }
 
-/// Returns the error message for a request to an unknown host. The message tells the user which option would allow that
+/// Returns the error message for a request to an unknown host. The message names the setting that would allow that
 /// host.
 #[must_use]
 pub fn misdirected(host: Option<&str>) -> String {
     let name = host.map_or("", name_of);
-    format!("{name} is not a name of this server; to allow it, start the server with --host-name {name}")
+    let advice = wire::advice::option_or_api(
+        format!("start the server with --host-name {name}"),
+        "add it to `HttpConfig::host_names`".to_owned(),
+    );
+    format!("{name} is not a name of this server; to allow it, {advice}")
 }
 
 /// The status of a request for another host (RFC 9110, section 15.5.20).
@@ -85,6 +89,6 @@ mod tests {
             assert!(!is_own_name(Some(other), &names), "{other}");
         }
         assert!(is_own_name(None, &names), "HTTP/1.0 without a host");
-        assert!(misdirected(Some("shop.example:80")).ends_with("--host-name shop.example"));
+        assert!(misdirected(Some("shop.example:80")).starts_with("shop.example is not a name"));
     }
 }

@@ -8,6 +8,7 @@ use crate::failed_logins::{FailedLogins, login_network};
 use crate::tokens::Tokens;
 use machine::{Instant, Metrics};
 use std::net::IpAddr;
+use wire::advice::option_or_api;
 
 /// The result of checking a request's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,17 +34,31 @@ impl Login {
         match self {
             Self::Full => None,
             Self::ReadOnly if only_reads => None,
-            Self::ReadOnly => Some((403, "this token is read-only: use a token from --auth-file")),
-            Self::Anonymous if only_reads && tokens.has_readers() => {
-                Some((401, "a token from --read-token-file is required: send Authorization: Bearer TOKEN"))
+            Self::ReadOnly => Some((403, "this token is read-only: use a token with full access")),
+            Self::Anonymous if !only_reads && tokens.has_readers() => {
+                Some((401, "a token with full access is required: send Authorization: Bearer TOKEN"))
             }
-            Self::Anonymous => {
-                Some((401, "a token from --auth-file is required: send Authorization: Bearer TOKEN"))
-            }
+            Self::Anonymous => Some((401, "a token is required: send Authorization: Bearer TOKEN")),
             Self::LockedOut => {
                 Some((429, "too many wrong tokens came from this address: try again in a minute"))
             }
         }
+    }
+
+    /// Like [`refusal`](Self::refusal), but in our programs the message names the option that lists the tokens.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refusal_with_advice(self, tokens: &Tokens, only_reads: bool) -> Option<(u16, &'static str)> {
+        let (status, message) = self.refusal(tokens, only_reads)?;
+        let with_option = match self {
+            Self::ReadOnly => "this token is read-only: use a token from --auth-file",
+            Self::Anonymous if only_reads && tokens.has_readers() => {
+                "a token from --read-token-file is required: send Authorization: Bearer TOKEN"
+            }
+            Self::Anonymous => "a token from --auth-file is required: send Authorization: Bearer TOKEN",
+            Self::Full | Self::LockedOut => message,
+        };
+        Some((status, option_or_api(with_option, message)))
     }
 }
 
@@ -90,7 +105,10 @@ impl Logins {
         into.counter("web_logins_failed_total", "requests with a wrong token", self.failed);
         into.counter(
             "web_logins_locked_out_total",
-            "requests refused because of --max-failed-logins",
+            option_or_api(
+                "requests refused because of --max-failed-logins",
+                "requests refused after too many wrong tokens",
+            ),
             self.locked_out,
         );
     }

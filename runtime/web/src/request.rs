@@ -92,7 +92,7 @@ impl RequestId {
         Self { form: ResponseForm::LAST, ..self }
     }
 
-    /// Packs the id into two integers, for a message to another core.
+    /// Packs the id into two integers.
     #[must_use]
     pub const fn to_bits(self) -> (u64, u64) {
         let ResponseForm { keep_alive, head_only, is_http10, origin } = self.form;

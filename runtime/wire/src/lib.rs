@@ -10,6 +10,8 @@
 //! much as parsing it whole.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod advice;
 pub mod auth;
 pub mod cluster_auth;
 #[cfg(feature = "protocols")]

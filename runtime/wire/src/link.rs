@@ -27,6 +27,7 @@
 //! so the archive is copied into a [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry).
 
 use crate::Outcome;
+use crate::advice::cluster_key;
 #[doc(hidden)]
 pub use crate::released::link::Fault;
 use std::fmt;
@@ -120,14 +121,10 @@ impl fmt::Display for Refusal {
                     "the other node uses protocol version {theirs}, but this node uses version {ours}: upgrade this node first"
                 )
             }
-            Refusal::Keyless => f.write_str(
-                "this node has a cluster key, but the other node has none: give both the same --key-file",
-            ),
-            Refusal::Keyed => f.write_str(
-                "the other node has a cluster key, but this node has none: give both the same --key-file",
-            ),
+            Refusal::Keyless => write!(f, "this node has a cluster key, but the other node has none: give both the same {}", cluster_key()),
+            Refusal::Keyed => write!(f, "the other node has a cluster key, but this node has none: give both the same {}", cluster_key()),
             Refusal::OtherKey => {
-                f.write_str("the other node has a different cluster key: give both the same --key-file")
+                write!(f, "the other node has a different cluster key: give both the same {}", cluster_key())
             }
         }
     }

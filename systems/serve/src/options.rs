@@ -146,6 +146,8 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 /// Runs a program: parses the command line, calls `act`, and exits with its status.
 pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), ExitError>) -> ! {
     fatal::install(name);
+    wire::advice::name_options();
+    reactor::keep_work_priority();
     let result = match manual::answer(&command::<T>()) {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
         None => parse::<T>().and_then(|args| act(args).map_err(with_line::<T>)),

@@ -49,9 +49,7 @@ impl<M: Message> CoreContext<M> {
             return Err(self.refuse(Some(node), sentence));
         }
         if self.links.key().is_none() && self.connections.peer_user(id) == User::Other {
-            let sentence =
-                "the peer runs as another user of this machine: give every node the same --key-file";
-            return Err(self.refuse(Some(node), sentence));
+            return Err(self.refuse(Some(node), other_user()));
         }
         let mut consumed = used;
         if let Some(key) = self.links.key() {
@@ -110,9 +108,7 @@ impl<M: Message> CoreContext<M> {
             }
         };
         if self.links.key().is_none() && self.connections.peer_user(id) == User::Other {
-            let sentence =
-                "the peer runs as another user of this machine: give every node the same --key-file";
-            return Err(self.refuse(None, sentence));
+            return Err(self.refuse(None, other_user()));
         }
         if theirs.version < ours.version {
             // We only log a warning. The peer closes the link when it sees the newer version in our hello.
@@ -156,4 +152,9 @@ impl<M: Message> CoreContext<M> {
         self.links.warn_refused(self.now.at, node, &why.to_string());
         DisconnectReason::Untrusted
     }
+}
+
+fn other_user() -> String {
+    let key = wire::advice::cluster_key();
+    format!("the peer runs as another user of this machine: give every node the same {key}")
 }

@@ -69,7 +69,7 @@ impl<M: Message> CoreContext<M> {
 
     pub(crate) fn send_over_link(&mut self, node: NodeId, core: CoreId, message: &M, blob: Option<Blob>) {
         let up = self.links.dialled.iter().find(|link| link.node == node && link.is_up);
-        let Some(id) = up.and_then(|link| link.conn) else { return };
+        let Some(id) = up.and_then(|link| link.conn) else { return self.links.warn_if_unknown(node) };
         let mut batch = Batch::new();
         message.write(&mut batch, blob.is_some());
         let envelope = batch.envelopes().next().expect("the batch contains the message");

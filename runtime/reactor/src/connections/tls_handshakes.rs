@@ -4,6 +4,7 @@
 use super::connection::{Connection, Owner, ReadHalf};
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::context::{CoreContext, PendingEvent};
+use crate::missing_settings::no_tls;
 use crate::timers::{RuntimeTimer, clock};
 use crate::tls::{Purpose, Status};
 use crate::turn::Core;
@@ -22,7 +23,7 @@ impl<M> CoreContext<M> {
     /// Adds TLS to a connection. If that is impossible, the connection fails, and this returns false.
     pub(super) fn begin_handshake(&mut self, id: ConnId, purpose: Purpose<'_>, handshake: Handshake) -> bool {
         let Some(conn) = self.connections.usable(id) else { return false };
-        let provider = self.handshakes.provider.as_ref().ok_or_else(|| "TLS is not configured".to_owned());
+        let provider = self.handshakes.provider.as_ref().ok_or_else(no_tls);
         match provider.and_then(|provider| provider.begin(purpose)) {
             Ok(stream) => {
                 conn.tls = Some(TlsLayer::new(stream, handshake));

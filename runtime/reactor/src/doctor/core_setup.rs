@@ -5,6 +5,7 @@
 use super::{Finding, MEMLOCK_A_CORE};
 use crate::config::Limits;
 use crate::cores::executor::{CoreThreads, Executor, LOCKED_PER_CORE, Refusal};
+use wire::advice::option_or_api;
 
 /// The default limit on locked memory on most systems, in bytes.
 const DEFAULT_MEMLOCK: u64 = 8 << 20;
@@ -43,7 +44,8 @@ impl CoreSetup {
                     limit / 1024
                 );
                 let more = (wanted - made) as u64 * LOCKED_PER_CORE;
-                let fewer = if *made > 0 { ", or use fewer cores (--cores)" } else { "" };
+                let setting = option_or_api("--cores", "`Runtime::cores`");
+                let fewer = if *made > 0 { &format!(", or use fewer cores ({setting})") } else { "" };
                 (found, Some(raise((limit + more).next_multiple_of(1 << 20)) + fewer))
             }
             (Some(Refusal::LockedMemory), None) => {
@@ -77,7 +79,13 @@ mod tests {
             assert!(finding.mend.as_ref().is_some_and(|line| line.contains(fix)), "{finding:?}");
         }
         let usual = Some(DEFAULT_MEMLOCK);
-        check(40, Refusal::LockedMemory, usual, "8192 KiB are enough for 40 of 64 cores", "(--cores)");
+        check(
+            40,
+            Refusal::LockedMemory,
+            usual,
+            "8192 KiB are enough for 40 of 64 cores",
+            "(`Runtime::cores`)",
+        );
         check(0, Refusal::LockedMemory, usual, "enough for 0 of 64", "sudo prlimit --pid $$ --memlock=");
         check(0, Refusal::LockedMemory, None, "after setting up 0 of 64", "free");
         let why = || Refusal::Other("Too many open files".into());

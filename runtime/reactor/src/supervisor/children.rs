@@ -14,7 +14,7 @@ pub(crate) struct Children {
     pub(super) is_room_polled: bool,
 }
 
-const NO_SUPERVISOR: &str = "this program was started without a process supervisor";
+const NO_SUPERVISOR: &str = "child processes are not enabled: call `Runtime::child_processes`";
 
 impl Children {
     pub(crate) fn new(client: Option<SupervisorClient>) -> Self {

@@ -12,7 +12,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(RETRY_MS);
 impl<M> CoreContext<M> {
     /// Submits the log's next operations.
     pub(crate) fn flush_storage(&mut self) {
-        if std::mem::take(&mut self.storage.has_refused) {
+        if self.storage.take_refusal() {
             self.pending.push_back(PendingEvent::Storage(StorageEvent::DiskFailed));
         }
         let Some(log) = &mut self.storage.log else { return };

@@ -2,6 +2,7 @@
 
 use super::generations::Generations;
 use super::{DiskQueue, Log, disk_format};
+use crate::missing_settings::no_data;
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::sync::Arc;
 
@@ -22,7 +23,9 @@ pub(crate) struct Storage {
     /// Whether the timer for retrying a full disk is set.
     pub(super) is_retrying: bool,
     /// Whether the service tried to store data without a log.
-    pub(super) has_refused: bool,
+    has_refused: bool,
+    /// Whether the missing data directory has been logged.
+    is_missing_reported: bool,
     /// The generations, which must be notified when this core commits its first snapshot. This is `None` if there are
     /// no earlier generations to remove.
     pub(super) generations: Option<Arc<Generations>>,
@@ -42,6 +45,7 @@ impl Storage {
             appended_while_full: 0,
             is_retrying: false,
             has_refused: false,
+            is_missing_reported: false,
             generations: generations.filter(|generations| generations.has_earlier()),
             is_full_reported: false,
             snapshot_failure: None,
@@ -110,6 +114,24 @@ impl Storage {
 
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.log.as_ref().map_or(0, |log| log.waiting_record_bytes() + log.waiting_snapshot_bytes())
+    }
+
+    /// Returns whether the service has tried to store data without a log since the last call. Logs the first such attempt.
+    pub(super) fn take_refusal(&mut self) -> bool {
+        if self.has_refused && !std::mem::replace(&mut self.is_missing_reported, true) {
+            (self.warn)(&no_data());
+        }
+        std::mem::take(&mut self.has_refused)
+    }
+
+    /// Returns the exit message for a service that has failed. A service cannot distinguish a missing data directory from
+    /// a failed disk, so the message begins with the real cause.
+    pub(crate) fn explain_failure(&self, why: &str) -> String {
+        if self.is_missing_reported {
+            format!("{} (the service then failed with: {why})", no_data())
+        } else {
+            why.to_owned()
+        }
     }
 
     /// Logs a warning for a storage event, if it needs one.

@@ -158,7 +158,7 @@ fn keys() {
     }
     cluster.wait_line(
         0,
-        "sender: the link to node 2 was refused: the other node has a different cluster key: give both the same --key-file",
+        "sender: the link to node 2 was refused: the other node has a different cluster key: give both the same `ClusterConfig::key`",
     );
     cluster.wait_line(
         0,

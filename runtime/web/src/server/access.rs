@@ -5,11 +5,18 @@ use crate::route::Route;
 use crate::server::session::Session;
 use crate::tokens::Tokens;
 use machine::{Context, User};
+use wire::advice::option_or_api;
 use wire::http::RequestHead;
 
 /// The error message for a request from another local user, sent when only the user who runs the server is allowed.
-const OTHER_USER: &str = "without --auth-file only the user who runs this program may send requests, \
-     because they run programs as that user; add --insecure-open to allow all users";
+fn other_user() -> &'static str {
+    option_or_api(
+        "without --auth-file only the user who runs this program may send requests, \
+         because they run programs as that user; add --insecure-open to allow all users",
+        "only the user who runs this program may send requests; to allow others, pass tokens to \
+         `HttpServer::guard`",
+    )
+}
 
 /// The status and message of a refused request.
 pub(crate) type Denial = (u16, &'static str);
@@ -45,11 +52,11 @@ impl<R: Copy> Guard<R> {
         cx: &impl Context,
     ) -> Option<Denial> {
         if self.tokens.is_empty() {
-            (!(self.is_for_others)(route.to) && session.user(cx) == User::Other).then_some((403, OTHER_USER))
+            (!(self.is_for_others)(route.to) && session.user(cx) == User::Other).then(|| (403, other_user()))
         } else if (self.is_open)(route.to) {
             None
         } else {
-            self.log_in(head, session, cx).refusal(&self.tokens, route.is_for_readers)
+            self.log_in(head, session, cx).refusal_with_advice(&self.tokens, route.is_for_readers)
         }
     }
 
@@ -61,7 +68,7 @@ impl<R: Copy> Guard<R> {
         cx: &impl Context,
     ) -> Option<Denial> {
         if self.tokens.has_readers() {
-            self.log_in(head, session, cx).refusal(&self.tokens, true)
+            self.log_in(head, session, cx).refusal_with_advice(&self.tokens, true)
         } else {
             None
         }

@@ -16,10 +16,16 @@ use crate::tokens::challenges;
 use machine::{ConnId, Context, Input, Instant};
 use std::borrow::Cow;
 use wire::Outcome;
+use wire::advice::option_or_api;
 use wire::http::{Framing, Method, RequestHead};
 use wire::websocket::{Data, Text};
 
-const CROSS_ORIGIN: &str = "cross-origin requests are not allowed here";
+fn cross_origin() -> &'static str {
+    option_or_api(
+        "cross-origin requests are not allowed here",
+        "cross-origin requests are not allowed here; to allow an origin, add it to `HttpConfig::origins`",
+    )
+}
 
 /// An event that the server has parsed from a connection's input.
 #[derive(Debug)]
@@ -149,7 +155,7 @@ impl<R: Copy> HttpServer<R> {
         let wants_upgrade = head.upgrade.is_some_and(|upgrade| wire::http::has_token(upgrade, "websocket"));
         let refusal = match route.kind {
             RouteKind::Socket if cx.is_tls(session.conn) && is_of_plain_page(&head, &self.config.origins) => {
-                Some((403, CROSS_ORIGIN))
+                Some((403, cross_origin()))
             }
             RouteKind::Socket if !wants_upgrade => Some((426, "this path requires a WebSocket upgrade")),
             RouteKind::Socket if head.framing != Framing::None => {
@@ -203,7 +209,7 @@ impl<R: Copy> HttpServer<R> {
         }
         match built_in {
             BuiltIn::Misdirected => self.write_refusal(session, id, MISDIRECTED, &misdirected(head.host), cx),
-            BuiltIn::Foreign => self.write_refusal(session, id, 403, CROSS_ORIGIN, cx),
+            BuiltIn::Foreign => self.write_refusal(session, id, 403, cross_origin(), cx),
             BuiltIn::Nothing => self.write_refusal(session, id, 404, "there is nothing here", cx),
             BuiltIn::OtherMethods(allowed) => {
                 self.write_allowed_methods(session, (id, &allowed, head.method == Method::Options), cx);

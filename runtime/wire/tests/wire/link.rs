@@ -85,7 +85,10 @@ fn refusals_explain_the_mismatch() {
     check(b"RWLK\x00\x03\0\0\0\0\x21", name);
     assert_eq!(link::read_hello(b"X", &OURS), Outcome::Fault(Refusal::Stranger));
     let keyed = b"RWLK\x00\x03\0\0\0\0\x03dht\x01";
-    check(keyed, "the other node has a cluster key, but this node has none: give both the same --key-file");
+    check(
+        keyed,
+        "the other node has a cluster key, but this node has none: give both the same `ClusterConfig::key`",
+    );
     let keyless = link::read_hello(b"RWLK\x00\x03\0\0\0\0\x03dht\0", &KEYED);
     assert_eq!(keyless, Outcome::Fault(Refusal::Keyless));
 }

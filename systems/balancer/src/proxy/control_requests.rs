@@ -85,7 +85,7 @@ impl Proxy {
                 "This request must come from the balancer's machine or carry a valid token",
             ));
         }
-        login.refusal(&self.tokens, !is_change)
+        login.refusal_with_advice(&self.tokens, !is_change)
     }
 
     pub(super) fn receive_own_body(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {

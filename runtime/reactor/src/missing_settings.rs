@@ -1,0 +1,13 @@
+//! The messages for a service that uses something which its program has not configured.
+
+use wire::advice::option_or_api;
+
+pub(crate) fn no_data() -> String {
+    let setting = option_or_api("--data", "`Runtime::data`");
+    format!("the service uses storage, but there is no data directory: set one with {setting}")
+}
+
+pub(crate) fn no_tls() -> String {
+    let advice = option_or_api("", ": enable the feature `tls` and call `Runtime::tls`");
+    format!("TLS is not configured{advice}")
+}

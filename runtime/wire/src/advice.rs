@@ -1,0 +1,29 @@
+//! Chooses how an error message names a setting. Our programs have command-line options, whereas other programs set
+//! the same things through the library's API.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static NAMES_OPTIONS: AtomicBool = AtomicBool::new(false);
+
+/// Makes the messages of this process name command-line options. Our programs call this at startup.
+pub fn name_options() {
+    NAMES_OPTIONS.store(true, Ordering::Relaxed);
+}
+
+/// Returns whether [`name_options`] has been called.
+#[must_use]
+pub fn names_options() -> bool {
+    NAMES_OPTIONS.load(Ordering::Relaxed)
+}
+
+/// Returns `option` in our programs, and `api` in any other program.
+#[must_use]
+pub fn option_or_api<T>(option: T, api: T) -> T {
+    if names_options() { option } else { api }
+}
+
+/// Returns the name of the setting for the cluster key.
+#[must_use]
+pub fn cluster_key() -> &'static str {
+    option_or_api("--key-file", "`ClusterConfig::key`")
+}
