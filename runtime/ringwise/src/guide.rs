@@ -19,6 +19,9 @@ pub mod child_processes {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/http.md")]
 pub mod http {}
+#[cfg(feature = "http")]
+#[doc = include_str!("../guide/outgoing.md")]
+pub mod outgoing {}
 #[cfg(feature = "tls")]
 #[doc = include_str!("../guide/tls.md")]
 pub mod tls {}

@@ -33,6 +33,8 @@ pub mod guide;
 mod logger;
 mod metrics_server;
 mod runtime;
+#[cfg(feature = "http")]
+mod sim_http;
 
 pub use error::{Error, Result};
 pub use log;
@@ -54,6 +56,8 @@ pub use rkyv;
 pub use runtime::{Runtime, run};
 #[doc(inline)]
 pub use sim;
+#[cfg(feature = "http")]
+pub use sim_http::{MockHttp, MockRequest, MockResponse, PendingHttp, SimHttp};
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use tls::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};

@@ -39,6 +39,14 @@ impl<S: Service> Simulation<S> {
         client
     }
 
+    /// Returns whether the node's listener with this index requires TLS, or `None` if the node is down or has no such
+    /// listener.
+    #[must_use]
+    pub fn listener_requires_tls(&self, node: NodeId, listener: usize) -> Option<bool> {
+        let bound = self.node(node).listeners.get(listener)?;
+        self.is_alive(node).then_some(bound.is_tls)
+    }
+
     /// Makes the mock server at this address require TLS. A dial succeeds only if its server name is `name`.
     pub fn set_certificate(&mut self, server: impl Into<Address>, name: &str) {
         self.tls.servers.insert(server.into(), name.into());

@@ -31,7 +31,7 @@ const TABLE: &[Row] = &[
     Row { name: "manual", may: &[], in_tests: &[] },
     Row {
         name: "ringwise",
-        may: &["machine", "reactor", "ringwise-macros", "sim", "tls", "web"],
+        may: &["machine", "reactor", "ringwise-macros", "sim", "tls", "web", "wire"],
         in_tests: &[],
     },
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
