@@ -317,3 +317,15 @@ fn unauthenticated_clients_cannot_fill_memory() {
         assert!(received.contains(expected), "{received:?}");
     }
 }
+
+#[test]
+fn refusals_name_the_command_line_option() {
+    let fixture = Fixture::new();
+    let words = fixture.words("up --port 0 --family line --units 2 --auth-file {}/tokens");
+    let running = Running::start(&fixture, WAVES, &words);
+    for (host, option) in [("localhost", "--auth-file"), ("shop.example", "--host-name shop.example")] {
+        let request = format!("GET /state HTTP/1.1\r\nHost: {host}\r\n\r\n");
+        let response = ask(running.at("http"), request.as_bytes(), option);
+        assert!(response.contains(option), "{response}");
+    }
+}

@@ -17,10 +17,7 @@ pub(crate) enum Message {
         tag: String,
     },
     /// Write the last part of a response that the sender has begun.
-    Finish {
-        conn: u64,
-        ticket: u64,
-    },
+    Finish(RequestId),
     /// Send this text back through a WebSocket.
     Echo {
         conn: u64,
@@ -57,10 +54,9 @@ impl Relay {
                 server.end_response(id, cx);
             }
             "shared" => {
-                let (conn, ticket) = id.to_bits();
                 server.begin_response(id, Response::empty(200), cx);
                 server.write_part(id, tag.as_bytes(), cx);
-                cx.send(from, Message::Finish { conn, ticket });
+                cx.send(from, Message::Finish(id));
                 server.end_response(id, cx);
             }
             "events" => {
@@ -122,8 +118,8 @@ impl Service for Relay {
                     cx,
                 );
             }
-            ArchivedMessage::Finish { conn, ticket } => {
-                self.0.write_part(RequestId::from_bits((conn.to_native(), ticket.to_native())), b"last", cx);
+            ArchivedMessage::Finish(id) => {
+                self.0.write_part(id.to_native(), b"last", cx);
             }
             ArchivedMessage::Echo { conn, text } => {
                 let conn = ConnId::from_bits(conn.to_native());
