@@ -14,6 +14,15 @@ pub mod blocking {}
 #[doc = include_str!("../examples/key_value.rs")]
 /// ```
 pub mod persistence {}
+#[cfg(feature = "raft")]
+#[doc = include_str!("../guide/replication.md")]
+///
+/// # A complete example
+///
+/// ```no_run
+#[doc = include_str!("../examples/replicated.rs")]
+/// ```
+pub mod replication {}
 #[doc = include_str!("../guide/child_processes.md")]
 pub mod child_processes {}
 #[cfg(feature = "http")]

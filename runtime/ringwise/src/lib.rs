@@ -32,6 +32,8 @@ mod error;
 pub mod guide;
 mod logger;
 mod metrics_server;
+#[cfg(feature = "raft")]
+pub mod raft;
 mod runtime;
 #[cfg(feature = "http")]
 mod sim_http;

@@ -21,7 +21,7 @@ const TABLE: &[Row] = &[
     Row { name: "machine", may: &[], in_tests: &[] },
     Row { name: "state", may: &["machine"], in_tests: &[] },
     Row { name: "wire", may: &["machine"], in_tests: &[] },
-    Row { name: "consensus", may: &["machine"], in_tests: &["sim", "wire"] },
+    Row { name: "consensus", may: &["machine"], in_tests: &["ringwise", "sim", "wire"] },
     Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
     Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
     Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
@@ -31,7 +31,7 @@ const TABLE: &[Row] = &[
     Row { name: "manual", may: &[], in_tests: &[] },
     Row {
         name: "ringwise",
-        may: &["machine", "reactor", "ringwise-macros", "sim", "tls", "web", "wire"],
+        may: &["consensus", "machine", "reactor", "ringwise-macros", "sim", "tls", "web", "wire"],
         in_tests: &[],
     },
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },

@@ -1,0 +1,9 @@
+//! Replicates a state machine on several nodes with Raft. Start with the [guide](crate::guide::replication).
+
+mod replica;
+mod requests;
+mod state_machine;
+
+pub use replica::{ArchivedMessage, COMMAND_BYTES_MAX, Config, Message, Replica, TIMER};
+pub use requests::{Error, Outcome, PENDING_MAX};
+pub use state_machine::StateMachine;
