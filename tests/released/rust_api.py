@@ -24,14 +24,14 @@ HIDDEN = {"other": "#[doc(hidden)]"}
 MESSAGE_TYPES = ("Message", "ArchivedMessage", "MessageResolver")
 
 
-def document(source, target, into):
+def document(source, target, into, *flags):
     """Writes the JSON of each library crate of the workspace `source` into the folder `into`."""
     cargo = lambda *words, **options: subprocess.run(["cargo", *words], cwd=source, check=True, **options)
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc-json"), "CARGO_TARGET_DIR": str(target)}
     # Cargo does not notice that RUSTDOC has changed. Without the HTML pages, it runs rustdoc again.
     shutil.rmtree(target / "doc", ignore_errors=True)
-    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", env=environment)
+    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", *flags, env=environment)
     shutil.rmtree(into, ignore_errors=True)
     into.mkdir(parents=True)
     for package in metadata["packages"]:
@@ -83,7 +83,7 @@ def compare(tool, released):
 
 baseline = document_release()
 if sys.argv[1] != "--prepare":
-    document(ROOT, ROOT / "target", WORK / "current")
+    document(ROOT, ROOT / "target", WORK / "current", "--features=ringwise/raft,ringwise/tls")
     files = [baseline / f"{name}.json" for name in sys.argv[2:]] or sorted(baseline.glob("*.json"))
     assert files, f"{baseline} is empty"
     with concurrent.futures.ThreadPoolExecutor(2) as pool:

@@ -49,7 +49,7 @@ pub use blob_store::{BlobError, BlobEvent, BlobKey, BlobRequest};
 pub use blocking_work::{BlockingWork, WorkError};
 pub use closing::{Closing, Ending, Progress, Reader};
 pub use context::Context;
-pub use core_call::{Caller, CoreCall, CoreCallEvent};
+pub use core_call::{ArchivedCoreCall, Caller, CoreCall, CoreCallEvent};
 pub use event::{
     Address, ChildEvent, Command, Dial, DisconnectReason, Identity, Limit, LinkEvent, Listening, Opened,
     PipeKind, Recovered, Signal, StorageEvent, Tls, User,

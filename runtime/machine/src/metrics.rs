@@ -5,7 +5,7 @@
 
 mod prometheus;
 
-use hdrhistogram::Histogram;
+pub use hdrhistogram::Histogram;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

@@ -404,6 +404,7 @@ macro_rules! outbox {
             }
         }
 
+        #[doc(hidden)]
         impl<O: Outbox> Context for OutboxContext<'_, O> {
             type Message = O::Said;
 

@@ -37,6 +37,7 @@ pub mod raft;
 mod runtime;
 #[cfg(feature = "http")]
 mod sim_http;
+pub mod types;
 
 pub use error::{Error, Result};
 pub use log;

@@ -4,8 +4,11 @@ use crate::Simulation;
 use crate::simulation::client;
 use machine::{End, Service};
 
+#[doc(hidden)]
 pub use crate::BrokenGuarantees as Lies;
+#[doc(hidden)]
 pub use crate::Simulation as World;
+#[doc(hidden)]
 pub use crate::simulation::Listener as Door;
 
 impl<S: Service> Simulation<S> {

@@ -73,7 +73,7 @@ pub use origin::is_of_another_site;
 pub use query::Query;
 #[doc(hidden)]
 pub use released::*;
-pub use request::{Request, RequestId};
+pub use request::{ArchivedRequestId, Request, RequestId};
 pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};
 pub use server::live::GAUGES;

@@ -11,19 +11,26 @@ use serde::Serialize;
 
 // Prefer type aliases, because rustc may print the name of a renaming `pub use` in its error messages. Enums need
 // `pub use`, because variants cannot be imported through an alias.
+#[doc(hidden)]
 pub use crate::response::ResponseBody as Content;
+#[doc(hidden)]
 pub use crate::server::Ended as Over;
 
 /// The former name of `HttpConfig`.
+#[doc(hidden)]
 pub type Face = crate::config::HttpConfig;
 /// The former name of [`Request`].
+#[doc(hidden)]
 pub type Ask<'i, R> = Request<'i, R>;
 /// The former name of [`RequestId`].
+#[doc(hidden)]
 pub type AskId = RequestId;
 /// The former name of [`Response`].
+#[doc(hidden)]
 pub type Answer<'a> = Response<'a>;
 
 /// `config`.
+#[doc(hidden)]
 pub mod face {
     pub use super::Face;
     pub use crate::config::{Refusal, View, Watched, everything, plain, value};
@@ -32,6 +39,7 @@ pub mod face {
 /// [`HttpEvent`].
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "it lives on the stack for one match")]
+#[doc(hidden)]
 pub enum Event<'i, R> {
     /// `HttpEvent::Request`.
     Ask(Request<'i, R>),
@@ -56,6 +64,7 @@ impl<'i, R> From<HttpEvent<'i, R>> for Event<'i, R> {
 
 /// An [`HttpServer`] that is driven through an [`Outbox`].
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Site<R: 'static>(HttpServer<R>);
 
 impl<R> Deref for Site<R> {

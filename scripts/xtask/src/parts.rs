@@ -136,6 +136,7 @@ fn documents(root: &Path) -> Result<(), String> {
         root,
         &["doc", "--workspace", "--lib", "--no-deps", "--document-private-items", "--locked", "--quiet"],
     );
+    command.arg("--features=ringwise/raft,ringwise/tls");
     command.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links");
     command::run(command)
 }

@@ -13,6 +13,8 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
         script(root, &python, &["tests/released/servers.py", "target/debug"]),
         script(root, &python, &["tests/released/python_client.py"]),
         script(root, &python, &["tests/released/rust_api.py", &tool]),
+        // This script reads the JSON that the previous script has written.
+        script(root, &python, &["tests/released/documented_types.py"]),
         // The crate in tests/released/names compiles only if the released names that it uses still exist.
         cargo(root, &["check", "--workspace", "--lib", "--locked", "--quiet"]),
         script(root, "tests/released/library", &[]),
