@@ -8,6 +8,6 @@ pub(crate) fn no_data() -> String {
 }
 
 pub(crate) fn no_tls() -> String {
-    let advice = option_or_api("", ": enable the feature `tls` and call `Runtime::tls`");
+    let advice = option_or_api("", ": enable the feature `tls` of ringwise");
     format!("TLS is not configured{advice}")
 }

@@ -37,7 +37,7 @@ pub struct Runtime<C> {
     metrics: Option<SocketAddr>,
     has_children: bool,
     #[cfg(feature = "tls")]
-    tls: Option<tls::TlsConfig>,
+    tls: tls::TlsConfig,
 }
 
 impl<C: Clone + Send> Runtime<C> {
@@ -52,7 +52,7 @@ impl<C: Clone + Send> Runtime<C> {
             metrics: None,
             has_children: false,
             #[cfg(feature = "tls")]
-            tls: None,
+            tls: tls::TlsConfig::default(),
         }
     }
 
@@ -78,11 +78,11 @@ impl<C: Clone + Send> Runtime<C> {
     }
 
     /// Sets the certificates for [`listen_tls`](crate::Context::listen_tls) and for dials with TLS. See the
-    /// [guide](crate::guide::tls).
+    /// [guide](crate::guide::tls). By default, dials trust the operating system's certificate authorities.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(self, config: tls::TlsConfig) -> Self {
-        Self { tls: Some(config), ..self }
+        Self { tls: config, ..self }
     }
 
     /// Allows the service to start child processes. The process must still be single-threaded when `run` is called.
@@ -152,9 +152,7 @@ impl<C: Clone + Send> Runtime<C> {
         }
         // The keys are read after the fork, so that the supervisor has no copy of them.
         #[cfg(feature = "tls")]
-        if let Some(config) = self.tls {
-            self.settings.listen.set_tls(tls::Credentials::load(config).map_err(ExitError::misuse)?);
-        }
+        self.settings.listen.set_tls(tls::Credentials::load(self.tls).map_err(ExitError::misuse)?);
         let metrics = self.metrics.map(|at| {
             let port = metrics_server::Port::open(at, is_upgrade);
             port.map_err(|error| ExitError::taken(format!("metrics at {at}: {error}")))

@@ -95,7 +95,14 @@ impl Service for Mistaken {
 #[track_caller]
 fn check(mistake: Mistake, status: i32, expected: &[&str]) {
     if std::env::var_os(AS_SERVER).is_some() {
-        return Runtime::new(mistake).cores([reactor::allowed_cores()[0]]).run::<Mistaken>().unwrap();
+        let runtime = Runtime::new(mistake);
+        #[cfg(feature = "tls")]
+        let runtime = {
+            let mut tls = ringwise::TlsConfig::default();
+            tls.dial = None;
+            runtime.tls(tls)
+        };
+        return runtime.cores([reactor::allowed_cores()[0]]).run::<Mistaken>().unwrap();
     }
     let mut server = std::process::Command::new(std::env::current_exe().unwrap());
     server.args(["--exact", std::thread::current().name().unwrap(), "--nocapture"]);
@@ -133,7 +140,8 @@ fn listener_without_tls_names_the_setting() {
 #[test]
 fn dial_without_tls_names_the_setting() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    check(Mistake::DialTls(listener.local_addr().unwrap()), 0, &["`Runtime::tls`"]);
+    let setting = if cfg!(feature = "tls") { "`TlsConfig::dial`" } else { "enable the feature `tls`" };
+    check(Mistake::DialTls(listener.local_addr().unwrap()), 0, &[setting]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! A service learns the result of its handshakes, on real sockets and in the simulator.
 
+mod https;
+
 use ringwise::prelude::*;
 use ringwise::sim::{self, Client, Faults, Say};
 use ringwise::{CertificateFiles, Dial, Identity, ListenerId, Listening, NodeId, Tls, TlsConfig, TlsSession};
