@@ -3,10 +3,11 @@
 //! servers loadgen reads the counter that `--metric` names. If the counter cannot be read, no comparison is reported.
 
 use crate::plan::{Load, Protocol, connect, query_server, request_target};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tls::{BlockingStream, Credentials};
+use web::client::{BlockingResponse, ClientRequest};
 use wire::resp::Reply;
 
 /// The relative difference above which a mismatch is reported.
@@ -119,16 +120,15 @@ fn parse_metric(metric: &str) -> Option<(&str, &str, &str)> {
     whole.then_some((host, path, name))
 }
 
-/// Returns the whole HTTP response, including its head.
+/// Returns the body of the page.
 fn fetch(host: &str, path: &str, tls: Option<&Credentials>) -> io::Result<String> {
     let socket = connect(host, TIMEOUT)?;
     socket.set_read_timeout(Some(TIMEOUT))?;
-    let mut stream = BlockingStream::new(socket, host.rsplit_once(':').unwrap_or_default().0, tls)?;
+    let stream = BlockingStream::new(socket, host.rsplit_once(':').unwrap_or_default().0, tls)?;
     let target = request_target(&format!("/{path}")).map_err(io::Error::other)?;
-    let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
+    let response = BlockingResponse::fetch(stream, ClientRequest::get(target).header("Host", host))?;
     let mut text = String::new();
-    stream.take(PAGE_BYTES_MAX).read_to_string(&mut text)?;
+    response.take(PAGE_BYTES_MAX).read_to_string(&mut text)?;
     Ok(text)
 }
 
@@ -149,7 +149,7 @@ fn sum(text: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{BufRead as _, BufReader};
+    use std::io::{BufRead as _, BufReader, Write as _};
 
     #[test]
     fn server_counters_are_parsed() {

@@ -3,13 +3,16 @@
 
 use ringwise::http::Method;
 use ringwise::http::client::{
-    ClientConfig, ClientError, ClientErrorKind as Kind, ClientRequest, ClientResponse, HttpClient,
+    BlockingResponse, ClientConfig, ClientError, ClientErrorKind as Kind, ClientRequest, ClientResponse,
+    HttpClient,
 };
 use ringwise::prelude::*;
 use ringwise::sim::{self, Client, Faults, Say, Simulation};
 use ringwise::{MockResponse, NodeId, SimHttp};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::io::{self, Write as _};
+use std::net::{Shutdown, SocketAddr};
+use std::os::unix::net::UnixStream;
 
 const URL: &str = "http://api.test";
 const CANCEL_ODD: TimerId = TimerId(u64::MAX);
@@ -380,4 +383,32 @@ fn simulated_requests_end_with_their_response_or_an_error() {
         sim.restart(NodeId(0));
         assert_eq!(sim.http(ClientRequest::get("/c")).unwrap().text(), "/c");
     });
+}
+
+#[test]
+fn waiting_requests_that_time_out_together_are_not_dialled() {
+    let mut plan = Plan::new(Duration::ZERO, numbered(10));
+    plan.config.origin_connections_max = 1;
+    sim::seeds(1).cores(1).faults(Faults::none()).run(plan, |sim| {
+        sim.mock_http(URL, |_| MockResponse::from(200).after(60 * SECOND));
+        assert_outcomes(sim, &["within 30s"; 10]);
+        let mut metrics = Metrics::new();
+        caller(sim).http.metrics(&mut metrics);
+        assert_eq!(metrics.number("http_client_dials_total"), 1);
+    });
+}
+
+#[test]
+fn blocking_response_removes_framing_and_reports_truncation() {
+    let fetch = |response: &[u8]| {
+        let (client, mut server) = UnixStream::pair()?;
+        server.write_all(response)?;
+        server.shutdown(Shutdown::Write)?;
+        io::read_to_string(BlockingResponse::fetch(client, ClientRequest::get("/"))?)
+    };
+    let whole = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n";
+    assert_eq!(fetch(whole).unwrap(), "ab");
+    for cut in 0..whole.len() {
+        assert_eq!(fetch(&whole[..cut]).unwrap_err().kind(), io::ErrorKind::UnexpectedEof, "cut at {cut}");
+    }
 }

@@ -9,6 +9,7 @@
 //! Code that manages its own connection, for example to read an endless response, can use [`ClientRequest::to_bytes`]
 //! and [`ResponseDecoder`].
 
+mod blocking;
 mod config;
 mod decoder;
 mod error;
@@ -17,6 +18,8 @@ mod request;
 mod response;
 mod url;
 
+#[doc(hidden)]
+pub use blocking::BlockingResponse;
 pub use config::ClientConfig;
 pub use decoder::ResponseDecoder;
 pub use error::{ClientError, ClientErrorKind};

@@ -22,11 +22,12 @@ use crate::message::Context;
 use crate::replica_id::ReplicaInstance;
 use api_call::{ApiVersion, Call, request};
 use container_spec::{label_filter, labels};
-use machine::{Address, ConnId, Dial, Input, Instant, Now, Signal};
+use machine::{Address, ConnId, Dial, DisconnectReason, Input, Instant, Now, Signal};
 use output::OutputLines;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use web::client::percent_encode;
 
 /// The timeout for connecting to the engine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -186,7 +187,7 @@ impl Engine {
             json!({ "Name": self.config.network, "CheckDuplicate": true, "Labels": labels(&self.config) });
         self.call(Step::CreateNetwork, "POST", "/networks/create", Some(&network), cx);
         let filter = json!({ "label": [label_filter(&self.config)] }).to_string();
-        let path = format!("/containers/json?all=true&filters={}", escaped(&filter));
+        let path = format!("/containers/json?all=true&filters={}", percent_encode(&filter));
         self.call(Step::ListLeftovers, "GET", &path, None, cx);
         self.watch_events(cx);
         self.end_setup_call(cx);
@@ -198,7 +199,7 @@ impl Engine {
         let filter = json!({ "label": [label], "type": ["container"], "event": ["die"] }).to_string();
         let since =
             self.events_missed_since.take().map(|since| format!("&since={since}")).unwrap_or_default();
-        let path = format!("/events?filters={}{since}", escaped(&filter));
+        let path = format!("/events?filters={}{since}", percent_encode(&filter));
         self.call(Step::WatchEvents, "GET", &path, None, cx);
     }
 
@@ -261,14 +262,14 @@ impl Engine {
         };
         let to = Address::Unix(self.config.socket.clone());
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + CONNECT_TIMEOUT });
-        cx.write(conn, request(method, version, path, body).as_bytes());
+        cx.write(conn, &request(method, version, path, body));
         self.calls.insert(conn, Call::new(step, deadline));
     }
 
     /// Handles bytes received from the engine.
     pub fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(call) = self.calls.get_mut(&conn) else { return };
-        let is_complete = call.response.read(input);
+        let is_complete = call.decoder.read(input);
         if call.step == Step::WatchEvents && call.is_success() {
             let events = call.take_lines();
             self.on_deaths(&events, cx);
@@ -286,7 +287,7 @@ impl Engine {
             }
             Err(error) => {
                 input.consume(input.bytes().len());
-                self.on_failure(conn, &format!("the engine's answer {error}"), cx);
+                self.on_failure(conn, &format!("the call to the engine failed: {error}"), cx);
             }
         }
     }
@@ -294,7 +295,7 @@ impl Engine {
     /// Handles a connection to the engine that was closed or could not be established.
     pub fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(call) = self.calls.get_mut(&conn) else { return };
-        if !call.response.end() {
+        if call.decoder.end(DisconnectReason::Closed).is_err() {
             let why = format!("no Docker Engine answers at {}", self.config.socket);
             return self.on_failure(conn, &why, cx);
         }
@@ -360,14 +361,4 @@ impl Engine {
 /// Rounds a stop timeout up, because the engine accepts only whole seconds.
 fn whole_seconds(timeout: Duration) -> Duration {
     Duration::from_secs(timeout.as_secs().saturating_add(u64::from(timeout.subsec_nanos() > 0)))
-}
-
-/// Percent-encodes text for use in a query string.
-fn escaped(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' | b'_' => char::from(byte).to_string(),
-            other => format!("%{other:02X}"),
-        })
-        .collect()
 }

@@ -43,7 +43,6 @@ mod proxy;
 pub mod replica_id;
 pub mod replicas;
 pub mod service;
-mod whole_response;
 
 pub use config::{Config, Settings};
 pub use replica_id::{ReplicaIndex, ReplicaInstance};

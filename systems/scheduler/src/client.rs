@@ -6,10 +6,9 @@
 //! job that no node accepted is resubmitted with the same key, so that it is not duplicated.
 
 mod cluster_view;
-mod http_client;
+mod failover;
 mod node_supervisor;
 mod payload;
-mod response_parser;
 mod service;
 
 pub use node_supervisor::NodeSpec;

@@ -17,7 +17,6 @@ pub mod doctor;
 pub mod faas;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
 mod free_ports;
-pub mod http;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
 mod key_file;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
@@ -41,3 +40,6 @@ pub mod values;
 #[cfg(feature = "waves")]
 #[doc(hidden)]
 pub mod waves_security;
+
+#[doc(hidden)]
+pub use released::http;

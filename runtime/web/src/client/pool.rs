@@ -244,8 +244,11 @@ impl<T> HttpClient<T> {
         if timer != self.config.timer {
             return false;
         }
+        // The latest request fails first, so that a request that has also expired does not start a new connection.
         for _ in 0..DUE_MAX {
-            let Some(&(_, id)) = self.deadlines.first().filter(|(at, _)| *at <= cx.now()) else { break };
+            let Some(&(_, id)) = self.deadlines.range(..=(cx.now(), ExchangeId::MAX)).next_back() else {
+                break;
+            };
             self.fail(id, ClientErrorKind::TimedOut(self.exchanges[&id].timeout), cx);
         }
         self.trim_idle(self.config.idle_max, cx);

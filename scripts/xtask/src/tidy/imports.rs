@@ -40,7 +40,7 @@ const TABLE: &[Row] = &[
         may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting"],
         in_tests: &["sim"],
     },
-    Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls"], in_tests: &["sim"] },
+    Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
     Row { name: "measure", may: &["xtask"], in_tests: &[] },
     Row {

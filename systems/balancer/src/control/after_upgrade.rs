@@ -7,10 +7,10 @@
 use super::{ControlRequest, Requester, error_body};
 use crate::config::Config;
 use crate::message::{Context, ControlAction};
-use crate::whole_response::WholeResponse;
 use machine::{Address, ConnId, Dial, Input};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use web::client::{ClientRequest, ResponseDecoder};
 
 /// The maximum size of a response in bytes. The longest response lists all replicas.
 const RESPONSE_MAX: usize = 1 << 20;
@@ -18,7 +18,7 @@ const RESPONSE_MAX: usize = 1 << 20;
 /// The forwarded requests that are not answered yet.
 #[derive(Debug)]
 pub(crate) struct Forwarding {
-    by_conn: BTreeMap<ConnId, (Requester, WholeResponse)>,
+    by_conn: BTreeMap<ConnId, (Requester, ResponseDecoder)>,
     admin_requires_tls: bool,
 }
 
@@ -39,34 +39,34 @@ impl Forwarding {
                 cx,
             );
         }
+        let mut outgoing = match request.action {
+            ControlAction::List => ClientRequest::get("/rep"),
+            ControlAction::Add => ClientRequest::post("/add"),
+            ControlAction::Remove => ClientRequest::delete("/rm"),
+        };
+        if request.is_json {
+            outgoing = outgoing.header("Content-Type", web::JSON);
+        }
+        if let Some(token) = config.tokens.first() {
+            outgoing = outgoing.header("Authorization", format!("Bearer {token}"));
+        }
+        let bytes = match outgoing.header("Connection", "close").body(&*request.body).to_bytes() {
+            Ok(bytes) => bytes,
+            Err(error) => return request.requester.respond(502, error_body(&error.to_string()), cx),
+        };
         let by = cx.now() + config.timeouts.connect;
         let conn = cx.dial(Dial { to: reachable(&config.admin), from: None, tls: None, by });
-        let (method, path) = match request.action {
-            ControlAction::List => ("GET", "/rep"),
-            ControlAction::Add => ("POST", "/add"),
-            ControlAction::Remove => ("DELETE", "/rm"),
-        };
-        let kind = if request.is_json { "Content-Type: application/json\r\n" } else { "" };
-        let token = config
-            .tokens
-            .first()
-            .map_or_else(String::new, |token| format!("Authorization: Bearer {token}\r\n"));
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{token}{kind}Content-Length: {}\r\nConnection: close\r\n\r\n",
-            request.body.len()
-        );
-        cx.write(conn, head.as_bytes());
-        cx.write(conn, &request.body);
-        self.by_conn.insert(conn, (request.requester, WholeResponse::new(RESPONSE_MAX)));
+        cx.write(conn, &bytes);
+        self.by_conn.insert(conn, (request.requester, ResponseDecoder::new(RESPONSE_MAX)));
     }
 
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
-        let Some((requester, response)) = self.by_conn.get_mut(&conn) else { return };
-        match response.read(input) {
+        let Some((requester, decoder)) = self.by_conn.get_mut(&conn) else { return };
+        match decoder.read(input) {
             Ok(false) => {}
             Ok(true) => {
-                let (requester, status) = (*requester, response.status);
-                let text = String::from_utf8_lossy(&response.text).into_owned();
+                let (requester, status) = (*requester, decoder.response.status);
+                let text = decoder.response.text().into_owned();
                 self.by_conn.remove(&conn);
                 cx.close(conn);
                 requester.respond(status, text, cx);

@@ -3,9 +3,10 @@
 //! Calls are rare, so each uses its own connection. Responses have size and time limits. A stream has no time limit,
 //! and only the line that is still arriving is buffered.
 
-use crate::whole_response::WholeResponse;
 use machine::Instant;
 use serde_json::Value;
+use web::Method;
+use web::client::{ClientRequest, ResponseDecoder};
 
 /// The maximum size in bytes of a response or an event line. The longest response is the list of containers.
 const RESPONSE_MAX: usize = 4 << 20;
@@ -32,14 +33,18 @@ impl ApiVersion {
 }
 
 /// Formats a request. `version` is `None` only for the `/version` call itself.
-pub(super) fn request(method: &str, version: Option<ApiVersion>, path: &str, body: Option<&Value>) -> String {
+pub(super) fn request(
+    method: &str,
+    version: Option<ApiVersion>,
+    path: &str,
+    body: Option<&Value>,
+) -> Vec<u8> {
     let version = version.map(|ApiVersion(major, minor)| format!("/v{major}.{minor}")).unwrap_or_default();
-    let body = body.map(Value::to_string).unwrap_or_default();
-    format!(
-        "{method} {version}{path} HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    )
+    let mut request = ClientRequest::new(Method::of(method), format!("http://docker{version}{path}"));
+    if let Some(body) = body {
+        request = request.json(body);
+    }
+    request.header("Connection", "close").to_bytes().expect("only the path varies, and it is percent-encoded")
 }
 
 /// A call and its response. `S` identifies the purpose of the call.
@@ -48,35 +53,35 @@ pub(super) struct Call<S> {
     pub(super) step: S,
     /// When the call times out, or `None` for a stream.
     pub(super) deadline: Option<Instant>,
-    pub(super) response: WholeResponse,
+    pub(super) decoder: ResponseDecoder,
 }
 
 impl<S> Call<S> {
     pub(super) fn new(step: S, deadline: Option<Instant>) -> Self {
-        Self { step, deadline, response: WholeResponse::new(RESPONSE_MAX) }
+        Self { step, deadline, decoder: ResponseDecoder::new(RESPONSE_MAX) }
     }
 
     pub(super) fn is_success(&self) -> bool {
-        matches!(self.response.status, 200..=299 | 304)
+        matches!(self.decoder.response.status, 200..=299 | 304)
     }
 
     /// Parses the body as JSON. Returns null if the body is not valid JSON.
     pub(super) fn json(&self) -> Value {
-        serde_json::from_slice(&self.response.text).unwrap_or(Value::Null)
+        serde_json::from_slice(&self.decoder.response.body).unwrap_or(Value::Null)
     }
 
     pub(super) fn error(&self) -> String {
         let response = self.json();
         let message = response["message"].as_str().unwrap_or("no reason");
-        format!("the engine answered {}: {message}", self.response.status)
+        format!("the engine answered {}: {message}", self.decoder.response.status)
     }
 
     /// Removes the complete lines from the body and parses each as JSON.
     pub(super) fn take_lines(&mut self) -> Vec<Value> {
-        let Some(last) = self.response.text.iter().rposition(|byte| *byte == b'\n') else {
+        let Some(last) = self.decoder.response.body.iter().rposition(|byte| *byte == b'\n') else {
             return Vec::new();
         };
-        let whole: Vec<u8> = self.response.text.drain(..=last).collect();
+        let whole: Vec<u8> = self.decoder.response.body.drain(..=last).collect();
         whole
             .split(|byte| *byte == b'\n')
             .filter(|line| !line.is_empty())
@@ -110,7 +115,7 @@ pub(super) fn last_log_line(log: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::Input;
+    use machine::{DisconnectReason, Input};
     use serde_json::json;
 
     #[test]
@@ -123,6 +128,7 @@ mod tests {
         check(Value::Null, ApiVersion(1, 41));
         check(json!({ "MinAPIVersion": "new" }), ApiVersion(1, 41));
         let sent = request("GET", Some(ApiVersion(1, 44)), "/containers/json", None);
+        let sent = String::from_utf8(sent).unwrap();
         assert!(sent.starts_with("GET /v1.44/containers/json HTTP/1.1\r\nHost: docker\r\n"), "{sent}");
     }
 
@@ -136,14 +142,14 @@ mod tests {
             let mut call = Call::new((), None);
             let mut left = RESPONSE[..cut].to_vec();
             let mut input = Input::lent(&left, Instant::ZERO, None);
-            assert_eq!(call.response.read(&mut input), Ok(false), "cut at {cut}");
+            assert_eq!(call.decoder.read(&mut input), Ok(false), "cut at {cut}");
             let used = left.len() - input.bytes().len();
             left.drain(..used);
             left.extend_from_slice(&RESPONSE[cut..]);
             let mut input = Input::lent(&left, Instant::ZERO, None);
-            assert_eq!(call.response.read(&mut input), Ok(true), "cut at {cut}");
+            assert_eq!(call.decoder.read(&mut input), Ok(true), "cut at {cut}");
             assert_eq!(
-                (call.response.status, call.json()["Id"].as_str()),
+                (call.decoder.response.status, call.json()["Id"].as_str()),
                 (201, Some("0f1")),
                 "cut at {cut}"
             );
@@ -155,20 +161,20 @@ mod tests {
         for cut in 0..RESPONSE.len() {
             let mut call = Call::new((), None);
             let mut input = Input::lent(&RESPONSE[..cut], Instant::ZERO, None);
-            assert_eq!(call.response.read(&mut input), Ok(false));
-            assert!(!call.response.end(), "cut at {cut}");
+            assert_eq!(call.decoder.read(&mut input), Ok(false));
+            assert!(call.decoder.end(DisconnectReason::Closed).is_err(), "cut at {cut}");
         }
     }
 
     #[test]
     fn events_are_parsed_per_line_and_malformed_lines_become_null() {
         let mut call = Call::new((), None);
-        call.response.text.extend_from_slice(b"{\"id\":\"a\"}\nnonsense\n\n{\"id\":");
+        call.decoder.response.body.extend_from_slice(b"{\"id\":\"a\"}\nnonsense\n\n{\"id\":");
         assert_eq!(call.take_lines(), [json!({ "id": "a" }), Value::Null]);
         assert!(call.take_lines().is_empty());
-        call.response.text.extend_from_slice(b"\"b\"}\n");
+        call.decoder.response.body.extend_from_slice(b"\"b\"}\n");
         assert_eq!(call.take_lines(), [json!({ "id": "b" })]);
-        assert!(call.response.text.is_empty());
+        assert!(call.decoder.response.body.is_empty());
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl Engine {
                 self.continue_setup(cx);
             }
             // Status 409 means that the network already exists.
-            Step::CreateNetwork if !is_success && call.response.status != 409 => {
+            Step::CreateNetwork if !is_success && call.decoder.response.status != 409 => {
                 self.setup_error =
                     Some(format!("there is no network {}: {}", self.config.network, call.error()));
                 self.end_setup_call(cx);
@@ -52,7 +52,7 @@ impl Engine {
             Step::WatchEvents => self.on_events_ended(cx.clocks()),
             Step::FollowOutput(lines) => lines.finish(self.output.as_ref()),
             Step::ReadLog(id, how) => {
-                let how = with_last_log_line(how, &call.response.text);
+                let how = with_last_log_line(how, &call.decoder.response.body);
                 self.events.push(ContainerEvent::Died(id.clone(), how));
             }
             Step::Create(container) => self.on_created(container, &call, cx),
@@ -74,7 +74,7 @@ impl Engine {
             }
             Step::Inspect(replica, id) => self.on_inspected(*replica, id, &call.json(), cx),
             Step::ReadStartLog(replica, id, how) => {
-                self.remove_failed(*replica, id, &with_last_log_line(how, &call.response.text), cx);
+                self.remove_failed(*replica, id, &with_last_log_line(how, &call.decoder.response.body), cx);
             }
             Step::RemoveFailed(replica, why) => self.report_failed_start(*replica, why),
             Step::Stop(replica, id) => self.delete(Step::Remove(*replica), id, cx),
@@ -104,7 +104,7 @@ impl Engine {
     }
 
     fn on_created(&mut self, container: &NewContainer, call: &Call<Step>, cx: &mut impl Context) {
-        if call.response.status == 409 && !container.is_name_cleared {
+        if call.decoder.response.status == 409 && !container.is_name_cleared {
             let path = format!("/containers/{}/json", container.name);
             return self.call(Step::InspectConflict(container.clone()), "GET", &path, None, cx);
         }

@@ -70,7 +70,7 @@ impl OutputLines {
 pub(super) fn forward(call: &mut Call<Step>, sink: Option<&LogSink>) {
     let is_success = call.is_success();
     if let (Step::FollowOutput(lines), Some(sink), true) = (&mut call.step, sink, is_success) {
-        (sink.0)(&lines.take(&mut call.response.text));
+        (sink.0)(&lines.take(&mut call.decoder.response.body));
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each probe opens a new connection, because a replica that serves old connections but accepts no new ones is not
 //! healthy. A probe produces exactly one result unless it is cancelled.
 
-use crate::config::{HealthCheck, response_limits};
+use crate::config::HealthCheck;
 use crate::message::Context;
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, ConnId, Dial, Input, Instant};
@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
-use wire::Outcome;
-use wire::http::{Asked, ResponseReader};
+use web::client::{ClientErrorKind, ClientRequest, ResponseDecoder};
 
 /// The connect timeout when checking a local port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,7 +84,7 @@ struct HttpProbe {
     at: Address,
     path: Box<str>,
     statuses: Vec<(u16, u16)>,
-    reader: ResponseReader,
+    decoder: ResponseDecoder,
     is_open: bool,
 }
 
@@ -94,17 +93,15 @@ impl HttpProbe {
     fn read(&mut self, input: &mut Input<'_>) -> Option<Result<(), CheckFailure>> {
         let is_expected =
             |status: u16| self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status));
-        let wrong = match self.reader.next(input.bytes(), Asked::Plain) {
-            Outcome::Done { value, used } if value.is_interim() => {
-                input.consume(used);
-                return None;
-            }
-            Outcome::Done { value, .. } if is_expected(value.status) => return Some(Ok(())),
-            Outcome::Done { value, .. } => {
-                format!("status {}, expected {}", value.status, format_statuses(&self.statuses))
-            }
-            Outcome::Partial { need: _ } => return None,
-            Outcome::Fault(fault) => format!("invalid HTTP: {fault}"),
+        let error = self.decoder.read(input).err();
+        // Only the status matters, so errors in the body are ignored.
+        let wrong = match self.decoder.response.status {
+            0 => match error?.kind() {
+                ClientErrorKind::InvalidResponse(rule) => format!("invalid HTTP: {rule}"),
+                other => format!("an error: {other}"),
+            },
+            status if is_expected(status) => return Some(Ok(())),
+            status => format!("status {status}, expected {}", format_statuses(&self.statuses)),
         };
         Some(Err(CheckFailure::Did(format!("answered GET {} with {wrong}", self.path))))
     }
@@ -166,14 +163,16 @@ impl Probes {
             HealthCheck::Connect => ProbeKind::Connect(at),
             HealthCheck::Http { path, host, statuses } => {
                 let host = host.as_deref().map_or_else(|| at.to_string(), str::to_owned);
-                let head = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-                cx.write(conn, head.as_bytes());
-                let (path, reader) = (path.clone(), ResponseReader::new(response_limits()));
+                match ClientRequest::get(path).header("Host", host).header("Connection", "close").to_bytes() {
+                    Ok(bytes) => cx.write(conn, &bytes),
+                    // The options refuse such a path or host. Without a request, the check fails.
+                    Err(_) => cx.close_write(conn),
+                }
                 ProbeKind::Http(Box::new(HttpProbe {
                     at,
-                    path,
+                    path: path.clone(),
                     statuses: statuses.clone(),
-                    reader,
+                    decoder: ResponseDecoder::new(0),
                     is_open: false,
                 }))
             }

@@ -5,7 +5,7 @@ mod requests;
 
 use super::ClientPageConfig;
 use super::cluster_view::ClusterView;
-use super::http_client::{HttpClient, NodeResponse, OutgoingRequest};
+use super::failover::{Failover, NodeResponse, OutgoingRequest};
 use super::node_supervisor::NodeSupervisor;
 use super::payload::Payload;
 use crate::config::port;
@@ -51,7 +51,7 @@ enum Purpose {
 pub struct ClientPage {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
-    http_client: HttpClient<Purpose>,
+    failover: Failover<Purpose>,
     supervisor: NodeSupervisor,
     rng: Rng,
     /// The payload that has been created but not sent yet.
@@ -101,7 +101,7 @@ impl ClientPage {
         if let Some(token) = self.config.tokens.first() {
             request.fields.push(("authorization".to_owned(), format!("Bearer {token}").into_bytes()));
         }
-        self.http_client.send(request, cx);
+        self.failover.send(request, cx);
     }
 
     /// Responds with the page as soon as the nodes have answered.
@@ -135,7 +135,7 @@ impl ClientPage {
     /// Handles all completed responses. If handling one sends a further request that fails immediately, that failure is
     /// handled too.
     fn handle_responses(&mut self, cx: &mut impl Context) {
-        while let Some(response) = self.http_client.responses.pop_front() {
+        while let Some(response) = self.failover.next_response(cx) {
             self.handle_response(response, cx);
         }
     }
@@ -217,7 +217,7 @@ impl ClientPage {
     fn tick(&mut self, cx: &mut impl Context) {
         cx.set_timer_at(TICK, cx.now() + TICK_EVERY);
         self.supervisor.start_due(cx);
-        self.http_client.tick(cx);
+        self.failover.tick(cx);
         for payload in core::mem::take(&mut self.refused) {
             self.submit(payload, cx);
         }
@@ -231,7 +231,7 @@ impl ClientPage {
         if !self.is_ready && !self.is_checking_health && self.supervisor.is_ready() {
             self.is_checking_health = true;
             let request = OutgoingRequest::new("GET", Purpose::CheckHealth, "/healthz");
-            self.http_client.send(request, cx);
+            self.failover.send(request, cx);
         }
         self.log_page.send_new_lines(&self.log, &mut self.server, cx);
         self.log_page.end_expired(&mut self.server, cx);
@@ -259,7 +259,7 @@ impl Service for ClientPage {
     fn start(config: &ClientPageConfig, cx: &mut impl Context<Message = ()>) -> Self {
         Self {
             server: http_server(config),
-            http_client: HttpClient::new(config.nodes.iter().map(|(_, at)| at.clone()).collect()),
+            failover: Failover::new(config.nodes.iter().map(|(_, at)| at.clone()).collect()),
             supervisor: NodeSupervisor::new(&config.local_nodes, config.restart_after),
             rng: cx.seed().stream("client"),
             payload: None,
@@ -290,7 +290,7 @@ impl Service for ClientPage {
         match opened {
             Opened::Accepted { from, .. } => self.server.on_open_from(conn, &from, cx),
             Opened::Pipe(child, kind) => self.supervisor.on_open(conn, child, kind),
-            Opened::Dialled => {}
+            Opened::Dialled => self.failover.http.on_open(conn, cx),
         }
     }
 
@@ -299,8 +299,8 @@ impl Service for ClientPage {
             lines.iter().for_each(|line| (self.config.print_line)(line));
             return input.consume(used);
         }
-        if self.http_client.owns(conn) {
-            self.http_client.on_bytes(conn, input, cx);
+        if self.failover.http.owns(conn) {
+            self.failover.http.on_bytes(conn, input, cx);
         } else {
             while let Some(event) = self.server.on_bytes(conn, input, cx) {
                 match event {
@@ -315,6 +315,7 @@ impl Service for ClientPage {
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
+        self.failover.http.on_writable(conn, cx);
         self.server.on_writable(conn, cx);
     }
 
@@ -322,7 +323,9 @@ impl Service for ClientPage {
         if self.supervisor.on_close(conn) {
             return self.fail_with_node();
         }
-        if !self.http_client.on_read_closed(conn, cx) {
+        if self.failover.http.owns(conn) {
+            self.failover.http.on_read_closed(conn, cx);
+        } else {
             self.server.on_read_closed(conn, cx);
         }
         self.handle_responses(cx);
@@ -332,7 +335,9 @@ impl Service for ClientPage {
         if self.supervisor.on_close(conn) {
             return self.fail_with_node();
         }
-        if !self.http_client.on_close(conn, reason, cx) {
+        if self.failover.http.owns(conn) {
+            self.failover.http.on_close(conn, reason, cx);
+        } else {
             self.log_page.on_close(conn);
             self.server.on_close(conn, reason, cx);
         }
@@ -342,6 +347,7 @@ impl Service for ClientPage {
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = ()>) {
         match timer {
             TICK => self.tick(cx),
+            other if self.failover.http.on_timer(other, cx) => {}
             other => assert!(self.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
         self.handle_responses(cx);
@@ -374,7 +380,7 @@ impl Service for ClientPage {
 
     fn metrics(&self, into: &mut Metrics) {
         self.server.metrics(into);
-        let requests = self.http_client.len() as i64;
+        let requests = self.failover.len() as i64;
         into.gauge("scheduler_client_requests", "requests in flight to the nodes", requests);
     }
 }

@@ -4,7 +4,6 @@
 //! cleanup as its last step. Operators can also run the cleanup with `balancer sweep`. Only objects whose [`LABEL`] has the
 //! network's name as its value are removed.
 
-use crate::http::{self, escaped};
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -12,6 +11,8 @@ use std::io::{self, Read as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
+use web::Method;
+use web::client::{BlockingResponse, ClientRequest, percent_encode};
 
 /// The label that marks the balancer's containers and networks. Its value is the network's name.
 pub const LABEL: &str = "ringwise.balancer";
@@ -49,7 +50,7 @@ impl Sweep {
     /// # Errors
     /// Fails with exit status 3 when there is no engine, or when a container or network remains.
     pub fn run(&self) -> Result<(usize, usize), ExitError> {
-        let filter = escaped(&json!({ "label": [format!("{LABEL}={}", self.network)] }).to_string());
+        let filter = percent_encode(&json!({ "label": [format!("{LABEL}={}", self.network)] }).to_string());
         let list = format!("/containers/json?all=true&filters={filter}");
         let containers =
             self.remove_all(&list, LATECOMER_ROUNDS, |id| format!("/containers/{id}?force=true&v=true"));
@@ -129,8 +130,9 @@ impl Sweep {
         let engine = UnixStream::connect(&self.socket)?;
         engine.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         engine.set_write_timeout(Some(REQUEST_TIMEOUT))?;
-        let (status, answer) =
-            http::ask(engine, &format!("{method} {path} HTTP/1.0\r\nHost: docker\r\n"), "")?;
+        let request = ClientRequest::new(Method::of(method), format!("http://docker{path}"));
+        let answer = BlockingResponse::fetch(engine, request)?;
+        let status = answer.status();
         let mut body = Vec::new();
         answer.take(RESPONSE_BYTES_MAX).read_to_end(&mut body)?;
         Ok((status, serde_json::from_slice(&body).unwrap_or(Value::Null)))

@@ -10,7 +10,6 @@ pub(super) use submit::{Submit, submit};
 
 use super::cluster::split_url;
 use crate::connect::Stream;
-use crate::http::{self, escaped};
 use crate::logs::print;
 use crate::tls_options::DialOptions;
 use clap::Args;
@@ -18,12 +17,13 @@ use data_encoding::BASE64;
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::cell::OnceCell;
-use std::io::{BufReader, ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tls::Credentials;
+use web::client::{BlockingResponse, ClientError, ClientRequest, percent_encode};
 
 /// The timeout for connecting and reading. It must be longer than the time that a node waits for a majority.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -104,14 +104,8 @@ impl Server {
         local.map_or_else(|| announced.to_owned(), |at| format!("{}:{}", host_of(&server), at.port()))
     }
 
-    /// Sends a request to `at`. Returns the status and a reader for the body.
-    fn ask(
-        &self,
-        at: &str,
-        request: &str,
-        headers: &str,
-        body: &str,
-    ) -> Result<(u16, BufReader<Stream>), ExitError> {
+    /// Sends a request to `at`, and reads the head of the response.
+    fn ask(&self, at: &str, mut request: ClientRequest) -> Result<BlockingResponse<Stream>, ExitError> {
         let credentials = self.credentials()?;
         let wrong = |error: std::io::Error| {
             if credentials.is_some() && error.kind() == ErrorKind::InvalidData {
@@ -127,38 +121,31 @@ impl Server {
             at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, TIMEOUT)).map_err(wrong)?;
         stream.set_read_timeout(Some(TIMEOUT)).map_err(wrong)?;
         let stream = Stream::new(stream, host_of(at), credentials).map_err(wrong)?;
-        let mut head = format!("{request} HTTP/1.0\r\nHost: {at}\r\n{headers}");
         if let Some(path) = &self.auth_file {
-            head += &format!("Authorization: Bearer {}\r\n", crate::auth::first_credentials(path)?.token);
+            let token = crate::auth::first_credentials(path)?.token;
+            request = request.header("Authorization", format!("Bearer {token}"));
         }
-        http::ask(stream, &head, body).map_err(wrong)
+        BlockingResponse::fetch(stream, request.header("Host", at)).map_err(|error| match error.kind() {
+            ErrorKind::InvalidInput => ExitError::misuse(error.to_string()),
+            _ => wrong(error),
+        })
     }
 
-    /// Sends a request and follows one redirect. Also returns the address of the node that responded.
-    fn answer(
-        &self,
-        request: &str,
-        headers: &str,
-        body: &str,
-    ) -> Result<(String, u16, BufReader<Stream>), ExitError> {
+    /// Sends a request, follows one redirect, and parses the response as JSON. An error status becomes an error with the
+    /// server's message.
+    fn json(&self, request: ClientRequest) -> Result<Value, ExitError> {
         let (mut at, _) = split_url(&self.server);
-        let (mut status, mut answer) = self.ask(&at, request, headers, body)?;
-        if status == 307 {
+        let mut answer = self.ask(&at, request.clone())?;
+        if answer.status() == 307 {
             let named = read_json(&at, 200, answer)?;
             at = self.node_address(named["address"].as_str().unwrap_or_default());
-            (status, answer) = self.ask(&at, request, headers, body)?;
+            answer = self.ask(&at, request)?;
         }
-        Ok((at, status, answer))
-    }
-
-    /// Sends a request and parses the response as JSON. An error status becomes an error with the server's message.
-    fn json(&self, request: &str, headers: &str, body: &str) -> Result<Value, ExitError> {
-        let (at, status, answer) = self.answer(request, headers, body)?;
-        read_json(&at, status, answer)
+        read_json(&at, answer.status(), answer)
     }
 
     fn get(&self, target: &str) -> Result<Value, ExitError> {
-        self.json(&format!("GET {target}"), "", "")
+        self.json(ClientRequest::get(target))
     }
 }
 
@@ -166,7 +153,7 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-fn read_json(at: &str, status: u16, mut answer: BufReader<Stream>) -> Result<Value, ExitError> {
+fn read_json(at: &str, status: u16, mut answer: BlockingResponse<Stream>) -> Result<Value, ExitError> {
     let mut text = Vec::new();
     answer.read_to_end(&mut text).map_err(|error| ExitError::machine(format!("{at}: {error}")))?;
     // A body that is not JSON is a plain-text error message.
@@ -187,7 +174,7 @@ fn job_path(id: &str) -> Result<String, ExitError> {
     if id.is_empty() {
         return Err(ExitError::misuse("a job ID is required; `scheduler list` shows the IDs"));
     }
-    Ok(format!("/api/v1/jobs/{}", escaped(id)))
+    Ok(format!("/api/v1/jobs/{}", percent_encode(id)))
 }
 
 /// Polls a job until it has ended, and returns it. Failed requests are retried, because the leader may be changing.
@@ -329,7 +316,7 @@ pub(super) fn show(args: &Job) -> Result<(), ExitError> {
 
 pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
     let job_path = job_path(&args.id)?;
-    let mut job = args.server.json(&format!("POST {job_path}/{action}"), "", "")?;
+    let mut job = args.server.json(ClientRequest::post(format!("{job_path}/{action}")))?;
     if args.wait {
         job = wait(&args.server, &args.id)?;
         if action != "cancel" {
@@ -366,7 +353,8 @@ pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
         .and_then(|node| node["address"].as_str())
         .ok_or_else(|| ExitError { status: 1, sentence: "this cluster has no event log".to_owned() })?;
     let log = &args.server.node_address(log);
-    let (status, mut answer) = args.server.ask(log, "GET /logging?follow=1", "", "")?;
+    let mut answer = args.server.ask(log, ClientRequest::get("/logging?follow=1"))?;
+    let status = answer.status();
     if status != 200 {
         return read_json(log, status, answer).map(drop);
     }
@@ -374,8 +362,10 @@ pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
     // The server sends the existing log immediately and then keeps the connection open. Without `--follow`, a short pause is
     // therefore treated as the end of the log.
     let timeout = (!args.follow).then_some(Duration::from_millis(500));
-    answer.get_ref().socket().set_read_timeout(timeout).map_err(wrong)?;
+    answer.stream().socket().set_read_timeout(timeout).map_err(wrong)?;
     match std::io::copy(&mut answer, &mut std::io::stdout()) {
+        // The log is endless, so the response is incomplete whenever its node stops.
+        Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ClientError>()) => Ok(()),
         // A broken pipe only means that the reader has exited.
         Err(error) if args.follow && error.kind() != ErrorKind::BrokenPipe => Err(wrong(error)),
         Ok(_) | Err(_) => Ok(()),

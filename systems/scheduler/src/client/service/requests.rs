@@ -3,7 +3,7 @@
 use super::{ClientPage, Purpose};
 use crate::api::{JOB_BYTES_MAX, http_config};
 use crate::client::ClientPageConfig;
-use crate::client::http_client::OutgoingRequest;
+use crate::client::failover::OutgoingRequest;
 use crate::client::payload::Payload;
 use machine::Context;
 use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Route, Tokens};
@@ -143,6 +143,6 @@ impl ClientPage {
             let key = format!("client-{:016x}{:016x}", self.rng.next_u64(), self.rng.next_u64());
             outgoing.fields.push(("idempotency-key".to_owned(), key.into_bytes()));
         }
-        self.http_client.send(outgoing, cx);
+        self.failover.send(outgoing, cx);
     }
 }

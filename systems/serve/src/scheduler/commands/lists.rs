@@ -2,12 +2,12 @@
 
 use super::Server;
 use super::follow::note;
-use crate::http::escaped;
 use crate::logs::print;
 use clap::Args;
 use reactor::ExitError;
 use serde_json::Value;
 use std::time::{SystemTime, UNIX_EPOCH};
+use web::client::percent_encode;
 
 /// The width of a table, in columns.
 const WIDTH: usize = 80;
@@ -63,7 +63,8 @@ const NODE_COLUMNS: &[Column] = &[
 ];
 
 pub(in crate::scheduler) fn list(args: &List) -> Result<(), ExitError> {
-    let state = args.state.as_ref().map(|state| format!("&state={}", escaped(state))).unwrap_or_default();
+    let state =
+        args.state.as_ref().map(|state| format!("&state={}", percent_encode(state))).unwrap_or_default();
     let mut all = args.server.get(&format!("/api/v1/jobs?limit={}{state}", args.limit))?;
     if args.json {
         print(&format!("{all:#}\n"));

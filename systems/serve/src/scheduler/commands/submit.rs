@@ -9,6 +9,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use web::client::ClientRequest;
 
 /// The longest job name that nodes accept, in bytes.
 const NAME_MAX: usize = 100;
@@ -177,9 +178,11 @@ pub(in crate::scheduler) fn submit(options: &Submit) -> Result<(), ExitError> {
             body[field] = value;
         }
     }
-    let key = options.key.as_ref().map(|key| format!("Idempotency-Key: {key}\r\n")).unwrap_or_default();
-    let headers = format!("Content-Type: application/json\r\n{key}");
-    let answer = options.server.json("POST /api/v1/jobs", &headers, &body.to_string())?;
+    let mut request = ClientRequest::post("/api/v1/jobs").json(&body);
+    if let Some(key) = &options.key {
+        request = request.header("Idempotency-Key", key);
+    }
+    let answer = options.server.json(request)?;
     let id = answer["id"].as_str().unwrap_or_default();
     if options.wait {
         return wait(&options.server, id).and_then(|job| print_result(&options.server, &job));

@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.0 client. Each connection carries one request, and the response ends when the server closes the connection.
+//! The HTTP/1.0 client of earlier releases. New code uses `web::client`.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
@@ -24,10 +24,7 @@ fn read_status(from: &mut impl BufRead) -> io::Result<u16> {
 /// Percent-encodes text for use as a path segment or a query value (RFC 3986, section 2.1).
 #[must_use]
 pub fn escaped(text: &str) -> String {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if allowed(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    web::client::percent_encode(text)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
-//! An HTTP client for the nodes. Each request uses its own connection, and fails over to the next node if a node does
+//! Sends requests to the nodes. Each request uses its own connection, and fails over to the next node if a node does
 //! not respond or is unavailable. Resending is safe, because submissions carry a key and all other requests are
 //! idempotent.
 
-use super::response_parser::{NotHttp, ResponseParser};
 use core::time::Duration;
-use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Instant};
-use std::collections::{BTreeMap, VecDeque};
-use wire::http::{Fields, Framing, HeadWriter, Method, Version};
+use machine::{Address, Context, DisconnectReason, Instant};
+use std::collections::VecDeque;
+use web::client::{ClientConfig, ClientError, ClientErrorKind, ClientRequest, ClientResponse, HttpClient};
+use wire::http::{Fields, Method};
 
 /// The maximum number of requests in flight. Further requests fail.
 const REQUESTS_MAX: usize = 4096;
@@ -25,6 +25,12 @@ const ROUND_PAUSE: Duration = Duration::from_millis(150);
 
 /// The request headers that are forwarded to the node.
 const REQUEST_FIELDS: &[&str] = &["idempotency-key", "authorization", "content-type", "accept"];
+
+/// The response headers that are forwarded to the client.
+const RESPONSE_FIELDS: &[&str] = &["Location", "Allow"];
+
+/// The maximum size of a response body, in bytes.
+const BODY_MAX: usize = 64 << 20;
 
 /// A request to the nodes. `P` identifies its purpose.
 #[derive(Clone, Debug)]
@@ -55,22 +61,14 @@ impl<P> OutgoingRequest<P> {
         }
     }
 
-    fn to_bytes(&self, host: &str) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let Ok(mut head) = HeadWriter::request(&mut bytes, Method::of(self.method), &self.target) else {
-            return Vec::new();
-        };
-        head.known("Host", host);
+    fn for_node(&self, node: &Address) -> ClientRequest {
+        // A node refuses a host name that is not among its --host-name options, but always accepts IP addresses and `localhost`.
+        let host = if let Address::Ip(at) = node { at.to_string() } else { "localhost".to_owned() };
+        let mut request = ClientRequest::new(Method::of(self.method), &self.target).header("Host", host);
         for (name, value) in &self.fields {
-            // This cannot fail, because an invalid header value would have been rejected on receipt.
-            let _ = head.field(name, value);
+            request = request.header(name, value);
         }
-        head.persistence(Version::Http11, false);
-        let length = self.body.len() as u64;
-        head.framing(if self.method == "GET" { Framing::None } else { Framing::Length(length) });
-        head.end();
-        bytes.extend_from_slice(&self.body);
-        bytes
+        request.body(&*self.body).connect_to(node.clone())
     }
 }
 
@@ -86,14 +84,12 @@ pub(super) struct NodeResponse<P> {
     pub(super) node: usize,
 }
 
-struct Exchange<P> {
+pub(super) struct Exchange<P> {
     request: OutgoingRequest<P>,
     began: Instant,
-    /// The node that is being tried, when it was contacted, and how many tries came before.
+    /// The node that is being tried, and how many tries came before.
     node: usize,
-    asked_at: Instant,
     tried: usize,
-    response: ResponseParser,
     /// The media type and body of the last 503 response or TLS failure.
     refusal: Option<(String, Vec<u8>)>,
 }
@@ -103,55 +99,60 @@ fn json_error(why: &str) -> (String, Vec<u8>) {
     (web::JSON.to_owned(), serde_json::json!({ "error": why }).to_string().into_bytes())
 }
 
-pub(super) struct HttpClient<P> {
+pub(super) struct Failover<P> {
     nodes: Vec<Address>,
     /// The node that new requests try first.
     preferred: usize,
-    exchanges: BTreeMap<ConnId, Exchange<P>>,
+    /// The service forwards events to this client, and then calls `next_response`.
+    pub(super) http: HttpClient<Exchange<P>>,
     /// Requests that have failed on every node, each with the time of its next round.
     paused: Vec<(Instant, Exchange<P>)>,
     /// Completed responses that the caller has not taken yet.
-    pub(super) responses: VecDeque<NodeResponse<P>>,
+    responses: VecDeque<NodeResponse<P>>,
 }
 
-impl<P> HttpClient<P> {
+impl<P> Failover<P> {
     pub(super) fn new(nodes: Vec<Address>) -> Self {
-        let (exchanges, paused, responses) = (BTreeMap::new(), Vec::new(), VecDeque::new());
-        Self { nodes, preferred: 0, exchanges, paused, responses }
+        let mut config = ClientConfig::default();
+        config.timeout = NODE_TIMEOUT;
+        config.connect_timeout = CONNECT_TIMEOUT;
+        // A new connection detects a lost node within `CONNECT_TIMEOUT`. A reused one would take `NODE_TIMEOUT`.
+        config.idle_timeout = Duration::ZERO;
+        config.body_max = BODY_MAX;
+        config.origin_connections_max = REQUESTS_MAX;
+        config.requests_max = REQUESTS_MAX;
+        Self {
+            nodes,
+            preferred: 0,
+            http: HttpClient::new(config),
+            paused: Vec::new(),
+            responses: VecDeque::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.exchanges.len() + self.paused.len()
+        self.http.len() + self.paused.len()
     }
 
     pub(super) fn send(&mut self, request: OutgoingRequest<P>, cx: &mut impl Context) {
         let exchange = Exchange {
             began: cx.now(),
             node: request.only_node.unwrap_or(self.preferred),
-            asked_at: cx.now(),
             tried: 0,
-            response: ResponseParser::new(),
             refusal: None,
             request,
         };
         if self.len() >= REQUESTS_MAX {
             return self.give_up(exchange, "too many requests are in flight");
         }
-        self.dial(exchange, cx);
+        self.try_node(exchange, cx);
     }
 
-    fn dial(&mut self, mut exchange: Exchange<P>, cx: &mut impl Context) {
-        let Some(to) = self.nodes.get(exchange.node).cloned() else {
-            return self.give_up(exchange, "there is no such node");
-        };
-        exchange.asked_at = cx.now();
-        exchange.response = ResponseParser::new();
-        // A node refuses a host name that is not among its --host-name options, but always accepts IP addresses and `localhost`.
-        let host = if let Address::Ip(at) = &to { at.to_string() } else { "localhost".to_owned() };
-        let bytes = exchange.request.to_bytes(&host);
-        let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + CONNECT_TIMEOUT });
-        cx.write(conn, &bytes);
-        self.exchanges.insert(conn, exchange);
+    fn try_node(&mut self, exchange: Exchange<P>, cx: &mut impl Context) {
+        match self.nodes.get(exchange.node) {
+            Some(node) => self.http.send(exchange.request.for_node(node), exchange, cx),
+            None => self.give_up(exchange, "there is no such node"),
+        }
     }
 
     fn give_up(&mut self, exchange: Exchange<P>, why: &str) {
@@ -174,7 +175,7 @@ impl<P> HttpClient<P> {
             self.preferred = exchange.node;
         }
         if !exchange.tried.is_multiple_of(nodes) {
-            self.dial(exchange, cx);
+            self.try_node(exchange, cx);
         } else if exchange.refusal.is_some() && exchange.tried >= 2 * self.nodes.len() {
             // Every node has been tried twice, and at least one has refused the request.
             self.give_up(exchange, "no node answers");
@@ -183,95 +184,60 @@ impl<P> HttpClient<P> {
         }
     }
 
-    pub(super) fn owns(&self, conn: ConnId) -> bool {
-        self.exchanges.contains_key(&conn)
-    }
-
-    pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
-        let Some(exchange) = self.exchanges.get_mut(&conn) else { return };
-        match exchange.response.read(input) {
-            Ok(false) => {}
-            Ok(true) => {
-                input.consume(input.bytes().len());
-                cx.close(conn);
-                self.finish(conn, cx);
-            }
-            Err(NotHttp) => {
-                input.consume(input.bytes().len());
-                cx.abort(conn);
-                let exchange = self.exchanges.remove(&conn).expect("the exchange was looked up above");
-                self.try_next(exchange, cx);
+    /// Handles the attempts that have ended, and returns the next final response.
+    pub(super) fn next_response(&mut self, cx: &mut impl Context) -> Option<NodeResponse<P>> {
+        while let Some((exchange, result)) = self.http.finished() {
+            match result {
+                Ok(response) => self.on_response(exchange, response, cx),
+                Err(error) => self.on_error(exchange, &error, cx),
             }
         }
+        self.responses.pop_front()
     }
 
-    /// Handles a complete response.
-    fn finish(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(mut exchange) = self.exchanges.remove(&conn) else { return };
-        let response = core::mem::replace(&mut exchange.response, ResponseParser::new());
-        let ResponseParser { head: Some(head), fields, body, .. } = response else {
-            return self.try_next(exchange, cx);
-        };
+    fn on_response(&mut self, mut exchange: Exchange<P>, response: ClientResponse, cx: &mut impl Context) {
+        let media = response.header("content-type").unwrap_or_default().to_owned();
+        let field = |name: &&'static str| Some((*name, response.header(name)?.to_owned()));
+        let fields = RESPONSE_FIELDS.iter().filter_map(field).collect();
+        let ClientResponse { status, body, .. } = response;
         // The node that responded is simulating a crash or has no majority, so try another node.
-        if matches!(head.status, 418 | 503) && exchange.request.only_node.is_none() {
-            if head.status == 503 {
-                exchange.refusal = Some((head.media, body));
+        if matches!(status, 418 | 503) && exchange.request.only_node.is_none() {
+            if status == 503 {
+                exchange.refusal = Some((media, body));
             }
             return self.try_next(exchange, cx);
         }
         // A redirect means that another node has the job's output. The node that responded is healthy, so the preferred
         // node does not change.
-        if head.status == 307 && exchange.request.only_node.is_none() {
+        if status == 307 && exchange.request.only_node.is_none() {
             let preferred = self.preferred;
             self.try_next(exchange, cx);
             self.preferred = preferred;
             return;
         }
         let Exchange { request, node, .. } = exchange;
-        let (purpose, status, media) = (request.purpose, head.status, head.media);
+        let purpose = request.purpose;
         self.responses.push_back(NodeResponse { purpose, status, media, fields, body, node });
     }
 
-    /// Handles EOF. Returns whether `conn` is a connection to a node.
-    pub(super) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
-        let is_own = self.owns(conn);
-        if is_own {
-            cx.abort(conn);
-            self.on_close(conn, DisconnectReason::Closed, cx);
-        }
-        is_own
-    }
-
-    /// Handles a closed or failed connection. Returns whether `conn` was a connection to a node.
-    pub(super) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
-        let Some(exchange) = self.exchanges.get_mut(&conn) else { return false };
-        if reason == DisconnectReason::Untrusted {
+    fn on_error(&mut self, mut exchange: Exchange<P>, error: &ClientError, cx: &mut impl Context) {
+        if let ClientErrorKind::Connect(reason) | ClientErrorKind::Disconnected(reason) = error.kind()
+            && *reason == DisconnectReason::Untrusted
+        {
             let node = &self.nodes[exchange.node];
             exchange.refusal = Some(json_error(&format!(
                 "TLS with {node} failed; the log of `scheduler client` has the reason"
             )));
         }
-        if exchange.response.ends_with_connection() {
-            self.finish(conn, cx);
-        } else if let Some(exchange) = self.exchanges.remove(&conn) {
-            self.try_next(exchange, cx);
-        }
-        true
+        self.try_next(exchange, cx);
     }
 
-    /// Fails over from nodes that have timed out, and resumes paused requests that are due.
+    /// Resumes the paused requests that are due.
     pub(super) fn tick(&mut self, cx: &mut impl Context) {
         let now = cx.now();
-        let is_slow = |exchange: &Exchange<P>| now.since(exchange.asked_at) >= NODE_TIMEOUT;
-        let slow: Vec<(ConnId, Exchange<P>)> =
-            self.exchanges.extract_if(.., |_, exchange| is_slow(exchange)).collect();
-        for (conn, exchange) in slow {
-            cx.abort(conn);
-            self.try_next(exchange, cx);
-        }
         let due: Vec<(Instant, Exchange<P>)> = self.paused.extract_if(.., |(at, _)| *at <= now).collect();
         for (_, exchange) in due {
-            self.dial(exchange, cx);
+            self.try_node(exchange, cx);
         }
     }
 }
