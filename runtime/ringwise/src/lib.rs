@@ -28,6 +28,7 @@
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
+mod durable_map;
 mod error;
 pub mod guide;
 mod logger;
@@ -39,6 +40,7 @@ mod runtime;
 mod sim_http;
 pub mod types;
 
+pub use durable_map::{DurableMap, StoreError};
 pub use error::{Error, Result};
 pub use log;
 #[doc(inline)]

@@ -1,0 +1,302 @@
+//! One core's share of an ordered map, persisted in that core's log.
+//!
+//! The number of cores may change between runs, so a key's history may be spread over several logs. The runtime replays
+//! the generations of logs oldest first, and a key has one owner in each generation. Its changes therefore arrive in
+//! order. However, a snapshot omits removed keys, which an earlier generation may still contain. Every snapshot
+//! therefore begins with an operation that clears the keys of the core that wrote it.
+//!
+//! Earlier generations are removed once every core has a snapshot. A service cannot tell whether they exist, so every
+//! core writes a snapshot after each start that has recovered any data.
+
+mod compaction;
+mod record;
+
+use compaction::{Compaction, RETRY_DELAY_MIN, TIMER};
+use machine::{Context, LogPosition, Metrics, Recovered, ShardInfo, StorageEvent, TimerId};
+use record::Operation;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::ops::Bound;
+use std::time::Duration;
+
+/// The limit for a key and its value together. An entry is copied within one event, which blocks the core.
+const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The reason why a write was refused. A refused write changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The disk is full. Writes are accepted again once it has room.
+    DiskFull,
+    /// The key and the value together exceed 16 MiB.
+    TooLarge,
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DiskFull => f.write_str("the disk is full"),
+            Self::TooLarge => {
+                write!(f, "the key and the value together exceed {} MiB", ENTRY_BYTES_MAX >> 20)
+            }
+        }
+    }
+}
+
+impl std::error::Error for StoreError {}
+
+/// One core's share of an ordered map of byte strings, which is held in memory and survives crashes and power cuts.
+///
+/// `T` is the type of a [waiter](Self::wait), such as a reply that must not be sent before a write is durable. The service
+/// must forward `on_recover`, `on_ready`, `on_storage` and `on_timer` to the map. The map must be the only user of its
+/// core's log. See the [guide](crate::guide::persistence).
+///
+/// # Panics
+/// The methods for a single key panic unless this core [owns](ShardInfo::core_for) the key.
+pub struct DurableMap<T> {
+    shard: ShardInfo,
+    entries: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    /// The keys whose last change is not yet durable, with the position of that change.
+    pending: BTreeMap<Box<[u8]>, LogPosition>,
+    /// Each waiter with the value that `last_write` had when it began to wait.
+    waiters: VecDeque<(Option<LogPosition>, T)>,
+    /// The position after the last change since startup. `None` sorts before every position.
+    last_write: Option<LogPosition>,
+    durable: Option<LogPosition>,
+    recovery: Recovery,
+    is_disk_full: bool,
+    /// The size that `entries` would have in a snapshot.
+    live_bytes: usize,
+    /// The size of the snapshot that began last, and of the records since then.
+    stored_bytes: usize,
+    compaction: Compaction,
+    retry_delay: Duration,
+    snapshots: u64,
+}
+
+enum Recovery {
+    NoData,
+    FoundData,
+    Failed(String),
+    Complete,
+}
+
+impl<T> DurableMap<T> {
+    /// Creates an empty map for the core that [`Context::shard`] describes. A map that is never written needs no
+    /// [data directory](crate::Runtime::data).
+    #[must_use]
+    pub fn new(shard: ShardInfo) -> Self {
+        Self {
+            shard,
+            entries: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            waiters: VecDeque::new(),
+            last_write: None,
+            durable: None,
+            recovery: Recovery::NoData,
+            is_disk_full: false,
+            live_bytes: 0,
+            stored_bytes: 0,
+            compaction: Compaction::Idle,
+            retry_delay: RETRY_DELAY_MIN,
+            snapshots: 0,
+        }
+    }
+
+    /// Returns a key's latest value, which may not be [durable](Self::is_durable) yet.
+    #[must_use]
+    #[track_caller]
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.assert_owned(key);
+        self.entries.get(key).map(|value| &**value)
+    }
+
+    /// Returns this core's entries in ascending order of their keys. The result reflects insertions and removals that
+    /// are not yet durable, so [`wait`](Self::wait) before sending it to a client.
+    pub fn range<'a>(
+        &'a self,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a, T> {
+        self.entries.range::<[u8], _>((from, Bound::Unbounded)).map(|(key, value)| (&**key, &**value))
+    }
+
+    /// Returns the number of keys on this core.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns whether this core has no keys.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Sets a key's value in memory, and appends the change to the log.
+    ///
+    /// # Errors
+    /// Fails if the disk is full, or if the key and the value together exceed 16 MiB.
+    #[track_caller]
+    pub fn insert(&mut self, key: &[u8], value: &[u8], cx: &mut impl Context) -> Result<(), StoreError> {
+        self.assert_owned(key);
+        if key.len() + value.len() > ENTRY_BYTES_MAX {
+            return Err(StoreError::TooLarge);
+        }
+        self.write(key, Operation::Insert { key, value }, cx)
+    }
+
+    /// Removes a key from memory, and appends the change to the log. Does nothing if the key is absent.
+    ///
+    /// # Errors
+    /// Fails if the disk is full.
+    #[track_caller]
+    pub fn remove(&mut self, key: &[u8], cx: &mut impl Context) -> Result<(), StoreError> {
+        if self.get(key).is_none() {
+            return Ok(());
+        }
+        self.write(key, Operation::Remove { key }, cx)
+    }
+
+    /// Returns false while a power cut could undo the last insertion or removal of this key.
+    #[must_use]
+    #[track_caller]
+    pub fn is_durable(&self, key: &[u8]) -> bool {
+        self.assert_owned(key);
+        !self.pending.contains_key(key)
+    }
+
+    /// Holds `waiter` until all changes so far are durable. If they already are, [`released`](Self::released) returns it
+    /// immediately. The caller bounds the number of waiters, usually by limiting the requests in progress.
+    pub fn wait(&mut self, waiter: T) {
+        self.waiters.push_back((self.last_write, waiter));
+    }
+
+    /// Returns the oldest waiter, if its changes are durable. Call this in a loop after `wait` and `on_storage`.
+    pub fn released(&mut self) -> Option<T> {
+        self.waiters.pop_front_if(|(position, _)| *position <= self.durable).map(|(_, waiter)| waiter)
+    }
+
+    /// Applies stored data to the keys that this core owns.
+    pub fn on_recover(&mut self, stored: Recovered<'_>) {
+        let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = stored;
+        if matches!(self.recovery, Recovery::Failed(_)) {
+            return;
+        }
+        let shard = self.shard;
+        let result = record::read(bytes, |operation| match operation {
+            Operation::Insert { key, .. } | Operation::Remove { key }
+                if shard.core_for(key) != shard.core => {}
+            Operation::Clear { core, cores } if cores == shard.cores && core != shard.core => {}
+            _ => self.apply(operation),
+        });
+        self.recovery = result.map_or_else(Recovery::Failed, |()| Recovery::FoundData);
+    }
+
+    /// Completes the recovery, which must happen before the first write. [Fails](Context::fail) the program if the log
+    /// contains records that no `DurableMap` wrote, or that have a newer format.
+    pub fn on_ready(&mut self, cx: &mut impl Context) {
+        match &self.recovery {
+            Recovery::Failed(why) => return cx.fail(why),
+            Recovery::FoundData => self.schedule_snapshot(Duration::ZERO, cx),
+            Recovery::NoData | Recovery::Complete => {}
+        }
+        self.recovery = Recovery::Complete;
+    }
+
+    /// Handles a storage event, which may [release](Self::released) waiters. [Fails](Context::fail) the program if the
+    /// disk has failed.
+    pub fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context) {
+        match event {
+            StorageEvent::LogDurable(upto) => {
+                self.is_disk_full = false;
+                self.durable = Some(upto);
+                self.pending.retain(|_, position| *position > upto);
+            }
+            StorageEvent::SnapshotCommitted(_) => {
+                self.compaction = Compaction::Idle;
+                self.retry_delay = RETRY_DELAY_MIN;
+                self.snapshots += 1;
+            }
+            StorageEvent::SnapshotAborted => self.retry_snapshot(cx),
+            StorageEvent::DiskFull => self.is_disk_full = true,
+            StorageEvent::DiskFailed => return cx.fail("the disk failed, so no more writes can be stored"),
+        }
+        self.maybe_compact(cx);
+    }
+
+    /// Continues a snapshot. Returns false if the timer does not belong to the map.
+    pub fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
+        if timer == TIMER {
+            self.step_snapshot(cx);
+        }
+        timer == TIMER
+    }
+
+    /// Adds the metrics `store_keys`, `store_bytes`, `store_waiters` and `store_snapshots_total`.
+    pub fn metrics(&self, into: &mut Metrics) {
+        into.gauge("store_keys", "Keys in the store.", self.len() as i64);
+        into.gauge("store_bytes", "Encoded size of all keys and values.", self.live_bytes as i64);
+        into.gauge("store_waiters", "Requests that wait for the disk.", self.waiters.len() as i64);
+        into.counter("store_snapshots_total", "Snapshots that were committed.", self.snapshots);
+    }
+
+    #[track_caller]
+    fn assert_owned(&self, key: &[u8]) {
+        let owner = self.shard.core_for(key);
+        assert!(
+            owner == self.shard.core,
+            "the `DurableMap` of core {} was given a key of core {}: send the request to `cx.core_for(key)`",
+            self.shard.core.0,
+            owner.0
+        );
+    }
+
+    fn write(
+        &mut self,
+        key: &[u8],
+        operation: Operation<'_>,
+        cx: &mut impl Context,
+    ) -> Result<(), StoreError> {
+        match self.recovery {
+            Recovery::Complete if !self.is_disk_full => {}
+            // After a failed recovery, the program is about to exit, and must not add to a log that it cannot read.
+            Recovery::Complete | Recovery::Failed(_) => return Err(StoreError::DiskFull),
+            Recovery::NoData | Recovery::FoundData => {
+                panic!("a `DurableMap` was written before its `on_ready`: call that from `Service::on_ready`")
+            }
+        }
+        let record = operation.to_record();
+        let position = cx.append_record(&record);
+        self.last_write = Some(position);
+        self.pending.insert(key.into(), position);
+        self.stored_bytes += record.len();
+        self.apply(operation);
+        Ok(())
+    }
+
+    fn apply(&mut self, operation: Operation<'_>) {
+        let size = |key: &[u8], value: &[u8]| Operation::Insert { key, value }.size();
+        let freed = match operation {
+            Operation::Insert { key, value } => {
+                self.live_bytes += operation.size();
+                self.entries.insert(key.into(), value.into()).map_or(0, |old| size(key, &old))
+            }
+            Operation::Remove { key } => self.entries.remove(key).map_or(0, |old| size(key, &old)),
+            Operation::Clear { core, cores } => {
+                let writer = ShardInfo { core, cores, ..self.shard };
+                let removed = self.entries.extract_if(.., |key, _| writer.core_for(key) == core);
+                removed.map(|(key, value)| size(&key, &value)).sum()
+            }
+        };
+        self.live_bytes -= freed;
+    }
+}
+
+impl<T> fmt::Debug for DurableMap<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableMap")
+            .field("shard", &self.shard)
+            .field("len", &self.len())
+            .finish_non_exhaustive()
+    }
+}
