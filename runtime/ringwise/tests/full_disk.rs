@@ -1,5 +1,5 @@
-//! Tests that services survive a full disk and large bursts of requests. The real server is the example from the
-//! persistence guide, with its data on a small tmpfs in a mount namespace.
+//! Tests that services survive a full disk, large bursts of requests and `kill -9`. The real server is the example from
+//! the persistence guide. The full disk is a small tmpfs in a mount namespace.
 
 #[path = "../examples/key_value.rs"]
 mod key_value;
@@ -49,6 +49,8 @@ fn main() {
     let trials = vec![
         trial("services_survive_a_full_tmpfs", on_small_disk).with_ignored_flag(!can_mount),
         trial("a_service_that_ignores_a_full_disk_survives_in_simulation", ignoring_service),
+        trial("example_survives_kills_and_changing_core_counts", change_core_count)
+            .with_ignored_flag(reactor::default_cores().len() < 2),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
@@ -67,8 +69,11 @@ struct Server(Child, SocketAddr);
 impl Server {
     /// Starts a service and waits until it listens.
     fn start(service: &str, data: &Path) -> Self {
+        Self::spawn(&mut Command::new(std::env::current_exe().unwrap()), service, data)
+    }
+
+    fn spawn(command: &mut Command, service: &str, data: &Path) -> Self {
         let at = address::own_address();
-        let mut command = Command::new(std::env::current_exe().unwrap());
         let mut server =
             Self(command.arg(data).arg(at.to_string()).env(AS_SERVER, service).spawn().unwrap(), at);
         let deadline = std::time::Instant::now() + TIMEOUT;
@@ -97,6 +102,36 @@ impl Drop for Server {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+fn change_core_count() {
+    let data = Path::new(env!("CARGO_TARGET_TMPDIR")).join("core-counts");
+    let _ = std::fs::remove_dir_all(&data);
+    let cpus: Vec<String> = reactor::default_cores().iter().map(usize::to_string).collect();
+    let mut expected = vec!["(none)".to_owned(); 30];
+    for (run, cores) in [1, 2, 1].into_iter().enumerate() {
+        let mut command = Command::new("taskset");
+        command.args(["-c", &cpus[..cores].join(",")]).arg(std::env::current_exe().unwrap());
+        let server = Server::spawn(&mut command, "example", &data);
+        for (key, value) in expected.iter_mut().enumerate() {
+            assert_eq!(server.request(&format!("get {key}\n")), *value);
+            let (line, new_value) = match (key + run * (key / 3)) % 3 {
+                0 => (format!("set {key} {run}\n"), run.to_string()),
+                1 => (format!("del {key}\n"), "(none)".to_owned()),
+                _ => continue,
+            };
+            assert_eq!(server.request(&line), "ok");
+            *value = new_value;
+        }
+        let current = format!("era-{:04}-of-{cores}", run + 1);
+        let is_earlier = |name: &str| name.starts_with("era-") && name != current;
+        let deadline = std::time::Instant::now() + TIMEOUT;
+        while data.read_dir().unwrap().any(|entry| is_earlier(entry.unwrap().file_name().to_str().unwrap())) {
+            assert!(std::time::Instant::now() < deadline, "the earlier generation was not removed");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+    std::fs::remove_dir_all(&data).unwrap();
 }
 
 fn fill_and_free(disk: &Path) {
