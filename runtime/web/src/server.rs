@@ -148,6 +148,12 @@ impl<R: Copy> HttpServer<R> {
         self.sessions.get(conn).is_some()
     }
 
+    /// Returns the IP address that was passed to [`on_open_from`](Self::on_open_from) for a connection of this core.
+    #[must_use]
+    pub fn client_ip(&self, conn: ConnId) -> Option<std::net::IpAddr> {
+        self.sessions.get(conn)?.from
+    }
+
     /// Returns the number of connections.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -189,6 +195,10 @@ impl<R: Copy> HttpServer<R> {
     /// Handles the end of a client's input. Call [`ended`](Self::ended) afterwards.
     pub fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(mut session) = self.sessions.take(conn) else { return };
+        session.is_end_deferred = session.has_unread_input;
+        if session.is_end_deferred {
+            return self.finish_event(session, cx);
+        }
         match &session.reading {
             Reading::Socket(_) => cx.close(conn),
             Reading::Stream(_) => end_stream(&session, cx),

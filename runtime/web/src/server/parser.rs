@@ -77,7 +77,12 @@ impl<R: Copy> HttpServer<R> {
                 Step::Wait => break None,
             }
         };
+        session.has_unread_input = session.is_paused && !input.bytes().is_empty();
+        let may_end = session.is_end_deferred && event.is_none();
         self.finish_event(session, cx);
+        if may_end {
+            self.on_read_closed(conn, cx);
+        }
         event
     }
 
@@ -107,12 +112,13 @@ impl<R: Copy> HttpServer<R> {
         input: &mut Input<'i>,
         cx: &mut impl Context,
     ) -> Step<'i, R> {
-        if !session.may_read(&self.config.limits, cx) {
-            return pause(session, cx);
-        }
         let bytes = input.bytes();
+        // Pausing costs a system call, so a client is paused only once it sends another request.
         if bytes.is_empty() {
             return Step::Wait;
+        }
+        if !session.may_read(&self.config.limits, cx) {
+            return pause(session, cx);
         }
         let had_begun = session.reader.has_begun();
         match session.reader.next(bytes) {

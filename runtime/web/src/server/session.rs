@@ -89,6 +89,10 @@ pub(crate) struct Session {
     /// The number of consecutive events that the listener has missed.
     pub(crate) missed: u32,
     pub(crate) is_paused: bool,
+    /// Whether a pause has left input that will be delivered again.
+    pub(crate) has_unread_input: bool,
+    /// Whether the client's input ends after the unread input.
+    pub(crate) is_end_deferred: bool,
     /// The service has paused the body.
     pub(crate) is_body_paused: bool,
     /// Whether the connection closes after its last pending response.
@@ -117,6 +121,8 @@ impl Session {
             is_http10: false,
             missed: 0,
             is_paused: false,
+            has_unread_input: false,
+            is_end_deferred: false,
             is_body_paused: false,
             is_closing: false,
         }
