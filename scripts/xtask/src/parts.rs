@@ -67,8 +67,9 @@ const PARTS: &[Part] = &[
         run: |root| programs::simulate(root, "10x"),
     },
     Part { name: "fuzz", included_in: &[All], run: fuzz::run_all },
-    Part { name: "new system", included_in: &[All], run: new_system::check },
     Part { name: "demo", included_in: &[All], run: demo },
+    // This part comes last, because any part after it would have to build the programs again.
+    Part { name: "new system", included_in: &[All], run: new_system::check },
 ];
 
 /// Runs the parts that `which` selects, then prints their durations and the number that passed.
