@@ -55,6 +55,7 @@ def test_files_are_read_as_tools_and_editors_write_them():
         "RSA in PKCS#8": contents(rsa),
         "RSA in PKCS#1": (contents(rsa)[0], openssl("pkey", "-in", rsa.key, "-traditional")),
         "EC with parameters": (cert, openssl("ecparam", "-name", "P-256") + openssl("ec", "-in", SERVER.key)),
+        "P-521": contents(AUTHORITY.issue("p521", key=("ec", "-pkeyopt", "ec_paramgen_curve:P-521"))),
         "P-384": contents(AUTHORITY.issue("p384", key=("ec", "-pkeyopt", "ec_paramgen_curve:P-384"))),
         "Ed25519": contents(AUTHORITY.issue("ed25519", key=("ed25519",))),
         "chain": (leaf + issuer, leaf_key),
