@@ -49,7 +49,7 @@ pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]
 pub use released::*;
-pub use run::{run, run_with_setup, run_with_stand_in};
+pub use run::{run, run_local, run_with_setup, run_with_stand_in};
 pub use stand_in::StandIn;
 pub use supervisor::ProcessSupervisor;
 pub use wal::WalOptions;

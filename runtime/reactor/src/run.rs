@@ -33,6 +33,7 @@ use crate::wal::storage::Storage;
 use flume::{Receiver, Sender};
 use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
 use std::collections::VecDeque;
+use std::convert::identity;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -98,7 +99,20 @@ where
     S: Service + Send,
     S::Config: Clone + Send,
 {
-    run_cores::<S>(config, Arc::new(setup), |_, _| Vec::new())
+    run_cores::<S, S>(config, Arc::new(setup), identity, |_, _| Vec::new())
+}
+
+/// Like [`run()`], but drops each service on its own core, so that the service need not be `Send`.
+///
+/// # Errors
+/// The errors of [`run()`].
+#[doc(hidden)]
+pub fn run_local<S>(config: RuntimeConfig<S::Config>) -> Result<(), ExitError>
+where
+    S: Service,
+    S::Config: Clone + Send,
+{
+    run_cores::<S, ()>(config, Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
 }
 
 /// Like [`run()`], but `stand_in` answers the clients that connect to `addresses` while the cores recover their data.
@@ -121,20 +135,23 @@ where
         return run(config);
     }
     let listeners = config.listen.listen_early(addresses, config.limits.keepalive)?;
-    run_cores::<S>(config, Arc::new(|_: &mut S| {}), move |recovery, is_interrupted| {
+    run_cores::<S, S>(config, Arc::new(|_: &mut S| {}), identity, move |recovery, is_interrupted| {
         stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted)
     })
 }
 
 /// `during_recovery` runs on the main thread once the core threads have started. Its second argument is a function that
 /// returns true when a signal or a report is waiting for the main thread. `during_recovery` must then return.
-fn run_cores<S>(
+///
+/// `finish` runs on each core, and converts its service into the result.
+fn run_cores<S, T: Send + 'static>(
     mut config: RuntimeConfig<S::Config>,
     setup: Setup<S>,
+    finish: fn(S) -> T,
     during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
-) -> Result<Vec<S>, ExitError>
+) -> Result<Vec<T>, ExitError>
 where
-    S: Service + Send,
+    S: Service,
     S::Config: Clone + Send,
 {
     let (cpus, is_pinned) = config.chosen_cores()?;
@@ -192,7 +209,7 @@ where
             reports: reports.clone(),
         };
         let end_report = EndReport(reports.clone());
-        work.push(move |executor| run_core::<S>(executor, start, end_report));
+        work.push(move |executor| run_core::<S>(executor, start, end_report).map(finish));
     }
     drop(reports);
     let threads = core_threads.start(work);

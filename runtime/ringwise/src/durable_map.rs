@@ -165,6 +165,19 @@ impl<T> DurableMap<T> {
         !self.pending.contains_key(key)
     }
 
+    /// Returns whether all keys that begin with `prefix` are [durable](Self::is_durable), including removed keys.
+    #[must_use]
+    pub fn is_prefix_durable(&self, prefix: &[u8]) -> bool {
+        let mut pending = self.pending.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        pending.next().is_none_or(|(key, _)| !key.starts_with(prefix))
+    }
+
+    /// Returns whether the disk is full. Pending changes then become durable only when it has room again.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.is_disk_full
+    }
+
     /// Holds `waiter` until all changes so far are durable. If they already are, [`released`](Self::released) returns it
     /// immediately. The caller bounds the number of waiters, usually by limiting the requests in progress.
     pub fn wait(&mut self, waiter: T) {

@@ -1,5 +1,15 @@
-//! The user guide, with one page per task. Start with [`service`].
+//! The user guide, with one page per task. Start with [`web`](self::web) for an HTTP service, and with [`service`] for any other
+//! protocol.
 
+#[cfg(feature = "http")]
+#[doc = include_str!("../guide/web.md")]
+///
+/// # A complete example
+///
+/// ```no_run
+#[doc = include_str!("../examples/shortener.rs")]
+/// ```
+pub mod web {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]

@@ -2,8 +2,10 @@
 //!
 //! A service is a state machine with one instance per core. The runtime calls the service with events, such as a new
 //! connection, received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`],
-//! and returns. It never blocks, and cores communicate only by messages, so there are no locks, no `async` and no data
-//! races.
+//! and returns. It never blocks, and cores communicate only by messages, so there are no locks and no data races.
+//!
+//! **For an HTTP service, start with the [web guide](guide::web).** Its handlers are `async` functions, which the library
+//! runs inside such a state machine.
 //!
 //! The same code runs in a [simulation](sim), which injects slow clients, lost connections and power cuts, and
 //! reproduces any run from its seed.
@@ -28,6 +30,8 @@
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
+#[cfg(feature = "http")]
+pub mod app;
 mod durable_map;
 mod error;
 pub mod guide;

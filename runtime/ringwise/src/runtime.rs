@@ -137,7 +137,12 @@ impl<C: Clone + Send> Runtime<C> {
     ///
     /// # Errors
     /// Returns the fatal error that prevented the service from starting or continuing.
-    pub fn try_run<S: Service<Config = C> + Send>(mut self) -> std::result::Result<Vec<S>, ExitError> {
+    pub fn try_run<S: Service<Config = C> + Send>(self) -> std::result::Result<Vec<S>, ExitError> {
+        reactor::run::<S>(self.prepare(name::<S>())?)
+    }
+
+    /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
+    fn prepare(mut self, name: &'static str) -> std::result::Result<RuntimeConfig<C>, ExitError> {
         logger::install();
         let cores = core_count(&self.settings.cores);
         let mut handover = if self.settings.hot_upgrade { UpgradeHandover::take(cores)? } else { None };
@@ -158,10 +163,10 @@ impl<C: Clone + Send> Runtime<C> {
             port.map_err(|error| ExitError::taken(format!("metrics at {at}: {error}")))
         });
         let (metrics, collector) = (metrics.transpose()?, self.settings.metrics.clone());
-        self.settings.name = name::<S>();
+        self.settings.name = name;
         let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
         self.settings.on_ready = Box::new(move || {
-            log::info!("{} runs on {cores} cores", name::<S>());
+            log::info!("{name} runs on {cores} cores");
             // Start the metrics thread only now. A thread that was started before the runtime blocked its signals would
             // not inherit that mask, and could receive signals that are meant for the runtime.
             if let Some(port) = metrics {
@@ -169,7 +174,24 @@ impl<C: Clone + Send> Runtime<C> {
             }
             on_ready();
         });
-        reactor::run::<S>(self.settings)
+        Ok(self.settings)
+    }
+}
+
+#[cfg(feature = "http")]
+impl<S: 'static> Runtime<crate::app::App<S>> {
+    /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses.
+    ///
+    /// # Errors
+    /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
+    pub fn serve(self) -> Result {
+        // The name is stored in the data directory, so it must never change.
+        const NAME: &str = "app";
+        fatal::install(NAME);
+        match self.prepare(NAME).and_then(reactor::run_local::<crate::app::AppService<S>>) {
+            Ok(()) => Ok(()),
+            Err(why) => fatal::exit(why),
+        }
     }
 }
 

@@ -42,7 +42,7 @@ pub fn misdirected(host: Option<&str>) -> String {
     let name = host.map_or("", name_of);
     let advice = wire::advice::option_or_api(
         format!("start the server with --host-name {name}"),
-        "add it to `HttpConfig::host_names`".to_owned(),
+        "call `App::host_name` or add it to `HttpConfig::host_names`".to_owned(),
     );
     format!("{name} is not a name of this server; to allow it, {advice}")
 }

@@ -143,6 +143,11 @@ impl<'i> Parameters<'i> {
         found.map_or(Cow::Borrowed(""), |(_, text)| decoded(text))
     }
 
+    /// Returns the name and the percent-decoded value of every parameter.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, Cow<'i, str>)> {
+        self.found[..self.count].iter().map(|(name, text)| (*name, decoded(text)))
+    }
+
     fn push(&mut self, name: &'static str, text: &'i str) {
         self.found[self.count] = (name, text);
         self.count += 1;

@@ -221,7 +221,7 @@ impl<R: Copy> HttpServer<R> {
         let fields = [
             ("Allow", allowed),
             ("Access-Control-Allow-Methods", allowed),
-            ("Access-Control-Allow-Headers", "Content-Type, Idempotency-Key"),
+            ("Access-Control-Allow-Headers", "Authorization, Content-Type, Idempotency-Key"),
         ];
         let fields = if id.form.origin > 0 { &fields[..] } else { &fields[..1] };
         if is_options {

@@ -24,6 +24,7 @@ const LONG: &[(&str, &str)] = &[
     ("durable_", DHT),
     ("faas_", "faas"),
     ("http_", DHT),
+    ("library_shortener", "examples/shortener"),
     ("loadgen_", "loadgen"),
     ("packages", DHT),
     ("redis_pipeline", DHT),
@@ -110,7 +111,7 @@ pub(super) fn build(root: &Path) -> Result<(), String> {
 fn build_with(root: &Path, targets: &[&str]) -> Result<(), String> {
     // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the tests.
     const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
-                         --bin waves --example stand --example known_times";
+                         --bin waves --example stand --example known_times --example shortener";
     run(cargo(root, &WORDS.split_whitespace().chain(targets.iter().copied()).collect::<Vec<_>>()))
 }
 

@@ -1,0 +1,39 @@
+//! Web services whose handlers are `async` functions. The [guide](crate::guide::web) explains them.
+//!
+//! ```no_run
+//! use ringwise::app::{App, Core, Request, Response, Result};
+//!
+//! async fn greet(request: Request, _: Core) -> Result {
+//!     let name: String = request.parameter("name")?;
+//!     Ok(Response::text(format!("hello {name}\n")))
+//! }
+//!
+//! fn main() -> ringwise::Result {
+//!     let app = App::new().listen("127.0.0.1:8080").get("/hello/{name}", greet);
+//!     ringwise::Runtime::new(app).serve()
+//! }
+//! ```
+
+mod builder;
+mod calls;
+mod error;
+mod handle;
+mod oneshot;
+mod request;
+mod response;
+mod service;
+mod table;
+mod tasks;
+
+pub use builder::App;
+pub use error::HttpError;
+pub use handle::Core;
+pub use request::Request;
+pub use response::Response;
+pub use service::AppService;
+pub use table::Table;
+#[doc(no_inline)]
+pub use web::client::ClientRequest;
+
+/// The result of a handler. The `?` operator converts any error into an [`HttpError`].
+pub type Result<T = Response, E = HttpError> = std::result::Result<T, E>;

@@ -1,0 +1,240 @@
+//! The description of a web service, from which every core creates its instance.
+
+use super::error::HttpError;
+use super::handle::Core;
+use super::request::Request;
+use super::response::Response;
+use super::tasks::BoxFuture;
+use machine::{Address, Metrics};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+use web::client::ClientConfig;
+use web::{BodyRule, HttpConfig, HttpServer, Method, Route, Watched};
+
+const DEFAULT_BODY_MAX: usize = 2 << 20;
+
+/// A function that starts a future. Every core has its own copy, so that requests touch no shared reference count.
+pub(super) type Starter<A, T> = Box<dyn Fn(A) -> BoxFuture<Result<T, HttpError>>>;
+type StarterFactory<A, T> = Arc<dyn Fn() -> Starter<A, T> + Send + Sync>;
+
+/// The addresses, routes and settings of a web service in which each core has a state `S`.
+///
+/// Pass it to [`Runtime::new`](crate::Runtime::new) and call [`serve`](crate::Runtime::serve), or simulate it as the
+/// configuration of an [`AppService`](super::AppService).
+#[must_use = "pass the app to `Runtime::new`"]
+pub struct App<S = ()> {
+    pub(super) settings: Settings,
+    pub(super) new_state: Arc<dyn Fn() -> S + Send + Sync>,
+    /// The handlers, in the order of `settings.routes`.
+    pub(super) handlers: Vec<StarterFactory<(Request, Core<S>), Response>>,
+    pub(super) background: Vec<StarterFactory<Core<S>, ()>>,
+    pub(super) metrics: fn(&S, &mut Metrics),
+}
+
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub(super) listeners: Vec<Listener>,
+    pub(super) routes: Vec<(Method<'static>, &'static str)>,
+    pub(super) server: HttpConfig,
+    pub(super) client: ClientConfig,
+    body_max: usize,
+}
+
+#[derive(Clone)]
+pub(super) struct Listener {
+    address: String,
+    pub(super) is_tls: bool,
+}
+
+impl App {
+    /// Creates an app without routes or state.
+    pub fn new() -> Self {
+        Self::with_state(|| ())
+    }
+}
+
+impl Default for App {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// Defines a shortcut for `App::route`.
+macro_rules! shortcut {
+    ($name:ident, $method:ident, $doc:literal) => {
+        #[doc = $doc]
+        pub fn $name(
+            self,
+            path: &'static str,
+            handler: impl AsyncFn(Request, Core<S>) -> Result<Response, HttpError> + Send + Sync + 'static,
+        ) -> Self {
+            self.route(Method::$method, path, handler)
+        }
+    };
+}
+
+impl<S: 'static> App<S> {
+    /// Creates an app without routes. Each core calls `new_state` once, and has its own state.
+    pub fn with_state(new_state: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        let mut server = HttpConfig { watched: Watched::Elsewhere, ..HttpConfig::default() };
+        // A pipelined request must see the effects of the requests before it (RFC 9112, section 9.3.2).
+        server.limits.places_max = 1;
+        let settings = Settings {
+            listeners: Vec::new(),
+            routes: Vec::new(),
+            server,
+            client: ClientConfig::default(),
+            body_max: DEFAULT_BODY_MAX,
+        };
+        Self {
+            settings,
+            new_state: Arc::new(new_state),
+            handlers: Vec::new(),
+            background: Vec::new(),
+            metrics: |_, _| {},
+        }
+    }
+
+    /// Adds an address to listen at, such as `0.0.0.0:8080`, `[::1]:8080`, `localhost:8080` or `unix:/run/app.sock`. The
+    /// program fails to start if the address is invalid or in use.
+    pub fn listen(mut self, address: impl ToString) -> Self {
+        self.settings.listeners.push(Listener { address: address.to_string(), is_tls: false });
+        self
+    }
+
+    /// Like [`listen`](Self::listen), for HTTPS. `Runtime::tls` sets the certificate.
+    pub fn listen_tls(mut self, address: impl ToString) -> Self {
+        self.settings.listeners.push(Listener { address: address.to_string(), is_tls: true });
+        self
+    }
+
+    /// Adds a route. In the path, `{name}` matches one segment and a final `{name..}` matches the rest. If several
+    /// routes match a request, the first one wins.
+    ///
+    /// # Panics
+    /// Panics if the path does not begin with a slash, has a parameter in another syntax, or already has this method.
+    #[track_caller]
+    pub fn route(
+        mut self,
+        method: Method<'static>,
+        path: &'static str,
+        handler: impl AsyncFn(Request, Core<S>) -> Result<Response, HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        assert!(path.starts_with('/'), "the route {path} must begin with a slash");
+        assert!(
+            !["/:", "/*", "/{*", "/<"].iter().any(|foreign| path.contains(foreign)),
+            "in the route {path}, write {{name}} for one segment or {{name..}} for the rest of the path"
+        );
+        assert!(
+            !self.settings.routes.contains(&(method, path)),
+            "{} {path} has two handlers",
+            method.as_str()
+        );
+        self.settings.routes.push((method, path));
+        self.handlers.push(factory(async move |(request, core)| handler(request, core).await));
+        self
+    }
+
+    shortcut!(get, Get, "Adds a [route](Self::route) for GET and HEAD. Pages of other sites can request it.");
+    shortcut!(post, Post, "Adds a [route](Self::route) for POST.");
+    shortcut!(put, Put, "Adds a [route](Self::route) for PUT.");
+    shortcut!(patch, Patch, "Adds a [route](Self::route) for PATCH.");
+    shortcut!(delete, Delete, "Adds a [route](Self::route) for DELETE.");
+
+    /// Adds a task that core 0 starts once the stored data is loaded, such as a loop that removes expired entries.
+    ///
+    /// If the task fails or panics, the error is logged and the task starts again a second later. A shutdown does not
+    /// wait for it.
+    pub fn background(
+        mut self,
+        task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        self.background.push(factory(task));
+        self
+    }
+
+    /// Adds a domain name under which clients reach this service. Requests for other names get status 421, which
+    /// prevents DNS rebinding. IP addresses and `localhost` are always accepted.
+    pub fn host_name(self, name: &str) -> Self {
+        self.server(|config| config.host_names.push(name.into()))
+    }
+
+    /// Sets the largest request body, in bytes. A larger one gets status 413. The default is 2 MiB.
+    pub fn body_max(mut self, bytes: usize) -> Self {
+        self.settings.body_max = bytes;
+        self
+    }
+
+    /// Changes other settings of the HTTP server: static files, allowed origins, limits and the format of errors.
+    pub fn server(mut self, change: impl FnOnce(&mut HttpConfig)) -> Self {
+        change(&mut self.settings.server);
+        self
+    }
+
+    /// Changes the settings of the HTTP client behind [`Core::fetch`].
+    pub fn client(mut self, change: impl FnOnce(&mut ClientConfig)) -> Self {
+        change(&mut self.settings.client);
+        self
+    }
+
+    /// Sets a function that reports metrics from a core's state. [`Runtime::metrics`](crate::Runtime::metrics) serves
+    /// their sums over all cores.
+    pub fn metrics(self, metrics: fn(&S, &mut Metrics)) -> Self {
+        Self { metrics, ..self }
+    }
+}
+
+impl<S> Clone for App<S> {
+    fn clone(&self) -> Self {
+        Self {
+            settings: self.settings.clone(),
+            new_state: self.new_state.clone(),
+            handlers: self.handlers.clone(),
+            background: self.background.clone(),
+            metrics: self.metrics,
+        }
+    }
+}
+
+impl Settings {
+    /// Creates a server that identifies each route by its index.
+    pub(super) fn new_server(&self) -> HttpServer<usize> {
+        let routes = self.routes.iter().enumerate().map(|(index, &(method, path))| {
+            let route = Route::new(method, path, index).body(BodyRule::Whole(self.body_max));
+            if method == Method::Get { route.read_only() } else { route }
+        });
+        HttpServer::new(self.server.clone(), routes.collect::<Vec<_>>())
+    }
+}
+
+impl Listener {
+    pub(super) fn address(&self) -> Result<Address, String> {
+        let address = match self.address.split_once(':') {
+            Some(("unix", path)) => return Ok(Address::Unix(path.into())),
+            Some(("localhost", port)) => {
+                port.parse().ok().map(|port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port))
+            }
+            _ => self.address.parse().ok(),
+        };
+        address.map(Address::Ip).ok_or_else(|| {
+            format!(
+                "cannot listen at `{}`: write an IP address and a port, such as 127.0.0.1:8080",
+                self.address
+            )
+        })
+    }
+}
+
+fn factory<A: 'static, T>(
+    function: impl AsyncFn(A) -> Result<T, HttpError> + Send + Sync + 'static,
+) -> StarterFactory<A, T> {
+    let shared = Arc::new(function);
+    Arc::new(move || {
+        let local = Rc::new(shared.clone());
+        Box::new(move |arguments| {
+            let function = local.clone();
+            Box::pin(async move { (**function)(arguments).await })
+        })
+    })
+}

@@ -1,0 +1,96 @@
+//! Runs jobs on the cores that own their data, and returns each result to the future that awaits it.
+
+use super::error::HttpError;
+use super::handle::{Caller, Change, Core, Job, Outcome, Store};
+use super::oneshot::Sender;
+use crate::durable_map::StoreError;
+use machine::id::Key;
+use machine::{Context, CoreId, Parcel, Slab, catch_panic};
+
+/// The size that a job or a result counts as for the back-pressure between cores. The true size of a closure's data is
+/// unknown.
+const PARCEL_BYTES: usize = 256;
+
+enum Envelope<S> {
+    Job(Key, Job<S>),
+    Result(Key, Outcome),
+}
+
+pub(super) struct Calls<S> {
+    core: Core<S>,
+    pub(super) store: Store,
+    /// The calls of this core that have no result yet.
+    pending: Slab<Sender<Outcome>>,
+}
+
+impl<S: 'static> Calls<S> {
+    pub(super) fn new(core: Core<S>) -> Self {
+        Self { store: Store::new(core.shard()), pending: Slab::new(), core }
+    }
+
+    pub(super) fn start(
+        &mut self,
+        owner: CoreId,
+        job: Job<S>,
+        result: Sender<Outcome>,
+        cx: &mut impl Context,
+    ) {
+        let call = self.pending.insert(result);
+        self.send(owner, Envelope::Job(call, job), cx);
+    }
+
+    pub(super) fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context) {
+        self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
+    }
+
+    /// Returns a result that has waited for the disk to its caller. Returns false if there is none.
+    pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
+        let Some((caller, outcome)) = self.store.released() else { return false };
+        self.send(caller.core, Envelope::Result(caller.call, outcome), cx);
+        true
+    }
+
+    fn send(&mut self, to: CoreId, envelope: Envelope<S>, cx: &mut impl Context) {
+        if to == cx.core() {
+            self.receive(to, envelope, cx);
+        } else {
+            cx.send_parcel(to, Parcel::new(envelope, PARCEL_BYTES));
+        }
+    }
+
+    fn receive(&mut self, from: CoreId, envelope: Envelope<S>, cx: &mut impl Context) {
+        match envelope {
+            Envelope::Job(call, job) => match self.execute(job, cx) {
+                (outcome, true) => self.send(from, Envelope::Result(call, outcome), cx),
+                // The job has written nothing, because a full disk refuses writes.
+                _ if self.store.is_disk_full() => {
+                    self.send(from, Envelope::Result(call, Err(StoreError::DiskFull.into())), cx);
+                }
+                (outcome, false) => self.store.wait((Caller { core: from, call }, outcome)),
+            },
+            Envelope::Result(call, outcome) => {
+                self.pending.remove(call).expect("a call has only one result").send(outcome);
+            }
+        }
+    }
+
+    /// Returns the job's result, and whether the stored data that it depends on is durable.
+    fn execute(&mut self, job: Job<S>, cx: &mut impl Context) -> (Outcome, bool) {
+        match job {
+            Job::State(access) => (catch_panic(|| self.core.state(access)).map_err(HttpError::from), true),
+            Job::Scan(prefix, scan) => (Ok(scan(&self.store)), self.store.is_prefix_durable(&prefix)),
+            Job::Entry(key, decide) => {
+                let decision = catch_panic(|| decide(self.store.get(&key))).map_err(HttpError::from);
+                let outcome = decision.flatten().and_then(|(change, result)| {
+                    match change {
+                        Change::Keep => {}
+                        Change::Insert(value) => self.store.insert(&key, &value, cx)?,
+                        Change::Remove => self.store.remove(&key, cx)?,
+                    }
+                    Ok(result)
+                });
+                (outcome, self.store.is_durable(&key))
+            }
+        }
+    }
+}

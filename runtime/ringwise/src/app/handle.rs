@@ -1,0 +1,269 @@
+//! The handle through which handlers use their core.
+//!
+//! A future cannot keep the service's context, which is borrowed for one event. The handle therefore queues operations,
+//! and the service starts them as soon as the future has been polled.
+
+use super::error::HttpError;
+use super::oneshot::{self, Sender};
+use super::tasks::BoxFuture;
+use crate::durable_map::DurableMap;
+use machine::id::Key;
+use machine::{Context, CoreId, Instant, Now, Rng, ShardInfo, WallTime, WorkError};
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+use web::client::{ClientError, ClientRequest, ClientResponse};
+
+/// The result of a user's closure, whose type only the awaiting future knows.
+pub(super) type AnyValue = Box<dyn Any + Send>;
+pub(super) type Outcome = Result<AnyValue, HttpError>;
+
+/// This core's share of all tables. Its waiters are results that must not be revealed before the log is durable.
+pub(super) type Store = DurableMap<(Caller, Outcome)>;
+
+/// Identifies the future that awaits a [`Job`].
+#[derive(Clone, Copy)]
+pub(super) struct Caller {
+    pub(super) core: CoreId,
+    pub(super) call: Key,
+}
+
+/// A closure that runs on the core that owns its data.
+pub(super) enum Job<S> {
+    State(Box<dyn FnOnce(&mut S) -> AnyValue + Send>),
+    /// Reads the stored value of a key, and decides how to change it.
+    Entry(Vec<u8>, Box<dyn FnOnce(Option<&[u8]>) -> Result<(Change, AnyValue), HttpError> + Send>),
+    /// Reads keys that begin with a prefix.
+    Scan(Vec<u8>, Box<dyn FnOnce(&Store) -> AnyValue + Send>),
+}
+
+pub(super) enum Change {
+    Keep,
+    Insert(Vec<u8>),
+    Remove,
+}
+
+pub(super) enum Operation<S> {
+    Call(CoreId, Job<S>, Sender<Outcome>),
+    Block(Box<dyn FnOnce() -> AnyValue + Send>, Sender<Result<AnyValue, WorkError>>),
+    Fetch(Box<ClientRequest>, Sender<Result<ClientResponse, ClientError>>),
+    Spawn(BoxFuture<Result<(), HttpError>>),
+}
+
+/// The deadline of a sleeping task, and a serial number that distinguishes equal deadlines.
+type SleepKey = (Instant, u64);
+
+/// A handler's access to its core: the core's state `S`, the other cores, the thread pool, other servers and the time.
+///
+/// Clones are cheap, and refer to the same core. An operation starts even if its future is not awaited yet, so a handler
+/// can start several and then await each. Dropping the future does not cancel the operation.
+pub struct Core<S = ()>(Rc<Shared<S>>);
+
+struct Shared<S> {
+    shard: ShardInfo,
+    state: RefCell<S>,
+    now: Cell<Now>,
+    rng: RefCell<Rng>,
+    operations: RefCell<VecDeque<Operation<S>>>,
+    sleepers: RefCell<BTreeMap<SleepKey, Sender<()>>>,
+    sleeps_started: Cell<u64>,
+}
+
+impl<S: 'static> Core<S> {
+    /// Returns this core's id and the number of cores.
+    #[must_use]
+    pub fn shard(&self) -> ShardInfo {
+        self.0.shard
+    }
+
+    /// Returns the core that owns a key. Every core returns the same answer.
+    #[must_use]
+    pub fn core_for(&self, key: impl AsRef<[u8]>) -> CoreId {
+        self.0.shard.core_for(key)
+    }
+
+    /// Returns the monotonic time, which is virtual in a simulation. It advances only while the handler awaits.
+    #[must_use]
+    pub fn now(&self) -> Instant {
+        self.0.now.get().at
+    }
+
+    /// Like [`now`](Self::now), for the wall-clock time.
+    #[must_use]
+    pub fn wall_time(&self) -> WallTime {
+        self.0.now.get().wall
+    }
+
+    /// Returns 64 pseudo-random bits, which a simulation derives from its seed. They are predictable from earlier
+    /// results, so take secrets such as session tokens from the crate `getrandom` instead.
+    #[must_use]
+    pub fn random(&self) -> u64 {
+        self.0.rng.borrow_mut().next_u64()
+    }
+
+    /// Runs a closure on the state of this core. Other cores have their own states.
+    ///
+    /// # Panics
+    /// Panics if the closure calls `state` again.
+    pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
+        access(&mut self.0.state.try_borrow_mut().expect("`Core::state` was called within its own closure"))
+    }
+
+    /// Runs a closure on the state of any core, and returns its result. Calls from one core to another run in order.
+    ///
+    /// # Panics
+    /// Panics if there is no such core. The future panics if the closure has panicked.
+    pub fn call<R, F>(&self, core: CoreId, access: F) -> impl Future<Output = R> + use<S, R, F>
+    where
+        F: FnOnce(&mut S) -> R + Send + 'static,
+        R: Send + 'static,
+    {
+        let result = self.submit(core, Job::State(Box::new(|state| Box::new(access(state)))));
+        async move { result.await.unwrap_or_else(|error| panic!("a call to core {} failed: {error}", core.0)) }
+    }
+
+    /// [Calls](Self::call) every core, and returns the results in the order of the cores.
+    pub fn call_all<R, F>(&self, access: F) -> impl Future<Output = Vec<R>> + use<S, R, F>
+    where
+        F: FnOnce(&mut S) -> R + Clone + Send + 'static,
+        R: Send + 'static,
+    {
+        await_each(self.0.shard.all_cores().map(|core| self.call(core, access.clone())).collect())
+    }
+
+    /// Runs a closure on the thread pool, where it may [block](crate::guide::blocking) or compute for a long time.
+    ///
+    /// # Errors
+    /// Fails if too much work is pending, or if the closure panics.
+    pub fn blocking<R, F>(&self, work: F) -> impl Future<Output = Result<R, WorkError>> + use<S, R, F>
+    where
+        F: FnOnce() -> R + Send + 'static,
+        R: Send + 'static,
+    {
+        let (sender, result) = oneshot::channel();
+        self.queue(Operation::Block(Box::new(|| Box::new(work())), sender));
+        async { result.await.map(downcast) }
+    }
+
+    /// Sends an HTTP request through this core's [pool of connections](crate::guide::outgoing).
+    ///
+    /// # Errors
+    /// Fails if no complete response arrives. A response with an error status is not a failure, unless you call
+    /// [`error_for_status`](ClientResponse::error_for_status).
+    pub fn fetch(
+        &self,
+        request: ClientRequest,
+    ) -> impl Future<Output = Result<ClientResponse, ClientError>> + use<S> {
+        let (sender, response) = oneshot::channel();
+        self.queue(Operation::Fetch(Box::new(request), sender));
+        response
+    }
+
+    /// Waits for at least this long. Dropping the future releases its timer.
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<S> {
+        let (sender, elapsed) = oneshot::channel();
+        self.0.sleeps_started.update(|count| count + 1);
+        let timer = Sleep { core: self.clone(), key: (self.now() + duration, self.0.sleeps_started.get()) };
+        self.0.sleepers.borrow_mut().insert(timer.key, sender);
+        async move {
+            elapsed.await;
+            drop(timer);
+        }
+    }
+
+    /// Runs a task on this core, independently of the response. Its error is logged.
+    ///
+    /// A shutdown waits for the task until its [timeout](crate::Runtime::shutdown_timeout). A crash loses the task.
+    pub fn spawn(&self, task: impl Future<Output = Result<(), HttpError>> + 'static) {
+        self.queue(Operation::Spawn(Box::pin(task)));
+    }
+
+    /// Runs a job whose result is an `R`.
+    pub(super) fn submit<R: 'static>(
+        &self,
+        core: CoreId,
+        job: Job<S>,
+    ) -> impl Future<Output = Result<R, HttpError>> + use<S, R> {
+        let cores = self.0.shard.cores;
+        assert!(core.0 < cores, "there is no core {}, because the service runs on {cores}", core.0);
+        let (sender, result) = oneshot::channel();
+        self.queue(Operation::Call(core, job, sender));
+        async { result.await.map(downcast) }
+    }
+
+    fn queue(&self, operation: Operation<S>) {
+        self.0.operations.borrow_mut().push_back(operation);
+    }
+}
+
+/// The service's side of the handle.
+impl<S> Core<S> {
+    pub(super) fn new(state: S, cx: &impl Context) -> Self {
+        Self(Rc::new(Shared {
+            shard: cx.shard(),
+            state: RefCell::new(state),
+            now: Cell::new(cx.clocks()),
+            rng: RefCell::new(cx.seed().stream("handlers")),
+            operations: RefCell::default(),
+            sleepers: RefCell::default(),
+            sleeps_started: Cell::new(0),
+        }))
+    }
+
+    pub(super) fn set_time(&self, now: Now) {
+        self.0.now.set(now);
+    }
+
+    pub(super) fn next_operation(&self) -> Option<Operation<S>> {
+        self.0.operations.borrow_mut().pop_front()
+    }
+
+    pub(super) fn earliest_deadline(&self) -> Option<Instant> {
+        self.0.sleepers.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
+    }
+
+    pub(super) fn next_due_sleeper(&self, now: Instant) -> Option<Sender<()>> {
+        let mut sleepers = self.0.sleepers.borrow_mut();
+        sleepers.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+    }
+}
+
+impl<S> Clone for Core<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<S> fmt::Debug for Core<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Core").field(&self.0.shard.core.0).finish()
+    }
+}
+
+/// Releases a timer when it is dropped.
+struct Sleep<S> {
+    core: Core<S>,
+    key: SleepKey,
+}
+
+impl<S> Drop for Sleep<S> {
+    fn drop(&mut self) {
+        self.core.0.sleepers.borrow_mut().remove(&self.key);
+    }
+}
+
+/// Collects the results of operations that have already been started.
+pub(super) async fn await_each<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut results = Vec::with_capacity(futures.len());
+    for future in futures {
+        results.push(future.await);
+    }
+    results
+}
+
+fn downcast<R: 'static>(value: AnyValue) -> R {
+    *value.downcast().expect("a closure returns the type that its future expects")
+}

@@ -1,0 +1,159 @@
+//! The request that a handler receives. It owns its data, because a handler may outlive the connection's input.
+
+use super::error::HttpError;
+use serde::Deserialize;
+use std::fmt::{self, Display};
+use std::net::IpAddr;
+use std::str::FromStr;
+use web::Query;
+
+/// An HTTP request with its complete body.
+///
+/// The methods that parse input return an [`HttpError`] with status 400 that names the mistake, so `?` is all the error
+/// handling that they need.
+pub struct Request {
+    /// The method, the path, the query and each `name:value` header, on one line each. The parser has refused line
+    /// breaks within them.
+    head: String,
+    parameters: Vec<(&'static str, String)>,
+    body: Vec<u8>,
+    client_ip: Option<IpAddr>,
+}
+
+const FIRST_HEADER_LINE: usize = 3;
+
+impl Request {
+    pub(super) fn new<R>(request: web::Request<'_, R>, client_ip: Option<IpAddr>) -> Self {
+        let web::Request { head, parameters, body, .. } = request;
+        let mut lines = Vec::with_capacity(256);
+        let mut push = |bytes: &[u8], end: u8| {
+            lines.extend_from_slice(bytes);
+            lines.push(end);
+        };
+        for line in [head.method.as_str(), head.path(), head.query().unwrap_or_default()] {
+            push(line.as_bytes(), b'\n');
+        }
+        for field in head.fields.iter() {
+            push(field.name().as_ref(), b':');
+            push(field.value(), b'\n');
+        }
+        Self {
+            head: String::from_utf8(lines)
+                .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into()),
+            parameters: parameters.iter().map(|(name, value)| (name, value.into_owned())).collect(),
+            body: body.into_owned(),
+            client_ip,
+        }
+    }
+
+    /// Returns the method, such as `GET`.
+    #[must_use]
+    pub fn method(&self) -> &str {
+        self.line(0)
+    }
+
+    /// Returns the path without the query. It is not percent-decoded.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.line(1)
+    }
+
+    /// Returns the undecoded text after the `?`. [`Query::pairs`] lists its parameters, including repeated ones.
+    #[must_use]
+    pub fn query_string(&self) -> &str {
+        self.line(2)
+    }
+
+    /// Decodes and parses the path segment that the route calls `{name}`.
+    ///
+    /// # Errors
+    /// Fails with status 400 if the segment is not a `T`, and with 500 if the route has no such parameter.
+    pub fn parameter<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, HttpError> {
+        let found = self.parameters.iter().find(|(known, _)| *known == name);
+        let (_, text) = found.ok_or_else(|| format!("the route has no parameter {{{name}}}"))?;
+        parse("path parameter", name, text)
+    }
+
+    /// Decodes and parses the first query parameter with this name, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the value is not a `T`.
+    pub fn query<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, HttpError> {
+        Query::new(self.query_string())
+            .get(name)
+            .map(|text| parse("query parameter", name, &text))
+            .transpose()
+    }
+
+    /// Like [`query`](Self::query), for a field of an `application/x-www-form-urlencoded` body.
+    ///
+    /// # Errors
+    /// Fails if the body is not UTF-8 or the value is not a `T`.
+    pub fn form<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, HttpError> {
+        Query::new(self.text()?).get(name).map(|text| parse("form field", name, &text)).transpose()
+    }
+
+    /// Returns the first header with this name, ignoring case.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+    }
+
+    /// Returns the name and value of every header. Bytes that are not UTF-8 are replaced by U+FFFD.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.head.lines().skip(FIRST_HEADER_LINE).filter_map(|line| line.split_once(':'))
+    }
+
+    /// Returns the undecoded value of a cookie.
+    #[must_use]
+    pub fn cookie(&self, name: &str) -> Option<&str> {
+        let headers = self.headers().filter(|(header, _)| header.eq_ignore_ascii_case("cookie"));
+        let mut cookies = headers.flat_map(|(_, value)| value.split(';'));
+        cookies.find_map(|cookie| cookie.trim().strip_prefix(name)?.strip_prefix('='))
+    }
+
+    /// Returns the body.
+    #[must_use]
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+
+    /// Returns the body as text.
+    ///
+    /// # Errors
+    /// Fails if the body is not UTF-8.
+    pub fn text(&self) -> Result<&str, HttpError> {
+        str::from_utf8(&self.body).map_err(|_| HttpError::new(400, "the body is not UTF-8 text"))
+    }
+
+    /// Deserializes the body from JSON, whatever its `Content-Type`. A byte order mark is ignored.
+    ///
+    /// # Errors
+    /// Fails if the body is not the JSON of a `T`. The message has the line and the column.
+    pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, HttpError> {
+        let text = self.text()?.trim_start_matches('\u{feff}');
+        serde_json::from_str(text)
+            .map_err(|error| HttpError::new(400, format!("the JSON body is invalid: {error}")))
+    }
+
+    /// Returns the address of the connection's peer, which may be a proxy. It is `None` on a Unix socket.
+    #[must_use]
+    pub fn client_ip(&self) -> Option<IpAddr> {
+        self.client_ip
+    }
+
+    fn line(&self, index: usize) -> &str {
+        self.head.lines().nth(index).unwrap_or_default()
+    }
+}
+
+/// Shows only the method and the path, because the rest may contain credentials.
+impl fmt::Debug for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.method(), self.path())
+    }
+}
+
+fn parse<T: FromStr<Err: Display>>(kind: &str, name: &str, text: &str) -> Result<T, HttpError> {
+    text.parse().map_err(|error| HttpError::new(400, format!("the {kind} `{name}` is invalid: {error}")))
+}

@@ -1,0 +1,321 @@
+//! The service that runs an [`App`]. It passes each event to its component, and then polls the tasks that can continue.
+
+use super::builder::{App, Starter};
+use super::calls::Calls;
+use super::error::HttpError;
+use super::handle::{AnyValue, Core, Operation};
+use super::oneshot::Sender;
+use super::request::Request;
+use super::response::Response;
+use super::tasks::{BoxFuture, Tasks};
+use machine::{
+    BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
+    Opened, Parcel, Recovered, Service, StorageEvent, Ticket, TimerId, WorkError,
+};
+use std::time::Duration;
+use web::client::{ClientError, ClientResponse, HttpClient};
+use web::{HttpEvent, HttpServer, RequestId};
+
+/// The most polls and operations in one event. The rest follow after the core has served its sockets.
+const STEPS_MAX: usize = 1024;
+/// A core refuses requests while it has this many unfinished tasks for each connection that it may have.
+const TASKS_PER_CONNECTION_MAX: usize = 4;
+const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
+/// The delay before work that exceeded [`STEPS_MAX`] continues. A timer without a delay would fire in the same turn.
+const CONTINUE_DELAY: Duration = Duration::from_micros(1);
+
+const WAKE_TIMER: TimerId = TimerId(0);
+const SHUTDOWN_TIMER: TimerId = TimerId(1);
+
+/// One core's instance of an [`App`]. Tests name it to run the app in a [simulation](crate::guide::web#testing).
+pub struct AppService<S: 'static = ()> {
+    app: App<S>,
+    handlers: Vec<Starter<(Request, Core<S>), Response>>,
+    core: Core<S>,
+    tasks: Tasks<Origin, Result<Response, HttpError>>,
+    /// The number of handlers and spawned tasks that are running.
+    unfinished: usize,
+    server: HttpServer<usize>,
+    client: HttpClient<Sender<Result<ClientResponse, ClientError>>>,
+    work: BlockingWork<Sender<Result<AnyValue, WorkError>>, AnyValue>,
+    calls: Calls<S>,
+    /// The time for which [`WAKE_TIMER`] is set.
+    wake_at: Option<Instant>,
+    is_draining: bool,
+}
+
+/// The reason why a task runs.
+enum Origin {
+    Request {
+        id: RequestId,
+        route: usize,
+    },
+    Spawned,
+    /// The background task with this index.
+    Background(usize),
+}
+
+impl<S: 'static> AppService<S> {
+    /// Runs a closure on this core's state, so that a test can inspect it.
+    pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
+        self.core.state(access)
+    }
+
+    fn start_handler(&mut self, request: web::Request<'_, usize>, cx: &mut impl Context) {
+        let web::Request { id, to: route, .. } = request;
+        if self.unfinished / TASKS_PER_CONNECTION_MAX >= self.app.settings.server.limits.connections_max {
+            return self.server.refuse(id, 503, "the server is busy", cx);
+        }
+        let request = Request::new(request, self.server.client_ip(id.conn()));
+        self.unfinished += 1;
+        self.tasks.spawn(Origin::Request { id, route }, self.handlers[route]((request, self.core.clone())));
+    }
+
+    fn start_background(&mut self, index: usize, delay: Duration) {
+        let core = self.core.clone();
+        let start = self.app.background[index]();
+        let task = async move {
+            core.sleep(delay).await;
+            start(core).await
+        };
+        self.tasks.spawn(Origin::Background(index), without_response(task));
+    }
+
+    /// Continues all work that an event has made possible.
+    fn advance(&mut self, cx: &mut impl Context) {
+        self.core.set_time(cx.clocks());
+        let has_more = (0..STEPS_MAX).all(|_| self.step(cx));
+        let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.earliest_deadline() };
+        if wake_at != self.wake_at {
+            self.wake_at = wake_at;
+            cx.set_timer_at(WAKE_TIMER, wake_at);
+        }
+        if self.is_draining && self.unfinished == 0 && self.server.is_empty() {
+            self.complete_shutdown(cx);
+        }
+    }
+
+    /// Does one piece of work. Returns false if there is none.
+    fn step(&mut self, cx: &mut impl Context) -> bool {
+        if let Some(operation) = self.core.next_operation() {
+            self.start_operation(operation, cx);
+        } else if let Some((sender, response)) = self.client.finished() {
+            sender.send(response);
+        } else if let Some(sleeper) = self.core.next_due_sleeper(cx.now()) {
+            sleeper.send(());
+        } else if !self.calls.release_durable(cx) {
+            let Some(task) = self.tasks.next_woken() else { return false };
+            if let Some((origin, output)) = self.tasks.poll(task) {
+                self.finish(
+                    origin,
+                    output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into())),
+                    cx,
+                );
+            }
+        }
+        true
+    }
+
+    fn start_operation(&mut self, operation: Operation<S>, cx: &mut impl Context) {
+        match operation {
+            Operation::Call(owner, job, result) => self.calls.start(owner, job, result, cx),
+            Operation::Block(work, result) => self.work.run(result, work, cx),
+            Operation::Fetch(request, response) => {
+                self.client.send(*request, response, cx);
+            }
+            Operation::Spawn(task) => {
+                self.unfinished += 1;
+                self.tasks.spawn(Origin::Spawned, without_response(task));
+            }
+        }
+    }
+
+    fn finish(&mut self, origin: Origin, result: Result<Response, HttpError>, cx: &mut impl Context) {
+        if !matches!(origin, Origin::Background(_)) {
+            self.unfinished -= 1;
+        }
+        match (origin, result) {
+            (Origin::Request { id, .. }, Ok(response)) => response.send(&mut self.server, id, cx),
+            (Origin::Request { id, route }, Err(error)) => {
+                if let Some(cause) = &error.cause {
+                    let (method, path) = self.app.settings.routes[route];
+                    log::error!(
+                        "{} {path} failed: {}",
+                        method.as_str(),
+                        cause.replace(char::is_control, " ")
+                    );
+                }
+                self.server.refuse(id, error.status, &error.message, cx);
+            }
+            (Origin::Spawned, Err(error)) => log::error!("a spawned task failed: {error}"),
+            (Origin::Background(index), Err(error)) => {
+                log::error!("a background task failed, and starts again: {error}");
+                self.start_background(index, BACKGROUND_RESTART_DELAY);
+            }
+            (Origin::Spawned | Origin::Background(_), Ok(_)) => {}
+        }
+    }
+
+    fn complete_shutdown(&mut self, cx: &mut impl Context) {
+        self.is_draining = false;
+        self.client.close_idle(cx);
+        cx.cancel_timer(SHUTDOWN_TIMER);
+        cx.close_all();
+        cx.shutdown_complete();
+    }
+}
+
+/// Gives a task the output type of a handler. The response is discarded.
+fn without_response(
+    task: impl Future<Output = Result<(), HttpError>> + 'static,
+) -> BoxFuture<Result<Response, HttpError>> {
+    Box::pin(async { task.await.map(|()| Response::empty(204)) })
+}
+
+impl<S: 'static> Service for AppService<S> {
+    type Config = App<S>;
+    type Message = ();
+
+    fn start(app: &App<S>, cx: &mut impl Context<Message = ()>) -> Self {
+        if app.settings.listeners.is_empty() {
+            cx.fail("the app has no address; call `App::listen`");
+        }
+        for listener in &app.settings.listeners {
+            match listener.address() {
+                Ok(address) if listener.is_tls => _ = cx.listen_tls(address),
+                Ok(address) => _ = cx.listen(address),
+                Err(why) => cx.fail(&why),
+            }
+        }
+        let core = Core::new((app.new_state)(), cx);
+        Self {
+            app: app.clone(),
+            handlers: app.handlers.iter().map(|factory| factory()).collect(),
+            tasks: Tasks::new(),
+            unfinished: 0,
+            server: app.settings.new_server(),
+            client: HttpClient::new(app.settings.client.clone()),
+            work: BlockingWork::new(),
+            calls: Calls::new(core.clone()),
+            core,
+            wake_at: None,
+            is_draining: false,
+        }
+    }
+
+    fn on_recover(&mut self, stored: Recovered<'_>) {
+        self.calls.store.on_recover(stored);
+    }
+
+    fn on_ready(&mut self, cx: &mut impl Context<Message = ()>) {
+        self.calls.store.on_ready(cx);
+        if cx.core() == CoreId(0) {
+            (0..self.app.background.len()).for_each(|index| self.start_background(index, Duration::ZERO));
+        }
+        self.advance(cx);
+    }
+
+    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = ()>) {
+        match event {
+            Listening::Bound(address) if cx.core() == CoreId(0) => log::info!("listening at {address}"),
+            Listening::Bound(_) => {}
+            Listening::Failed(why) => cx.fail(&why),
+        }
+    }
+
+    fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = ()>) {
+        match opened {
+            Opened::Accepted { from, .. } => self.server.on_open_from(conn, &from, cx),
+            Opened::Dialled | Opened::Pipe(..) => self.client.on_open(conn, cx),
+        }
+        self.advance(cx);
+    }
+
+    fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
+        if !self.server.owns(conn) {
+            self.client.on_bytes(conn, input, cx);
+        }
+        while let Some(HttpEvent::Request(request)) = self.server.on_bytes(conn, input, cx) {
+            self.start_handler(request, cx);
+            self.advance(cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
+        if !self.server.on_writable(conn, cx) {
+            self.client.on_writable(conn, cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
+        self.server.on_read_closed(conn, cx);
+        self.client.on_read_closed(conn, cx);
+        self.advance(cx);
+    }
+
+    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = ()>) {
+        if self.server.owns(conn) {
+            self.server.on_close(conn, reason, cx);
+        } else {
+            self.client.on_close(conn, reason, cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = ()>) {
+        self.calls.on_parcel(from, parcel, cx);
+        self.advance(cx);
+    }
+
+    fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = ()>) {
+        match timer {
+            WAKE_TIMER => self.wake_at = None,
+            SHUTDOWN_TIMER => {
+                log::warn!(
+                    "the shutdown timed out; handlers and tasks that are still running: {}",
+                    self.unfinished
+                );
+                self.complete_shutdown(cx);
+            }
+            _ => {
+                self.server.on_timer(timer, cx);
+                self.client.on_timer(timer, cx);
+                self.calls.store.on_timer(timer, cx);
+            }
+        }
+        self.advance(cx);
+    }
+
+    fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = ()>) {
+        self.calls.store.on_storage(event, cx);
+        self.advance(cx);
+    }
+
+    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = ()>) {
+        let (sender, result) = self.work.on_work_done(result);
+        sender.send(result);
+        self.advance(cx);
+    }
+
+    fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = ()>) {
+        self.server.on_metrics(ticket, cores, cx);
+        self.advance(cx);
+    }
+
+    fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = ()>) {
+        self.is_draining = true;
+        cx.set_timer_at(SHUTDOWN_TIMER, by);
+        self.server.drain(cx);
+        self.advance(cx);
+    }
+
+    fn metrics(&self, into: &mut Metrics) {
+        into.gauge("app_tasks", "handlers and spawned tasks that are running", self.unfinished as i64);
+        self.server.metrics(into);
+        self.client.metrics(into);
+        self.calls.store.metrics(into);
+        self.core.state(|state| (self.app.metrics)(state, into));
+    }
+}

@@ -1,0 +1,112 @@
+//! The scheduling of handlers and other tasks, their limits, and shutdown.
+
+use crate::{Sim, get, simulate};
+use ringwise::app::{App, ClientRequest, Response};
+use ringwise::{CoreId, SimHttp, sim};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// `/N` appends N to a list on core 0 after N seconds, and returns the lists of all cores.
+fn delayed_list() -> App<Vec<u32>> {
+    App::with_state(Vec::new).get("/{seconds}", async |request, core| {
+        let seconds = request.parameter("seconds")?;
+        core.sleep(SECOND * seconds).await;
+        core.call(CoreId(0), move |list| list.push(seconds)).await;
+        Ok(Response::json(&core.call_all(|list| list.clone()).await))
+    })
+}
+
+#[test]
+fn pipelined_requests_run_in_order_and_are_answered_after_a_half_close() {
+    simulate(delayed_list(), |sim| {
+        let client = sim.client();
+        sim.send(
+            client,
+            [3, 0, 2, 1].map(|n| format!("GET /{n} HTTP/1.1\r\nHost: localhost\r\n\r\n")).concat(),
+        );
+        sim.finish(client);
+        sim.run_until(|sim| sim.is_closed(client));
+        assert!(sim.received(client).ends_with(b"[[3,0,2,1],[],[]]"));
+    });
+}
+
+#[test]
+fn handler_finishes_after_its_client_has_left() {
+    simulate(delayed_list(), |sim| {
+        assert!(sim.http(ClientRequest::get("/9").timeout(SECOND * 5)).is_err());
+        assert_eq!(get(sim, "/10"), "200 [[9,10],[],[]]");
+    });
+}
+
+#[test]
+fn shutdown_waits_for_handlers_and_spawned_tasks_until_its_timeout() {
+    let app = delayed_list().post("/{seconds}", async |request, core| {
+        core.clone().spawn(async move {
+            core.sleep(SECOND * request.parameter("seconds")?).await;
+            core.fetch(ClientRequest::post("http://hooks.example")).await?;
+            Ok(())
+        });
+        Ok(Response::empty(202))
+    });
+    sim::seeds(5).cores(2).run(app.listen("localhost:80"), |sim: &mut Sim<_>| {
+        let webhook = sim.mock_http("http://hooks.example", |_| 200);
+        sim.http_all(["/3", "/3600"].map(ClientRequest::post));
+        let running = sim.start_http(ClientRequest::get("/2"));
+        sim.run_for(SECOND);
+        sim.shut_down();
+        assert_eq!(sim.wait_http(running).unwrap().status, 200);
+        assert_eq!(webhook.requests().len(), 1);
+    });
+}
+
+#[test]
+fn background_task_runs_on_one_core_and_restarts_after_a_failure() {
+    let app = delayed_list().background(async |core| {
+        core.state(|list| list.push(7));
+        match core.state(|list| list.len()) {
+            1 => Err("the first run fails")?,
+            2 => panic!("the second run panics"),
+            _ => Ok(()),
+        }
+    });
+    simulate(app, |sim| assert_eq!(get(sim, "/20"), "200 [[7,7,7,20],[],[]]"));
+}
+
+#[test]
+fn task_that_is_always_ready_does_not_starve_requests() {
+    let app = delayed_list().background(async |core| {
+        while core.call(CoreId(0), |list| list.is_empty()).await {}
+        Ok(())
+    });
+    sim::seeds(1).run(app.listen("localhost:80"), |sim: &mut Sim<_>| assert_eq!(get(sim, "/0"), "200 [[0]]"));
+}
+
+#[test]
+fn too_many_tasks_get_503_until_some_finish() {
+    let app = App::new().server(|config| config.limits.connections_max = 2).get("/", async |_, core| {
+        for _ in 0..8 {
+            let delay = core.sleep(SECOND);
+            core.spawn(async {
+                delay.await;
+                Ok(())
+            });
+        }
+        Ok(Response::empty(202))
+    });
+    sim::seeds(3).run(app.listen("localhost:80"), |sim: &mut Sim| {
+        assert_eq!(get(sim, "/"), "202");
+        assert_eq!(get(sim, "/"), "503 the server is busy");
+        sim.run_for(SECOND * 2);
+        assert_eq!(get(sim, "/"), "202");
+    });
+}
+
+#[test]
+fn full_pool_gets_503() {
+    let app = App::new().get("/", async |_, core| {
+        let mut started: Vec<_> = (0..2000).map(|_| core.blocking(|| Response::empty(200))).collect();
+        Ok(started.remove(1999).await?)
+    });
+    simulate(app, |sim| assert_eq!(get(sim, "/"), "503 the server is busy"));
+}
