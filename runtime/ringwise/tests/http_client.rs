@@ -282,6 +282,18 @@ fn limits_bound_connections_and_waiting_requests() {
 }
 
 #[test]
+fn waiting_requests_leave_room_for_other_origins() {
+    let mut plan = Plan::new(Duration::ZERO, numbered(4).chain([ClientRequest::get("http://other.test")]));
+    plan.config.origin_connections_max = 1;
+    plan.config.requests_max = 4;
+    plan.run(|sim| {
+        sim.mock_http(URL, |_| MockResponse::from(200).after(SECOND));
+        sim.mock_http("http://other.test", |_| 204);
+        assert_outcomes(sim, &["200", "200", "200", "too many", "204"]);
+    });
+}
+
+#[test]
 fn cancelled_requests_free_their_place_and_have_no_result() {
     let mut plan = Plan { cancel_after: Some(SECOND), ..Plan::new(Duration::ZERO, numbered(5)) };
     plan.config.origin_connections_max = 2;

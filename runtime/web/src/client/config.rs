@@ -25,6 +25,8 @@ pub struct ClientConfig {
     /// The maximum number of requests that wait for one origin. Further requests fail. The default is 1,024.
     pub origin_waiting_max: usize,
     /// The maximum number of unfinished requests to all origins. Further requests fail. The default is 4,096.
+    ///
+    /// The last quarter is reserved for requests that need not wait, so that a few slow origins cannot use up the limit.
     pub requests_max: usize,
     /// The maximum number of unused connections to all origins. Beyond it, the oldest is closed. The default is 256.
     pub idle_max: usize,

@@ -21,7 +21,8 @@ pub enum ClientErrorKind {
     InvalidRequest(String),
     /// Too many requests are unfinished, so this request was not sent.
     Overloaded,
-    /// No connection could be established. The reason is `Untrusted` if TLS has failed.
+    /// No connection could be established. The reason is `Untrusted` if TLS has failed. A POST or PATCH was not sent,
+    /// but an idempotent request may have been sent on a reused connection before this attempt.
     Connect(DisconnectReason),
     /// The connection ended before the response was complete. The server may have processed the request.
     Disconnected(DisconnectReason),

@@ -17,6 +17,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The maximum number of requests that time out in one event. The rest are handled by the next event.
 const DUE_MAX: usize = 64;
 
+/// One in this many of the `requests_max` places is reserved for requests that need not wait. Otherwise, the queues of a
+/// few slow origins could make the requests to all other origins fail.
+const RESERVE_DIVISOR: usize = 4;
+
 /// The number of a request. Numbers increase in the order of sending.
 type ExchangeId = u64;
 
@@ -289,11 +293,13 @@ impl<T> HttpClient<T> {
         let bytes = request.to_bytes()?;
         let address = request.address().ok_or_else(|| ClientErrorKind::InvalidRequest(NO_SCHEME.into()))?;
         let origin = Origin { address: address.clone(), tls_name: request.url.tls_name.clone() };
+        let free = self.config.requests_max - self.exchanges.len();
+        let needs_reserve = free <= self.config.requests_max / RESERVE_DIVISOR;
         let is_full = |pool: &Pool| {
             pool.connection_count - pool.idle.len() >= self.config.origin_connections_max
-                && pool.waiting.len() >= self.config.origin_waiting_max
+                && (needs_reserve || pool.waiting.len() >= self.config.origin_waiting_max)
         };
-        if self.exchanges.len() >= self.config.requests_max || self.pools.get(&origin).is_some_and(is_full) {
+        if free == 0 || self.pools.get(&origin).is_some_and(is_full) {
             return Err(request.error(ClientErrorKind::Overloaded));
         }
         Ok((origin, bytes))
