@@ -88,7 +88,9 @@ def test_pipelined_requests_are_answered_after_a_half_close():
 
 def test_invalid_address_is_named():
     with tempfile.TemporaryDirectory() as directory:
-        ended = subprocess.run([sys.argv[1], directory, "8080"], capture_output=True, text=True, timeout=60, check=False)
+        ended = subprocess.run(
+            [sys.argv[1], directory, "8080"], capture_output=True, text=True, timeout=60, check=False
+        )
     assert ended.returncode == 3 and "cannot listen at `8080`" in ended.stderr, ended
 
 
