@@ -14,6 +14,7 @@ use crate::time::{Instant, Now, WallTime};
 use crate::tls::{TlsRole, TlsSession};
 use crate::work::Work;
 use core::borrow::Borrow;
+use core::task::Waker;
 use core::time::Duration;
 use std::net::SocketAddr;
 
@@ -340,6 +341,13 @@ pub trait Context {
     #[doc(hidden)]
     fn pending_work(&self) -> usize {
         0
+    }
+
+    /// Returns a waker with which another thread can make `timer` expire. In the simulator, the waker does nothing.
+    #[doc(hidden)]
+    fn timer_waker(&self, timer: TimerId) -> Waker {
+        let _ = timer;
+        Waker::noop().clone()
     }
 
     /// Delivers `result` to `on_work_done`. The reactor and the simulator bypass the pool, and do not count the request

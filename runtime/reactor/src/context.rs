@@ -290,6 +290,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.pending_work
     }
 
+    fn timer_waker(&self, timer: TimerId) -> std::task::Waker {
+        self.channels.handles().clone().timer_waker(self.shard.core, timer)
+    }
+
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
         self.pending.push_back(PendingEvent::WorkDone(ticket, result));
     }

@@ -44,7 +44,7 @@ pub use cores::pinning::{allowed_cores, core_count, default_cores, has_cpu_quota
 pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};
-pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
+pub use lifecycle::signals::{reclaim_signals, shutdown_requested, terminate, wait_for_shutdown};
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]

@@ -13,10 +13,11 @@ use crate::timers::clock;
 use flume::{Receiver, Sender};
 use machine::forward::ForwardedCall;
 use machine::message::{Batch, Message};
-use machine::{Blob, CoreId, Instant, Parcel, Peer};
+use machine::{Blob, CoreId, Instant, Parcel, Peer, TimerId};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Wake, Waker};
 
 /// A batch of messages for one core.
 pub(crate) struct CoreDelivery {
@@ -104,6 +105,22 @@ impl CoreHandles {
         // The send fails only if the core has exited.
         let _ = handle.commands.send(command);
         handle.state.wakeup.wake();
+    }
+
+    pub(crate) fn timer_waker(self: Arc<Self>, core: CoreId, timer: TimerId) -> Waker {
+        Arc::new(TimerWaker { cores: self, core, timer }).into()
+    }
+}
+
+struct TimerWaker {
+    cores: Arc<CoreHandles>,
+    core: CoreId,
+    timer: TimerId,
+}
+
+impl Wake for TimerWaker {
+    fn wake(self: Arc<Self>) {
+        self.cores.command(self.core, CoreCommand::FireTimer(self.timer));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::fatal::ExitError;
 use flume::Sender;
-use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket};
+use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -37,6 +37,8 @@ pub(crate) enum CoreCommand {
     BlobStore(BlobEvent),
     /// The result of blocking work, or its panic.
     WorkDone(Ticket, std::thread::Result<Parcel>),
+    /// Make this timer of the service expire now.
+    FireTimer(TimerId),
     /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(SocketAddr, OwnedFd),
     /// A connection that the service of another core has moved to this core, with its peer's address.

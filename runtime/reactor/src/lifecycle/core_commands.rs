@@ -102,6 +102,7 @@ impl<S: Service> Core<S> {
             CoreCommand::Abandon => cx.lifecycle.exit = Exit::Abandoning,
             CoreCommand::BlobStore(event) => cx.pending.push_back(PendingEvent::BlobStore(event)),
             CoreCommand::Resolved(requester, found) => cx.resolved(requester, found),
+            CoreCommand::FireTimer(timer) => self.cx.service_timers.set(timer, Some(self.cx.now.at)),
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(at, fd),
             CoreCommand::Moved(from, fd) => cx.add_moved(from, fd),

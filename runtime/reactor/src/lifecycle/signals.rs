@@ -74,6 +74,35 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     Ok(arrived)
 }
 
+/// Keeps threads that were started before the runtime from receiving its signals, whose default action would end the
+/// process. Call it from the `on_ready` function. A signal for which the program has set an action is left alone.
+#[doc(hidden)]
+pub fn reclaim_signals() {
+    /// Blocks the signal in the interrupted thread and sends it again, until only the signal thread can receive it.
+    extern "C" fn resend(signal: i32, _: *mut libc::siginfo_t, context: *mut libc::c_void) {
+        // SAFETY: with SA_SIGINFO, `context` is the thread's saved context, whose mask the kernel restores on return.
+        // The three functions are async-signal-safe, and cannot fail here.
+        unsafe {
+            libc::sigaddset(&raw mut (*context.cast::<libc::ucontext_t>()).uc_sigmask, signal);
+            libc::kill(libc::getpid(), signal);
+        }
+    }
+    for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR2] {
+        // SAFETY: both structures are valid when zeroed, and `resend` has the signature that SA_SIGINFO requires.
+        unsafe {
+            let mut blocked: libc::sigset_t = std::mem::zeroed();
+            let mut action: libc::sigaction = std::mem::zeroed();
+            libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &raw mut blocked);
+            libc::sigaction(signal, std::ptr::null(), &raw mut action);
+            if libc::sigismember(&raw const blocked, signal) == 1 && action.sa_sigaction == libc::SIG_DFL {
+                action.sa_sigaction = resend as *const () as usize;
+                action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
+                libc::sigaction(signal, &raw const action, std::ptr::null_mut());
+            }
+        }
+    }
+}
+
 /// Ends the signal thread. Later signals stay pending, and [`shutdown_requested`] no longer changes.
 pub(super) fn stop_thread() {
     let Some(thread) = THREAD.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
