@@ -35,6 +35,9 @@ async fn create(request: Request, core: Core<State>) -> Result {
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return Err(HttpError::new(400, "the URL must begin with https:// or http://"));
     }
+    if !(1..=72).contains(&password.len()) {
+        return Err(HttpError::new(400, "the password must have 1 to 72 bytes"));
+    }
     let password_hash = core.blocking(|| bcrypt::hash(password, HASH_COST)).await??;
     let link = Link { url, password_hash };
     let code = loop {

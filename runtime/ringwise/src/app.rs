@@ -21,6 +21,7 @@ mod handle;
 mod oneshot;
 mod request;
 mod response;
+mod route_path;
 mod service;
 mod table;
 mod tasks;
@@ -35,5 +36,5 @@ pub use table::Table;
 #[doc(no_inline)]
 pub use web::client::ClientRequest;
 
-/// The result of a handler. The `?` operator converts any error into an [`HttpError`].
+/// The result of a handler. The `?` operator converts other errors into an [`HttpError`].
 pub type Result<T = Response, E = HttpError> = std::result::Result<T, E>;

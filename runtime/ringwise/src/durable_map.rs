@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// The limit for a key and its value together. An entry is copied within one event, which blocks the core.
 const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The limit for changes that are not yet durable. The log's own back-pressure does not stop writes from other cores.
+const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The reason why a write was refused. A refused write changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,12 +32,15 @@ pub enum StoreError {
     DiskFull,
     /// The key and the value together exceed 16 MiB.
     TooLarge,
+    /// This core already has 64 MiB of changes that are waiting for the disk.
+    Busy,
 }
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DiskFull => f.write_str("the disk is full"),
+            Self::Busy => f.write_str("too many writes are waiting for the disk"),
             Self::TooLarge => {
                 write!(f, "the key and the value together exceed {} MiB", ENTRY_BYTES_MAX >> 20)
             }
@@ -58,6 +63,9 @@ pub struct DurableMap<T> {
     entries: BTreeMap<Box<[u8]>, Box<[u8]>>,
     /// The keys whose last change is not yet durable, with the position of that change.
     pending: BTreeMap<Box<[u8]>, LogPosition>,
+    /// The position and size of each record that is not yet durable.
+    pending_records: VecDeque<(LogPosition, usize)>,
+    pending_bytes: usize,
     /// Each waiter with the value that `last_write` had when it began to wait.
     waiters: VecDeque<(Option<LogPosition>, T)>,
     /// The position after the last change since startup. `None` sorts before every position.
@@ -90,6 +98,8 @@ impl<T> DurableMap<T> {
             shard,
             entries: BTreeMap::new(),
             pending: BTreeMap::new(),
+            pending_records: VecDeque::new(),
+            pending_bytes: 0,
             waiters: VecDeque::new(),
             last_write: None,
             durable: None,
@@ -135,7 +145,7 @@ impl<T> DurableMap<T> {
     /// Sets a key's value in memory, and appends the change to the log.
     ///
     /// # Errors
-    /// Fails if the disk is full, or if the key and the value together exceed 16 MiB.
+    /// Fails if the disk is full or [overloaded](StoreError::Busy), or if the key and the value together exceed 16 MiB.
     #[track_caller]
     pub fn insert(&mut self, key: &[u8], value: &[u8], cx: &mut impl Context) -> Result<(), StoreError> {
         self.assert_owned(key);
@@ -148,7 +158,7 @@ impl<T> DurableMap<T> {
     /// Removes a key from memory, and appends the change to the log. Does nothing if the key is absent.
     ///
     /// # Errors
-    /// Fails if the disk is full.
+    /// Fails if the disk is full or [overloaded](StoreError::Busy).
     #[track_caller]
     pub fn remove(&mut self, key: &[u8], cx: &mut impl Context) -> Result<(), StoreError> {
         if self.get(key).is_none() {
@@ -224,6 +234,11 @@ impl<T> DurableMap<T> {
                 self.is_disk_full = false;
                 self.durable = Some(upto);
                 self.pending.retain(|_, position| *position > upto);
+                while let Some((_, bytes)) =
+                    self.pending_records.pop_front_if(|(position, _)| *position <= upto)
+                {
+                    self.pending_bytes -= bytes;
+                }
             }
             StorageEvent::SnapshotCommitted(_) => {
                 self.compaction = Compaction::Idle;
@@ -278,10 +293,15 @@ impl<T> DurableMap<T> {
                 panic!("a `DurableMap` was written before its `on_ready`: call that from `Service::on_ready`")
             }
         }
+        if self.pending_bytes >= PENDING_BYTES_MAX {
+            return Err(StoreError::Busy);
+        }
         let record = operation.to_record();
         let position = cx.append_record(&record);
         self.last_write = Some(position);
         self.pending.insert(key.into(), position);
+        self.pending_records.push_back((position, record.len()));
+        self.pending_bytes += record.len();
         self.stored_bytes += record.len();
         self.apply(operation);
         Ok(())

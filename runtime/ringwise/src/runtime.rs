@@ -166,7 +166,8 @@ impl<C: Clone + Send> Runtime<C> {
         self.settings.name = name;
         let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
         self.settings.on_ready = Box::new(move || {
-            log::info!("{name} runs on {cores} cores");
+            reactor::reclaim_signals();
+            log::info!("{name} runs on {cores} {}", if cores == 1 { "core" } else { "cores" });
             // Start the metrics thread only now. A thread that was started before the runtime blocked its signals would
             // not inherit that mask, and could receive signals that are meant for the runtime.
             if let Some(port) = metrics {
@@ -180,14 +181,16 @@ impl<C: Clone + Send> Runtime<C> {
 
 #[cfg(feature = "http")]
 impl<S: 'static> Runtime<crate::app::App<S>> {
-    /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses.
+    /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses. Tasks that are
+    /// unfinished at the shutdown timeout are reported in the log, and do not change the status.
     ///
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
-    pub fn serve(self) -> Result {
+    pub fn serve(mut self) -> Result {
         // The name is stored in the data directory, so it must never change.
         const NAME: &str = "app";
         fatal::install(NAME);
+        self.settings.config.run_on_real_cores(self.settings.data.is_some());
         match self.prepare(NAME).and_then(reactor::run_local::<crate::app::AppService<S>>) {
             Ok(()) => Ok(()),
             Err(why) => fatal::exit(why),

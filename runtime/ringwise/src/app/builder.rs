@@ -4,6 +4,7 @@ use super::error::HttpError;
 use super::handle::Core;
 use super::request::Request;
 use super::response::Response;
+use super::route_path;
 use super::tasks::BoxFuture;
 use machine::{Address, Metrics};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -39,6 +40,8 @@ pub(super) struct Settings {
     pub(super) server: HttpConfig,
     pub(super) client: ClientConfig,
     body_max: usize,
+    pub(super) is_simulated: bool,
+    pub(super) has_disk: bool,
 }
 
 #[derive(Clone)]
@@ -64,6 +67,7 @@ impl Default for App {
 macro_rules! shortcut {
     ($name:ident, $method:ident, $doc:literal) => {
         #[doc = $doc]
+        #[track_caller]
         pub fn $name(
             self,
             path: &'static str,
@@ -86,6 +90,8 @@ impl<S: 'static> App<S> {
             server,
             client: ClientConfig::default(),
             body_max: DEFAULT_BODY_MAX,
+            is_simulated: true,
+            has_disk: true,
         };
         Self {
             settings,
@@ -113,7 +119,7 @@ impl<S: 'static> App<S> {
     /// routes match a request, the first one wins.
     ///
     /// # Panics
-    /// Panics if the path does not begin with a slash, has a parameter in another syntax, or already has this method.
+    /// Panics if the path is malformed, has more than four parameters, or is hidden by an earlier route.
     #[track_caller]
     pub fn route(
         mut self,
@@ -121,16 +127,15 @@ impl<S: 'static> App<S> {
         path: &'static str,
         handler: impl AsyncFn(Request, Core<S>) -> Result<Response, HttpError> + Send + Sync + 'static,
     ) -> Self {
-        assert!(path.starts_with('/'), "the route {path} must begin with a slash");
-        assert!(
-            !["/:", "/*", "/{*", "/<"].iter().any(|foreign| path.contains(foreign)),
-            "in the route {path}, write {{name}} for one segment or {{name..}} for the rest of the path"
-        );
-        assert!(
-            !self.settings.routes.contains(&(method, path)),
-            "{} {path} has two handlers",
-            method.as_str()
-        );
+        if let Err(mistake) = route_path::check(path) {
+            panic!("the route {path} is invalid: {mistake}");
+        }
+        for (_, earlier) in self.settings.routes.iter().filter(|(other, _)| *other == method) {
+            assert!(
+                !route_path::hides(earlier, path),
+                "the route {path} is unreachable after the route {earlier}"
+            );
+        }
         self.settings.routes.push((method, path));
         self.handlers.push(factory(async move |(request, core)| handler(request, core).await));
         self
@@ -144,8 +149,8 @@ impl<S: 'static> App<S> {
 
     /// Adds a task that core 0 starts once the stored data is loaded, such as a loop that removes expired entries.
     ///
-    /// If the task fails or panics, the error is logged and the task starts again a second later. A shutdown does not
-    /// wait for it.
+    /// If the task fails or panics, the error is logged and the task starts again a second later. If it returns `Ok`,
+    /// it does not run again. A shutdown cancels the task at its current `await`.
     pub fn background(
         mut self,
         task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
@@ -182,6 +187,11 @@ impl<S: 'static> App<S> {
     /// their sums over all cores.
     pub fn metrics(self, metrics: fn(&S, &mut Metrics)) -> Self {
         Self { metrics, ..self }
+    }
+
+    pub(crate) fn run_on_real_cores(&mut self, has_disk: bool) {
+        self.settings.is_simulated = false;
+        self.settings.has_disk = has_disk;
     }
 }
 

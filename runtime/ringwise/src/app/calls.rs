@@ -19,13 +19,18 @@ enum Envelope<S> {
 pub(super) struct Calls<S> {
     core: Core<S>,
     pub(super) store: Store,
+    has_disk: bool,
     /// The calls of this core that have no result yet.
     pending: Slab<Sender<Outcome>>,
 }
 
 impl<S: 'static> Calls<S> {
-    pub(super) fn new(core: Core<S>) -> Self {
-        Self { store: Store::new(core.shard()), pending: Slab::new(), core }
+    pub(super) fn new(core: Core<S>, has_disk: bool) -> Self {
+        Self { store: Store::new(core.shard()), pending: Slab::new(), core, has_disk }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
     }
 
     pub(super) fn start(
@@ -78,17 +83,24 @@ impl<S: 'static> Calls<S> {
     fn execute(&mut self, job: Job<S>, cx: &mut impl Context) -> (Outcome, bool) {
         match job {
             Job::State(access) => (catch_panic(|| self.core.state(access)).map_err(HttpError::from), true),
+            _ if !self.has_disk => {
+                (Err("a table needs a data directory: set one with `Runtime::data`".into()), true)
+            }
             Job::Scan(prefix, scan) => (Ok(scan(&self.store)), self.store.is_prefix_durable(&prefix)),
             Job::Entry(key, decide) => {
                 let decision = catch_panic(|| decide(self.store.get(&key))).map_err(HttpError::from);
-                let outcome = decision.flatten().and_then(|(change, result)| {
-                    match change {
-                        Change::Keep => {}
-                        Change::Insert(value) => self.store.insert(&key, &value, cx)?,
-                        Change::Remove => self.store.remove(&key, cx)?,
-                    }
-                    Ok(result)
-                });
+                let (change, outcome) = match decision.flatten() {
+                    Ok((change, result)) => (change, Ok(result)),
+                    Err(error) => (Change::Keep, Err(error)),
+                };
+                let written = match change {
+                    Change::Keep => Ok(()),
+                    Change::Insert(value) => self.store.insert(&key, &value, cx),
+                    Change::Remove => self.store.remove(&key, cx),
+                };
+                if let Err(refusal) = written {
+                    return (Err(refusal.into()), true);
+                }
                 (outcome, self.store.is_durable(&key))
             }
         }

@@ -1,5 +1,6 @@
 //! The error of a handler, and its conversion to a status.
 
+use super::response::Response;
 use crate::durable_map::StoreError;
 use machine::WorkError;
 use std::error::Error;
@@ -8,13 +9,14 @@ use web::client::ClientError;
 
 /// An error that becomes an HTTP response.
 ///
-/// [`new`](Self::new) creates an error whose message the client receives. Any other error can be converted with `?`:
+/// [`new`](Self::new) creates an error whose message the client receives. `?` converts a string or any type that implements
+/// [`Error`]. To give such an error another status, use `map_err`.
 ///
 /// | error | status |
 /// |---|---|
 /// | [`StoreError::TooLarge`] | 413 |
 /// | [`ClientError`] | 502 |
-/// | [`WorkError::Busy`] | 503 |
+/// | [`WorkError::Busy`], [`StoreError::Busy`] | 503 |
 /// | [`StoreError::DiskFull`] | 507 |
 /// | all others, and strings | 500 |
 ///
@@ -26,13 +28,28 @@ pub struct HttpError {
     pub(super) message: String,
     /// The text for the log.
     pub(super) cause: Option<String>,
+    /// The response that replaces the formatted message.
+    pub(super) response: Option<Box<Response>>,
 }
 
 impl HttpError {
     /// Creates an error with a status, such as 404, and a message for the client.
     #[must_use]
     pub fn new(status: u16, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), cause: None }
+        Self { status, message: message.into(), cause: None, response: None }
+    }
+
+    /// Creates an error that is sent as the given response, such as a redirect to a login page.
+    #[must_use]
+    pub fn from_response(response: Response) -> Self {
+        let status = response.status;
+        Self { response: Some(Box::new(response)), ..Self::new(status, format!("status {status}")) }
+    }
+
+    /// Converts a boxed error that is `Send` and `Sync`, which `?` alone does not accept.
+    #[must_use]
+    pub fn from_boxed(error: Box<dyn Error + Send + Sync>) -> Self {
+        Self::from(error as Box<dyn Error>)
     }
 
     /// Returns the status of the response.
@@ -53,12 +70,20 @@ impl<E: Into<Box<dyn Error>>> From<E> for HttpError {
     fn from(error: E) -> Self {
         let error = error.into();
         let (status, message) = match (error.downcast_ref(), error.downcast_ref()) {
-            (Some(WorkError::Busy), _) => return Self::new(503, "the server is busy"),
+            (Some(WorkError::Busy), _) | (_, Some(StoreError::Busy)) => {
+                return Self::new(503, "the server is busy");
+            }
             (_, Some(StoreError::TooLarge)) => return Self::new(413, error.to_string()),
             (_, Some(StoreError::DiskFull)) => return Self::new(507, error.to_string()),
             _ if error.is::<ClientError>() => (502, "a request to another server failed"),
             _ => (500, "internal server error"),
         };
         Self { cause: Some(crate::error::Error::from(error).to_string()), ..Self::new(status, message) }
+    }
+}
+
+impl From<crate::error::Error> for HttpError {
+    fn from(error: crate::error::Error) -> Self {
+        error.to_string().into()
     }
 }

@@ -67,6 +67,7 @@ struct Shared<S> {
     state: RefCell<S>,
     now: Cell<Now>,
     rng: RefCell<Rng>,
+    is_simulated: bool,
     operations: RefCell<VecDeque<Operation<S>>>,
     sleepers: RefCell<BTreeMap<SleepKey, Sender<()>>>,
     sleeps_started: Cell<u64>,
@@ -98,10 +99,26 @@ impl<S: 'static> Core<S> {
     }
 
     /// Returns 64 pseudo-random bits, which a simulation derives from its seed. They are predictable from earlier
-    /// results, so take secrets such as session tokens from the crate `getrandom` instead.
+    /// results, so use [`token`](Self::token) for secrets.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.0.rng.borrow_mut().next_u64()
+    }
+
+    /// Returns 32 hexadecimal digits that nobody can guess, for a session or an API key. They come from the operating
+    /// system, except in a simulation, which derives them from its seed.
+    ///
+    /// # Panics
+    /// Panics if the operating system provides no random numbers.
+    #[must_use]
+    pub fn token(&self) -> String {
+        let mut bytes = [0; 16];
+        if self.0.is_simulated {
+            self.0.rng.borrow_mut().fill(&mut bytes);
+        } else {
+            getrandom::fill(&mut bytes).expect("the operating system provides no random numbers");
+        }
+        format!("{:032x}", u128::from_le_bytes(bytes))
     }
 
     /// Runs a closure on the state of this core. Other cores have their own states.
@@ -176,7 +193,7 @@ impl<S: 'static> Core<S> {
 
     /// Runs a task on this core, independently of the response. Its error is logged.
     ///
-    /// A shutdown waits for the task until its [timeout](crate::Runtime::shutdown_timeout). A crash loses the task.
+    /// On SIGTERM, the task may run until the [shutdown timeout](crate::Runtime::shutdown_timeout). A crash loses the task.
     pub fn spawn(&self, task: impl Future<Output = Result<(), HttpError>> + 'static) {
         self.queue(Operation::Spawn(Box::pin(task)));
     }
@@ -201,12 +218,13 @@ impl<S: 'static> Core<S> {
 
 /// The service's side of the handle.
 impl<S> Core<S> {
-    pub(super) fn new(state: S, cx: &impl Context) -> Self {
+    pub(super) fn new(state: S, is_simulated: bool, cx: &impl Context) -> Self {
         Self(Rc::new(Shared {
             shard: cx.shard(),
             state: RefCell::new(state),
             now: Cell::new(cx.clocks()),
             rng: RefCell::new(cx.seed().stream("handlers")),
+            is_simulated,
             operations: RefCell::default(),
             sleepers: RefCell::default(),
             sleeps_started: Cell::new(0),

@@ -34,7 +34,7 @@ impl Request {
             push(line.as_bytes(), b'\n');
         }
         for field in head.fields.iter() {
-            push(field.name().as_ref(), b':');
+            push(field.name(), b':');
             push(field.value(), b'\n');
         }
         Self {

@@ -10,7 +10,7 @@ use web::{HttpServer, JSON, RequestId, TEXT, page_headers};
 #[derive(Clone, Debug)]
 #[must_use = "return the response from the handler"]
 pub struct Response {
-    status: u16,
+    pub(super) status: u16,
     media: Cow<'static, str>,
     headers: Vec<(String, String)>,
     body: Vec<u8>,

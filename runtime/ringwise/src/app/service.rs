@@ -16,8 +16,8 @@ use std::time::Duration;
 use web::client::{ClientError, ClientResponse, HttpClient};
 use web::{HttpEvent, HttpServer, RequestId};
 
-/// The most polls and operations in one event. The rest follow after the core has served its sockets.
-const STEPS_MAX: usize = 1024;
+/// The most polls and operations in one turn of the core. The rest follow after the core has served its sockets.
+const STEPS_MAX: usize = 4096;
 /// A core refuses requests while it has this many unfinished tasks for each connection that it may have.
 const TASKS_PER_CONNECTION_MAX: usize = 4;
 const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -26,6 +26,8 @@ const CONTINUE_DELAY: Duration = Duration::from_micros(1);
 
 const WAKE_TIMER: TimerId = TimerId(0);
 const SHUTDOWN_TIMER: TimerId = TimerId(1);
+/// Expires when another thread has woken a task.
+const THREAD_TIMER: TimerId = TimerId(2);
 
 /// One core's instance of an [`App`]. Tests name it to run the app in a [simulation](crate::guide::web#testing).
 pub struct AppService<S: 'static = ()> {
@@ -41,6 +43,7 @@ pub struct AppService<S: 'static = ()> {
     calls: Calls<S>,
     /// The time for which [`WAKE_TIMER`] is set.
     wake_at: Option<Instant>,
+    steps_left: usize,
     is_draining: bool,
 }
 
@@ -84,13 +87,16 @@ impl<S: 'static> AppService<S> {
     /// Continues all work that an event has made possible.
     fn advance(&mut self, cx: &mut impl Context) {
         self.core.set_time(cx.clocks());
-        let has_more = (0..STEPS_MAX).all(|_| self.step(cx));
+        while self.steps_left > 0 && self.step(cx) {
+            self.steps_left -= 1;
+        }
+        let has_more = self.steps_left == 0;
         let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.earliest_deadline() };
         if wake_at != self.wake_at {
             self.wake_at = wake_at;
             cx.set_timer_at(WAKE_TIMER, wake_at);
         }
-        if self.is_draining && self.unfinished == 0 && self.server.is_empty() {
+        if self.is_draining && !has_more && self.is_idle() {
             self.complete_shutdown(cx);
         }
     }
@@ -106,11 +112,8 @@ impl<S: 'static> AppService<S> {
         } else if !self.calls.release_durable(cx) {
             let Some(task) = self.tasks.next_woken() else { return false };
             if let Some((origin, output)) = self.tasks.poll(task) {
-                self.finish(
-                    origin,
-                    output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into())),
-                    cx,
-                );
+                let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
+                self.finish(origin, result, cx);
             }
         }
         true
@@ -137,23 +140,30 @@ impl<S: 'static> AppService<S> {
         match (origin, result) {
             (Origin::Request { id, .. }, Ok(response)) => response.send(&mut self.server, id, cx),
             (Origin::Request { id, route }, Err(error)) => {
-                if let Some(cause) = &error.cause {
+                if error.cause.is_some() {
                     let (method, path) = self.app.settings.routes[route];
-                    log::error!(
-                        "{} {path} failed: {}",
-                        method.as_str(),
-                        cause.replace(char::is_control, " ")
-                    );
+                    log_failure(&format!("{} {path}", method.as_str()), &error);
                 }
-                self.server.refuse(id, error.status, &error.message, cx);
+                match error.response {
+                    Some(response) => response.send(&mut self.server, id, cx),
+                    None => self.server.refuse(id, error.status, &error.message, cx),
+                }
             }
-            (Origin::Spawned, Err(error)) => log::error!("a spawned task failed: {error}"),
+            (Origin::Spawned, Err(error)) => log_failure("a spawned task", &error),
             (Origin::Background(index), Err(error)) => {
-                log::error!("a background task failed, and starts again: {error}");
+                log_failure("a background task", &error);
                 self.start_background(index, BACKGROUND_RESTART_DELAY);
             }
             (Origin::Spawned | Origin::Background(_), Ok(_)) => {}
         }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.unfinished == 0
+            && self.server.is_empty()
+            && self.client.is_empty()
+            && self.work.pending() == 0
+            && self.calls.is_idle()
     }
 
     fn complete_shutdown(&mut self, cx: &mut impl Context) {
@@ -163,6 +173,11 @@ impl<S: 'static> AppService<S> {
         cx.close_all();
         cx.shutdown_complete();
     }
+}
+
+/// Logs an error on one line, because it may contain a client's text.
+fn log_failure(task: &str, error: &HttpError) {
+    log::error!("{task} failed: {}", error.to_string().replace(char::is_control, " "));
 }
 
 /// Gives a task the output type of a handler. The response is discarded.
@@ -187,18 +202,19 @@ impl<S: 'static> Service for AppService<S> {
                 Err(why) => cx.fail(&why),
             }
         }
-        let core = Core::new((app.new_state)(), cx);
+        let core = Core::new((app.new_state)(), app.settings.is_simulated, cx);
         Self {
             app: app.clone(),
             handlers: app.handlers.iter().map(|factory| factory()).collect(),
-            tasks: Tasks::new(),
+            tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
             unfinished: 0,
             server: app.settings.new_server(),
             client: HttpClient::new(app.settings.client.clone()),
             work: BlockingWork::new(),
-            calls: Calls::new(core.clone()),
+            calls: Calls::new(core.clone(), app.settings.has_disk),
             core,
             wake_at: None,
+            steps_left: STEPS_MAX,
             is_draining: false,
         }
     }
@@ -257,6 +273,11 @@ impl<S: 'static> Service for AppService<S> {
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = ()>) {
         if self.server.owns(conn) {
+            if reason == DisconnectReason::BufferLimit {
+                log::warn!(
+                    "a connection was reset because it exceeded a buffer limit; see `Limits::output_max`"
+                );
+            }
             self.server.on_close(conn, reason, cx);
         } else {
             self.client.on_close(conn, reason, cx);
@@ -272,6 +293,7 @@ impl<S: 'static> Service for AppService<S> {
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = ()>) {
         match timer {
             WAKE_TIMER => self.wake_at = None,
+            THREAD_TIMER => {}
             SHUTDOWN_TIMER => {
                 log::warn!(
                     "the shutdown timed out; handlers and tasks that are still running: {}",
@@ -286,6 +308,10 @@ impl<S: 'static> Service for AppService<S> {
             }
         }
         self.advance(cx);
+    }
+
+    fn on_turn_end(&mut self, _: &mut impl Context<Message = ()>) {
+        self.steps_left = STEPS_MAX;
     }
 
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = ()>) {
@@ -307,6 +333,7 @@ impl<S: 'static> Service for AppService<S> {
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = ()>) {
         self.is_draining = true;
         cx.set_timer_at(SHUTDOWN_TIMER, by);
+        self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
         self.server.drain(cx);
         self.advance(cx);
     }

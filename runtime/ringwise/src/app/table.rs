@@ -20,12 +20,13 @@ use std::ops::Bound;
 ///
 /// An operation on one key is atomic, and completes only when everything that it has written or read is on disk. There
 /// are no transactions across keys. The program needs a [data directory](crate::Runtime::data), and keeps all values in
-/// memory too. Values are stored as JSON, so a new field needs `#[serde(default)]` or an `Option` type.
+/// memory too. Values are stored as JSON, so a new field needs `#[serde(default)]` or an `Option` type. JSON has
+/// no NaN or infinity: such a float is refused, or is stored as `None` if it is within an `Option`.
 ///
 /// # Errors
-/// When the disk fills up, the writes in progress wait for room. Later writes fail with status 507, and so do reads of the
-/// keys that are still waiting. A key and a value that together exceed 16 MiB fail with 413.
-/// An operation fails with 500 if a value cannot be converted to or from JSON.
+/// When the disk fills up, the operations in progress wait for room. Later writes fail with status 507, and so does a read
+/// of a key whose write is still waiting. A write also fails if it is [too large or the disk is overloaded](crate::StoreError).
+/// An operation fails with status 500 if a value cannot be converted to or from JSON.
 #[derive(Debug)]
 pub struct Table<V> {
     name: &'static str,
@@ -175,7 +176,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         String::from_utf8_lossy(&stored_key[self.name.len() + 1..]).into_owned()
     }
 
-    /// Refuses a value that could not be read back, such as a float that is not finite.
+    /// Refuses a value that would make every later read of its key fail.
     fn encode(self, value: &V) -> Result<Vec<u8>, HttpError> {
         let json =
             serde_json::to_vec(value).and_then(|json| serde_json::from_slice::<V>(&json).map(|_| json));

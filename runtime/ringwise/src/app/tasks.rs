@@ -6,7 +6,7 @@ use machine::{Slab, catch_panic};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, ThreadId};
 
@@ -24,10 +24,12 @@ struct Task<L, T> {
     waker: Arc<TaskWaker>,
 }
 
-/// The tasks that have been woken. The lock is never contended; it exists because a `Waker` must be `Send`.
+/// The tasks that have been woken. The lock is contended only if a task awaits the result of another thread.
 struct RunQueue {
     keys: Mutex<VecDeque<Key>>,
     thread: ThreadId,
+    /// Causes an event on the core, which may be asleep when another thread wakes a task.
+    core: Waker,
 }
 
 struct TaskWaker {
@@ -37,8 +39,8 @@ struct TaskWaker {
 }
 
 impl<L, T> Tasks<L, T> {
-    pub(super) fn new() -> Self {
-        let queue = RunQueue { keys: Mutex::default(), thread: thread::current().id() };
+    pub(super) fn new(core: Waker) -> Self {
+        let queue = RunQueue { keys: Mutex::default(), thread: thread::current().id(), core };
         Self { tasks: Slab::new(), queue: Arc::new(queue) }
     }
 
@@ -49,6 +51,14 @@ impl<L, T> Tasks<L, T> {
         self.queue.keys().push_back(key);
     }
 
+    pub(super) fn cancel_if(&mut self, matches: impl Fn(&L) -> bool) {
+        for key in self.tasks.keys() {
+            if self.tasks.get(key).is_some_and(|task| matches(&task.label)) {
+                self.tasks.remove(key);
+            }
+        }
+    }
+
     pub(super) fn next_woken(&mut self) -> Option<Key> {
         self.queue.keys().pop_front()
     }
@@ -56,7 +66,7 @@ impl<L, T> Tasks<L, T> {
     /// Polls a task. If that ends the task, returns its label and either its output or the message of its panic.
     pub(super) fn poll(&mut self, key: Key) -> Option<(L, Result<T, String>)> {
         let task = self.tasks.get_mut(key)?;
-        task.waker.is_queued.store(false, Ordering::Relaxed);
+        task.waker.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(task.waker.clone());
         let outcome = match catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker))) {
             Ok(Poll::Pending) => return None,
@@ -75,17 +85,11 @@ impl RunQueue {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        static REPORTED: Once = Once::new();
-        if thread::current().id() != self.queue.thread {
-            REPORTED.call_once(|| {
-                log::error!(
-                    "a handler awaits a future that another thread completes, so it may hang until the next request; \
-                     wait for that future inside `Core::blocking`"
-                );
-            });
-        }
-        if !self.is_queued.swap(true, Ordering::Relaxed) {
+        if !self.is_queued.swap(true, Ordering::AcqRel) {
             self.queue.keys().push_back(self.key);
+            if thread::current().id() != self.queue.thread {
+                self.queue.core.wake_by_ref();
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Simulated tests of `ringwise::app`. `scripts/clients/library_shortener.py` tests a real process.
+//! Tests of `ringwise::app`. See also `scripts/clients/library_shortener.py`.
 #![cfg(feature = "http")]
 
+mod process;
 mod requests;
 mod tables;
 mod tasks;

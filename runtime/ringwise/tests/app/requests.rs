@@ -68,6 +68,7 @@ fn failures_and_panics_get_a_status_without_their_details() {
         "/core" => core.call(CoreId(9), |()| Ok(Response::empty(200))).await,
         "/work" => core.blocking(|| panic!("secret")).await?,
         "/fetch" => Ok(Response::empty(core.fetch(ClientRequest::get("secret")).await?.status)),
+        "/login" => Err(HttpError::from_response(Response::redirect("/"))),
         _ => Err(HttpError::new(409, "taken")),
     });
     simulate(app, |sim| {
@@ -76,12 +77,25 @@ fn failures_and_panics_get_a_status_without_their_details() {
         }
         assert_eq!(get(sim, "/fetch"), "502 a request to another server failed");
         assert_eq!(get(sim, "/other"), "409 taken");
+        assert_eq!(get(sim, "/login"), "303");
         sim.shut_down();
     });
 }
 
 #[test]
-#[should_panic(expected = "write {name} for one segment")]
-fn parameter_syntax_of_other_frameworks_is_refused() {
-    let _ = App::new().get("/users/:id", async |_, _| Ok(Response::empty(200)));
+fn malformed_and_unreachable_routes_are_refused() {
+    let is_accepted = |path| {
+        let add = |app: App, path| app.get(path, async |_, _| Ok(Response::empty(200)));
+        std::panic::catch_unwind(|| {
+            ["/users/{id}", "/files/{path..}", path].into_iter().fold(App::new(), add)
+        })
+        .is_ok()
+    };
+    let malformed = ["a", "/:id", "/{*rest}", "/{id}.json", "/{rest..}/edit", "/{a}/{b}/{c}/{d}/{e}"];
+    for path in malformed.into_iter().chain(["/users/{name}", "/users/me", "/files/a/b"]) {
+        assert!(!is_accepted(path), "{path}");
+    }
+    for path in ["/", "/users", "/users/", "/users/{id}/posts", "/users/{rest..}", "/{kind}/new", "/a:b"] {
+        assert!(is_accepted(path), "{path}");
+    }
 }

@@ -129,3 +129,20 @@ fn full_disk_refuses_writes_and_serves_reads_of_durable_data() {
         assert_eq!(sim.wait_http(waiting).unwrap().text(), "1");
     });
 }
+
+#[test]
+fn writes_get_503_while_too_many_wait_for_the_disk() {
+    let app = app().patch("/", async |_, core| {
+        let key = "k".repeat(8 << 20);
+        let mut writes: Vec<_> = (0..9).map(|count| COUNTS.insert(&core, &key, &count)).collect();
+        writes.remove(8).await.map(|()| Response::empty(200))
+    });
+    sim::seeds(1).run(app.listen("localhost:80"), |sim: &mut Sim| {
+        assert_eq!(
+            send(sim, ClientRequest::new(ringwise::http::Method::Patch, "/")),
+            "503 the server is busy"
+        );
+        sim.run_for(Duration::from_secs(5));
+        assert_eq!(send(sim, ClientRequest::post("/a")), "200 1");
+    });
+}

@@ -110,3 +110,19 @@ fn full_pool_gets_503() {
     });
     simulate(app, |sim| assert_eq!(get(sim, "/"), "503 the server is busy"));
 }
+
+#[test]
+fn shutdown_cancels_background_tasks_but_finishes_their_operations() {
+    let app = App::new().background(async |core| {
+        loop {
+            drop(core.fetch(ClientRequest::post("http://hooks.example")));
+            core.sleep(SECOND * 2).await;
+        }
+    });
+    sim::seeds(3).run(app.listen("localhost:80"), |sim: &mut Sim| {
+        sim.mock_http("http://hooks.example", |_| ringwise::MockResponse::new(200, "").after(SECOND * 3));
+        sim.run_for(SECOND * 3);
+        sim.shut_down();
+        assert_eq!(Duration::from_nanos(sim.now().nanos()).as_secs(), 5);
+    });
+}

@@ -1,0 +1,80 @@
+//! Behaviour that exists only on real cores. The test runs its own binary as the server.
+
+use ringwise::app::{App, Core, Request, Response, Result, Table};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::task::Poll;
+use std::time::Duration;
+use std::{env, future, thread};
+
+const AS_SERVER: &str = "RINGWISE_TEST_APP_SERVER";
+
+async fn token_after_thread(_: Request, core: Core) -> Result {
+    let mut is_started = false;
+    let woken = future::poll_fn(|cx| {
+        if std::mem::replace(&mut is_started, true) {
+            return Poll::Ready(());
+        }
+        let waker = cx.waker().clone();
+        thread::spawn(|| {
+            thread::sleep(Duration::from_millis(50));
+            waker.wake();
+        });
+        Poll::Pending
+    });
+    woken.await;
+    Ok(Response::text(core.token()))
+}
+
+fn serve() {
+    thread::spawn(|| thread::sleep(Duration::MAX));
+    let app =
+        App::new().listen("localhost:0").get("/token", token_after_thread).get("/table", async |_, core| {
+            Ok(Response::json(&Table::new("table").insert(&core, "key", &1).await?))
+        });
+    ringwise::Runtime::new(app).with(|settings| settings.seed = 1).serve().unwrap();
+}
+
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Checks one run of the server, and returns its first token.
+fn run_once() -> String {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["process::", "--nocapture"]).env(AS_SERVER, "1").env_remove("RUST_LOG");
+    let mut server = Server(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map_while(|line| line.ok());
+    let startup =
+        log.by_ref().filter(|line| line.contains("listening at") || line.contains("runs on")).take(2);
+    let address: String =
+        startup.filter_map(|line| Some(line.split_once("listening at ")?.1.to_owned())).collect();
+    let get = |path: &str| {
+        let mut client = TcpStream::connect(&address).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(8))).unwrap();
+        client.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).unwrap();
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    };
+    assert_eq!(get("/table"), "internal server error\n");
+    let token = get("/token");
+    Command::new("kill").arg(server.0.id().to_string()).status().unwrap();
+    assert!(server.0.wait().unwrap().success(), "an earlier thread has received SIGTERM");
+    assert!(log.any(|line| line.contains("`Runtime::data`")));
+    token
+}
+
+#[test]
+fn app_works_beside_other_threads_and_without_data() {
+    if env::var_os(AS_SERVER).is_some() {
+        return serve();
+    }
+    assert_ne!(run_once(), run_once(), "tokens must not depend on the seed");
+}
