@@ -89,12 +89,12 @@ def connections(port: int, count: int, request: str) -> Iterator[list[Wire]]:
 
 
 @contextlib.contextmanager
-def benchmark(port: int, requests: str, count: int, depth: int) -> Iterator[None]:
+def benchmark(port: int, requests: str, count: int, depth: int, host: str = "127.0.0.1") -> Iterator[None]:
     """Runs `count` operations during the block, and waits for their end. `depth` of them are sent at a time."""
     # Unlike redis-benchmark, this program can send a sequence of requests. Its option -n counts single requests.
     program = Path(install("valkey-server", "9.1.0")).with_name("valkey-benchmark")
     length = requests.count(";") + 1
-    options = f"-p {port} -c {CONNECTIONS} -P {depth} -n {count * length} -r 10000 -q --"
+    options = f"-h {host} -p {port} -c {CONNECTIONS} -P {depth} -n {count * length} -r 10000 -q --"
     command = [*pinned(CPUS[-1], True), program, *options.split(), *requests.split()]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
         try:
