@@ -56,7 +56,8 @@ def main():
     subprocess.run(["cargo", "build", "--release", "--locked", "--target-dir", TARGET], cwd=SOURCES, check=True)
     print(f"| load | figure | {' | '.join(SERVERS)} |\n|---|---|--:|--:|--:|")
     sources = [(SOURCES / f"src/bin/{server}.rs").read_text().splitlines() for server in SERVERS]
-    print(f"| | lines of code | {' | '.join(str(sum(map(bool, lines))) for lines in sources)} |")
+    counts = [sum(line != "" and not line.startswith("//") for line in lines) for lines in sources]
+    print(f"| | lines of code | {' | '.join(map(str, counts))} |")
     for connections in (50, 10_000):
         for name, options in {"GET": [], "PUT": PUT, f"GET at {FIXED_RATE}/s": ["--rate", FIXED_RATE]}.items():
             rounds = {server: [] for server in SERVERS}

@@ -1,3 +1,5 @@
+//! The JSON service on actix-web.
+
 use actix_web::web::{Data, Json, Path, resource};
 use actix_web::{App, HttpResponse, HttpServer, rt::System};
 use std::sync::RwLock;

@@ -1,3 +1,5 @@
+//! The JSON service on axum.
+
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, http::StatusCode, routing::get};

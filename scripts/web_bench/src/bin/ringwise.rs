@@ -1,3 +1,5 @@
+//! The JSON service on Ringwise.
+
 use ringwise::app::{App, Core, Request, Response, Result};
 use web_bench::{Item, Items, address};
 
