@@ -1,4 +1,4 @@
-//! The user guide, with one page per task. Start with [`web`](self::web) for an HTTP service, and with [`service`] for any other
+//! The user guide, with one page per task. Start with [`web`] for an HTTP service, and with [`service`] for any other
 //! protocol.
 
 #[cfg(feature = "http")]

@@ -36,8 +36,8 @@
 //! Cross-site requests are refused for every route that is not marked [`Route::read_only`]. Requests for unknown host
 //! names are also refused (see [`HttpConfig::host_names`]).
 //!
-//! A request may be answered later, and on any core of the process. Its [`RequestId`] converts to two integers that can
-//! be sent in a message. Responses are always sent in request order.
+//! A request may be answered later, and on any core of the process. Its [`RequestId`] can be a field of a
+//! message. Responses are always sent in request order.
 #![forbid(unsafe_code)]
 
 mod asset;
@@ -73,6 +73,9 @@ pub use origin::is_of_another_site;
 pub use query::Query;
 #[doc(hidden)]
 pub use released::*;
+// These types are hidden here, because rustdoc omits the auto traits of a hidden definition, and the API check needs them.
+#[doc(hidden)]
+pub use released::{Event, Site};
 pub use request::{ArchivedRequestId, Request, RequestId};
 pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};

@@ -39,7 +39,6 @@ pub mod face {
 /// [`HttpEvent`].
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "it lives on the stack for one match")]
-#[doc(hidden)]
 pub enum Event<'i, R> {
     /// `HttpEvent::Request`.
     Ask(Request<'i, R>),
@@ -64,7 +63,6 @@ impl<'i, R> From<HttpEvent<'i, R>> for Event<'i, R> {
 
 /// An [`HttpServer`] that is driven through an [`Outbox`].
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Site<R: 'static>(HttpServer<R>);
 
 impl<R> Deref for Site<R> {
