@@ -73,9 +73,6 @@ pub use origin::is_of_another_site;
 pub use query::Query;
 #[doc(hidden)]
 pub use released::*;
-// These types are hidden here, because rustdoc omits the auto traits of a hidden definition, and the API check needs them.
-#[doc(hidden)]
-pub use released::{Event, Site};
 pub use request::{ArchivedRequestId, Request, RequestId};
 pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};
