@@ -39,7 +39,7 @@ defaults
   timeout server 60s
   timeout connect 5s
 listen web
-  bind 127.0.0.1:{port} ssl crt {pem}
+  bind 127.0.0.1:{port} {options}
   server origin 127.0.0.1:{origin}
 """
 
@@ -82,9 +82,13 @@ def balancer(programs, origin, options=""):
     return lambda port: f"{programs}/balancer serve --port {port} --admin-port 0 {replica} {options}"
 
 
-def haproxy(pair, origin):
-    pem = write("haproxy.pem", "".join(Path(path).read_text() for path in pair))
-    return lambda port: f"haproxy -db -f {write('haproxy.cfg', HAPROXY.format(port=port, pem=pem, origin=origin))}"
+def haproxy(pair, origin, options=""):
+    if pair:
+        pem = write("haproxy.pem", "".join(Path(path).read_text() for path in pair))
+        options += f" ssl crt {pem}"
+    return lambda port: (
+        f"haproxy -db -f {write('haproxy.cfg', HAPROXY.format(port=port, options=options, origin=origin))}"
+    )
 
 
 def nginx(port):

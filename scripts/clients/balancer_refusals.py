@@ -76,7 +76,6 @@ TABLE = [
     (b"GET /home HTTP/2.0\r\nHost: a\r\n\r\n", 505, "9110 15.6.6 an unknown version"),
     (b"GET /home HTTP/1.2\r\nHost: a\r\n\r\n", 505, "9110 15.6.6 a later version"),
     (b"GET /home HTTP/0.9\r\nHost: a\r\n\r\n", 505, "9110 15.6.6 an earlier version"),
-    (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 505, "9110 15.6.6 the preface of HTTP/2"),
     (POST + b"Expect: magic\r\nContent-Length: 0\r\n\r\n", 417, "9110 10.1.1 another expectation"),
     (b"CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n", 405, "9110 9.3.6 no tunnels"),
 ]

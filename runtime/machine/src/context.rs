@@ -184,6 +184,13 @@ pub trait Context {
     /// fails, or after at most 250 ms. The first connection that is established is used.
     fn dial(&mut self, dial: Dial) -> ConnId;
 
+    /// Like [`dial`](Self::dial), but a TLS handshake offers this application protocol (ALPN), such as `h2`.
+    /// [`tls_session`](Self::tls_session) shows whether the server has selected it. The simulator ignores the protocol.
+    fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
+        let _ = protocol;
+        self.dial(dial)
+    }
+
     /// Resolves a host name. `on_resolved` receives the ticket, which the service chooses, and either all addresses or
     /// an error. Results are not cached.
     fn resolve(&mut self, ticket: Ticket, host: &str) {

@@ -211,7 +211,11 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn dial(&mut self, dial: Dial) -> ConnId {
-        self.dial_for_service(dial)
+        self.dial_for_service(dial, None)
+    }
+
+    fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
+        self.dial_for_service(dial, Some(protocol))
     }
 
     fn resolve(&mut self, ticket: Ticket, host: &str) {

@@ -13,6 +13,8 @@ pub enum Purpose<'a> {
     Accept,
     /// The service connects to the server with this name.
     Dial(&'a str),
+    /// The service connects to the server with this name, and offers this application protocol (ALPN).
+    DialWithProtocol(&'a str, &'a str),
     /// The connection links two nodes of a cluster.
     Link(TlsRole),
 }

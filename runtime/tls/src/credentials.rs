@@ -142,6 +142,11 @@ impl Provider for Credentials {
             Purpose::Dial(name) => {
                 self.dial_config(name).and_then(|(config, name)| stream::client(config, name))
             }
+            Purpose::DialWithProtocol(name, protocol) => {
+                let (mut config, name) = self.dial_config(name)?;
+                Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
+                stream::client(config, name)
+            }
             Purpose::Link(role) => {
                 let (server, client) =
                     self.loaded().links.clone().ok_or_else(|| not_configured("links", "links"))?;

@@ -13,7 +13,12 @@ const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 
 /// Returns the parser limits for responses from replicas. The limits allow the largest heads that the parser supports.
 pub(crate) fn response_limits() -> http::Limits {
-    http::Limits { head_max: http::HEAD_CEILING, fields_max: http::FIELDS_CEILING, ..http::Limits::default() }
+    http::Limits {
+        head_max: http::HEAD_CEILING,
+        fields_max: http::FIELDS_CEILING,
+        trailers_max: http::HEAD_CEILING,
+        ..http::Limits::default()
+    }
 }
 
 /// The source of a request's key. Requests with the same key go to the same replica.
@@ -301,6 +306,8 @@ pub struct Settings {
     pub replica_tls: bool,
     /// Whether the runtime refuses plain connections to the admin port. A reload does not change this setting.
     pub admin_requires_tls: bool,
+    /// Whether [`Http2`](crate::Http2) accepts HTTP/2 on plain connections. The default is true.
+    pub http2: bool,
 }
 
 impl Settings {
@@ -319,6 +326,7 @@ impl From<Config> for Settings {
             tokens: None,
             replica_tls: false,
             admin_requires_tls: false,
+            http2: true,
             config,
         }
     }

@@ -20,6 +20,7 @@
 //! | requests, responses, retries, timeouts, errors | `proxy` |
 //! | start, replacement, removal and hot upgrade of replicas | [`replicas`] |
 //! | health checks and ejection | [`health`] |
+//! | HTTP/2 to clients and replicas | `http2` |
 //! | the access log | [`access_log`] |
 //! | containers | [`docker`] |
 //! | `/rep`, `/add`, `/rm` | [`control`] |
@@ -32,11 +33,13 @@ pub mod access_log;
 mod admin;
 pub mod balancing;
 pub mod config;
+mod connection_table;
 pub mod control;
 mod controller;
 pub mod demo_replica;
 pub mod docker;
 pub mod health;
+mod http2;
 pub mod message;
 pub mod metrics;
 mod proxy;
@@ -45,5 +48,6 @@ pub mod replicas;
 pub mod service;
 
 pub use config::{Config, Settings};
+pub use http2::Http2;
 pub use replica_id::{ReplicaIndex, ReplicaInstance};
 pub use service::Balancer;

@@ -11,7 +11,6 @@
 //! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more.
 
 mod client;
-mod connection_table;
 mod control_requests;
 mod error_responses;
 mod forwarded;
@@ -28,12 +27,12 @@ mod upstream;
 use crate::access_log::AccessLog;
 use crate::balancing::CoreView;
 use crate::config::{Config, Settings};
+use crate::connection_table::ConnectionTable;
 use crate::message::Context;
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use client::{Client, Phase};
 pub(crate) use client::{ClientPort, OwnRequest};
-use connection_table::ConnectionTable;
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
 use retries::RetryBudget;
 use std::collections::VecDeque;

@@ -15,7 +15,7 @@ use crate::ports::{Guard, Ports, no_port, tls_field};
 use crate::service_manager;
 use balancer::config::HealthCheck;
 use balancer::demo_replica::{self, DemoReplica};
-use balancer::{Balancer, Settings, metrics};
+use balancer::{Balancer, Http2, Settings, metrics};
 use machine::Metrics;
 use options::{Action, BeReplica, Cli, DriverName, REPLICAS, Serve};
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig, UpgradeHandover};
@@ -132,7 +132,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     });
     // Each core queues its last access log lines when its service is dropped, so the log can be flushed only after `run`
     // returns.
-    let result = reactor::run::<Balancer<Settings>>(plan).map(drop);
+    let result = reactor::run::<Http2<Balancer<Settings>>>(plan).map(drop);
     access_log::finish();
     result
 }

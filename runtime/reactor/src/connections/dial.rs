@@ -73,7 +73,7 @@ impl<M> CoreContext<M> {
         id
     }
 
-    pub(crate) fn dial_for_service(&mut self, dial: Dial) -> ConnId {
+    pub(crate) fn dial_for_service(&mut self, dial: Dial, protocol: Option<&str>) -> ConnId {
         let id = self.insert(Connection::new(None, Kind::Socket, Owner::Service, State::Connecting));
         if let Some(tls) = dial.tls.or_else(|| self.listeners.addresses.default_tls(&dial.to)) {
             let handshake = Handshake {
@@ -81,7 +81,11 @@ impl<M> CoreContext<M> {
                 dial_deadline: Some(dial.by),
                 ..Handshake::default()
             };
-            if !self.begin_handshake(id, Purpose::Dial(&tls.server_name), handshake) {
+            let purpose = match protocol {
+                Some(protocol) => Purpose::DialWithProtocol(&tls.server_name, protocol),
+                None => Purpose::Dial(&tls.server_name),
+            };
+            if !self.begin_handshake(id, purpose, handshake) {
                 return id;
             }
         }

@@ -61,6 +61,7 @@ const NEEDED: &[(&str, &str)] = &[
     ("curl", "curl"),
     ("chromium", "chromium"),
     ("wrk", "wrk"),
+    ("h2load", "nghttp2-client"),
     ("nginx", "nginx-light"),
     ("openssl", "openssl"),
     ("dockerd", "docker.io"),

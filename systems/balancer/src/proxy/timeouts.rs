@@ -9,6 +9,7 @@
 
 use super::Proxy;
 use super::client::Phase;
+use crate::http2::is_stream;
 use crate::message::Context;
 use machine::{ConnId, Instant, TimerId};
 use std::time::Duration;
@@ -77,7 +78,8 @@ impl Proxy {
 
     fn on_timeout(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        self.metrics.timeouts += u64::from(client.is_traffic);
+        let is_unused_stream = is_stream(conn) && client.phase == Phase::Idle;
+        self.metrics.timeouts += u64::from(client.is_traffic && !is_unused_stream);
         match client.phase {
             Phase::Idle if client.reader.has_begun() => {
                 self.reject_unparsed(conn, 408, "Timed out waiting for the request head", cx);

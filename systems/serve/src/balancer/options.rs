@@ -98,6 +98,9 @@ pub(super) struct Serve {
     /// Port for the status page, /explain, /distribution, /metrics and /healthz
     #[arg(long, env = "RINGWISE_ADMIN_PORT", default_value_t = 5001)]
     pub(super) admin_port: u16,
+    /// Accept HTTP/2 from clients: negotiated on TLS connections, and with prior knowledge on plain connections
+    #[arg(long, env = "RINGWISE_HTTP2", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
+    pub(super) http2: bool,
     /// Address or host name that the admin port listens on
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]

@@ -263,6 +263,7 @@ impl Serve {
         } else {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
+        settings.http2 = self.http2;
         settings.shutdown_drain = Some(self.common.drain_timeout);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
         settings.restart_after =

@@ -26,6 +26,9 @@ impl Serve {
     pub(super) fn tls_config(&self) -> Result<TlsConfig, ExitError> {
         let mut config = self.tls.config()?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
+        if self.http2 {
+            config.protocols.insert(0, "h2".into());
+        }
         if self.has_replica_tls()? {
             config.dial = Some(self.dial.config()?);
         } else if self.dial.is_given() {

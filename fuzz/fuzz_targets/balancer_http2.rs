@@ -1,0 +1,10 @@
+//! Fuzzes the translation of HTTP/2 requests to HTTP/1.1. Nothing may panic, and every request that a replica receives
+//! must match one stream of the client.
+#![no_main]
+
+#[path = "../../systems/balancer/tests/simulation/smuggling_oracle.rs"]
+mod smuggling_oracle;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    smuggling_oracle::check(data);
+});

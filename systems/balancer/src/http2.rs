@@ -1,0 +1,39 @@
+//! HTTP/2 to clients and replicas, as a layer around a service that speaks only HTTP/1.1.
+//!
+//! A *session* is a real connection that carries HTTP/2, and the `h2` crate implements its protocol. A *stream* is a
+//! virtual HTTP/1.1 connection that the service sees instead. It carries one HTTP/2 stream at a time, and is reused
+//! like a persistent connection. The service parses each translated message as strictly as any other.
+//!
+//! Invariants:
+//! - the service sees the end of a message only after the peer has sent END_STREAM;
+//! - a message that the service does not complete ends with RST_STREAM;
+//! - a stream is reused only after the service has consumed exactly one message and written exactly one;
+//! - the peer's flow-control window reopens only when the service has consumed the data.
+//!
+//! | look for | in |
+//! |---|---|
+//! | events from the runtime, and calls from the service | `layer`, `context` |
+//! | the life cycle of sessions | `multiplexer`, `session` |
+//! | requests from clients, and requests to replicas | `clients`, `replicas` |
+//! | the translation of messages | `heads`, `incoming`, `outgoing` |
+//! | running `h2` without an executor | `task`, `transport` |
+
+mod clients;
+mod context;
+mod heads;
+mod incoming;
+mod layer;
+mod limits;
+mod multiplexer;
+mod outgoing;
+mod replicas;
+mod session;
+mod stream;
+mod task;
+mod transport;
+
+pub use layer::Http2;
+pub(crate) use stream::is_stream;
+
+/// The ALPN name of HTTP/2. A service that dials with this protocol gets a stream.
+pub(crate) const PROTOCOL: &str = "h2";

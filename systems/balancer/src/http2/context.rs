@@ -1,0 +1,192 @@
+//! The context that the wrapped service sees. It handles calls about streams, and passes all others to the runtime.
+
+use super::PROTOCOL;
+use super::multiplexer::Multiplexer;
+use super::stream::{State, is_stream};
+use crate::message::Message;
+use machine::forward::ForwardedCall;
+use machine::{
+    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, Instant, ListenerId,
+    LogPosition, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, TlsSession, User,
+    Work,
+};
+use std::net::SocketAddr;
+use std::task::Waker;
+
+pub(super) struct LayerContext<'a, C> {
+    multiplexer: &'a mut Multiplexer,
+    runtime: &'a mut C,
+}
+
+impl Multiplexer {
+    #[inline]
+    pub(super) fn wrap<'a, C>(&'a mut self, runtime: &'a mut C) -> LayerContext<'a, C> {
+        LayerContext { multiplexer: self, runtime }
+    }
+}
+
+impl<C> LayerContext<'_, C> {
+    /// Returns the real connection that carries `conn`.
+    fn socket(&self, conn: ConnId) -> ConnId {
+        self.multiplexer.streams.get(conn).map_or(conn, |stream| stream.session)
+    }
+
+    fn end(&mut self, conn: ConnId, state: State, end_socket: impl FnOnce(&mut C, ConnId)) {
+        if !is_stream(conn) {
+            self.multiplexer.undecided.remove(conn);
+            end_socket(self.runtime, conn);
+        } else if let Some(stream) = self.multiplexer.streams.get_open(conn) {
+            stream.state = state;
+            stream.task.wake();
+        }
+    }
+}
+
+/// Implements methods by calling the runtime's context.
+macro_rules! delegate {
+    ($(fn $name:ident(&self $(, $argument:ident: $type:ty)*) -> $result:ty;)*) => {
+        $(#[inline] fn $name(&self $(, $argument: $type)*) -> $result { self.runtime.$name($($argument),*) })*
+    };
+    ($(fn $name:ident(&mut self $(, $argument:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
+        $(#[inline] fn $name(&mut self $(, $argument: $type)*) $(-> $result)? { self.runtime.$name($($argument),*) })*
+    };
+}
+
+impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
+    type Message = Message;
+
+    #[inline]
+    fn write(&mut self, conn: ConnId, bytes: &[u8]) {
+        if !is_stream(conn) {
+            self.runtime.write(conn, bytes);
+        } else if let Some(stream) = self.multiplexer.streams.get_open(conn) {
+            stream.write(bytes);
+        }
+    }
+
+    fn write_blob(&mut self, conn: ConnId, blob: Blob) {
+        if is_stream(conn) { self.write(conn, &blob) } else { self.runtime.write_blob(conn, blob) }
+    }
+
+    #[inline]
+    fn writable_bytes(&self, conn: ConnId) -> usize {
+        if !is_stream(conn) {
+            return self.runtime.writable_bytes(conn);
+        }
+        self.multiplexer.streams.get(conn).map_or(0, |stream| stream.outgoing.writable_bytes())
+    }
+
+    fn progress(&self, conn: ConnId) -> Progress {
+        match self.multiplexer.streams.get(conn) {
+            Some(stream) => Progress { unread: stream.incoming.buffer.len(), ..stream.outgoing.progress() },
+            None => self.runtime.progress(conn),
+        }
+    }
+
+    fn user(&self, conn: ConnId) -> User {
+        self.runtime.user(self.socket(conn))
+    }
+
+    fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
+        self.runtime.local_address(self.socket(conn))
+    }
+
+    fn is_tls(&self, conn: ConnId) -> bool {
+        self.runtime.is_tls(self.socket(conn))
+    }
+
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
+        self.runtime.tls_session(self.socket(conn))
+    }
+
+    fn pause(&mut self, conn: ConnId) {
+        match self.multiplexer.streams.get_mut(conn) {
+            Some(stream) => stream.is_paused = true,
+            None => self.runtime.pause(conn),
+        }
+    }
+
+    fn resume(&mut self, conn: ConnId) {
+        match self.multiplexer.streams.get_mut(conn) {
+            Some(stream) => stream.resume(),
+            None => self.runtime.resume(conn),
+        }
+    }
+
+    /// Has no effect on a stream, because the framing of its messages marks their end.
+    fn close_write(&mut self, conn: ConnId) {
+        if !is_stream(conn) {
+            self.runtime.close_write(conn);
+        }
+    }
+
+    fn close(&mut self, conn: ConnId) {
+        self.end(conn, State::Closed, C::close);
+    }
+
+    fn abort(&mut self, conn: ConnId) {
+        self.end(conn, State::Aborted, C::abort);
+    }
+
+    fn connections(&self) -> Vec<ConnId> {
+        let sockets =
+            self.runtime.connections().into_iter().filter(|conn| !self.multiplexer.is_session(*conn));
+        sockets.chain(self.multiplexer.streams.open_ids()).collect()
+    }
+
+    fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
+        match protocol {
+            PROTOCOL => self.multiplexer.dial(dial, self.runtime),
+            other => self.runtime.dial_with_protocol(dial, other),
+        }
+    }
+
+    fn send_parts(&mut self, to: Peer, message: &Message, blob: Option<Blob>) {
+        match message {
+            Message::ClientsGone => self.multiplexer.report_clients_gone_to = Some(to),
+            _ => self.runtime.send_parts(to, message, blob),
+        }
+    }
+
+    fn shutdown_complete(&mut self) {
+        self.multiplexer.is_service_done = true;
+    }
+
+    delegate! {
+        fn clocks(&self) -> Now;
+        fn shard(&self) -> ShardInfo;
+        fn seed(&self) -> Seed;
+        fn sent_bytes(&self) -> u64;
+        fn forwarding_shard(&self) -> Option<ShardInfo>;
+        fn core_queue_free(&self, core: CoreId) -> usize;
+        fn snapshot_bytes_free(&self) -> usize;
+        fn pending_work(&self) -> usize;
+        fn timer_waker(&self, timer: TimerId) -> Waker;
+    }
+
+    delegate! {
+        fn dial(&mut self, dial: Dial) -> ConnId;
+        fn resolve(&mut self, ticket: Ticket, host: &str);
+        fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
+        fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
+        fn send_parcel(&mut self, core: CoreId, parcel: Parcel);
+        fn forward_call(&mut self, call: ForwardedCall);
+        fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
+        fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
+        fn append_record(&mut self, record: &[u8]) -> LogPosition;
+        fn write_snapshot(&mut self, part: &[u8]);
+        fn commit_snapshot(&mut self, upto: LogPosition);
+        fn abort_snapshot(&mut self);
+        fn blob_store(&mut self, request: BlobRequest);
+        fn run_blocking(&mut self, ticket: Ticket, work: Work);
+        fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
+        fn spawn(&mut self, command: Command) -> ChildId;
+        fn signal(&mut self, child: ChildId, signal: Signal);
+        fn adopt(&mut self, child: ChildId);
+        fn export_state(&mut self, state: &[u8]);
+        fn reload_config(&mut self);
+        fn collect_metrics(&mut self, ticket: Ticket);
+        fn fail(&mut self, why: &str);
+        fn restart(&mut self, why: &str);
+    }
+}

@@ -1,0 +1,94 @@
+//! A message from an HTTP/2 peer, as the HTTP/1.1 bytes that the service reads.
+
+use super::heads::{self, Malformed};
+use h2::RecvStream;
+use std::task::{Context, Poll};
+use wire::http::{Framing, chunk};
+
+/// A buffer up to this capacity is kept for the next message. A larger one is freed.
+const BUFFER_KEPT_MAX: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct Incoming {
+    /// The bytes that the service has not consumed.
+    pub(super) buffer: Vec<u8>,
+    /// Whether the buffer has grown, or the service has asked for it again, since its last delivery.
+    pub(super) needs_delivery: bool,
+    /// The body, until its end has arrived.
+    body: Option<RecvStream>,
+    /// The number of body bytes that must still arrive, or `None` for a chunked body.
+    remaining: Option<u64>,
+    /// The number of received body bytes for which the peer's window has not been reopened.
+    unreleased: usize,
+}
+
+impl Incoming {
+    /// Begins a message whose head is in the buffer.
+    pub(super) fn begin(&mut self, framing: Framing, body: Option<RecvStream>) {
+        self.remaining = match framing {
+            Framing::Chunked => None,
+            Framing::Length(length) => Some(length),
+            Framing::None | Framing::UntilClose | Framing::Tunnel => Some(0),
+        };
+        self.body = body;
+        self.unreleased = 0;
+        self.needs_delivery = true;
+    }
+
+    /// Moves the received frames into the buffer, whose size the stream's window bounds. Frames are not left in `h2`,
+    /// because it closes a connection on which many small frames are waiting.
+    pub(super) fn receive(&mut self, task: &mut Context<'_>) -> Result<(), h2::Error> {
+        let Some(body) = &mut self.body else { return Ok(()) };
+        loop {
+            let data = match body.poll_data(task)? {
+                Poll::Ready(Some(data)) => data,
+                Poll::Ready(None) => break,
+                Poll::Pending => return Ok(()),
+            };
+            match &mut self.remaining {
+                Some(remaining) => {
+                    *remaining = remaining.checked_sub(data.len() as u64).ok_or(Malformed)?;
+                    self.buffer.extend_from_slice(&data);
+                }
+                None => chunk::write(&mut self.buffer, &data),
+            }
+            self.unreleased += data.len();
+            self.needs_delivery = true;
+        }
+        let Poll::Ready(trailers) = body.poll_trailers(task)? else { return Ok(()) };
+        match self.remaining {
+            None => heads::write_last_chunk(&mut self.buffer, trailers.as_ref()),
+            Some(0) => {}
+            Some(_) => return Err(Malformed.into()),
+        }
+        self.body = None;
+        self.needs_delivery = true;
+        Ok(())
+    }
+
+    /// Returns how many buffered bytes the service may see. The last byte of a message is held back until END_STREAM,
+    /// because a further frame could still make the message invalid.
+    pub(super) fn deliverable(&self) -> usize {
+        self.buffer.len() - usize::from(self.body.is_some() && self.remaining == Some(0))
+    }
+
+    /// Removes bytes that the service has consumed, and reopens the peer's window once the buffer is empty.
+    pub(super) fn consume(&mut self, count: usize) {
+        self.buffer.drain(..count);
+        if !self.buffer.is_empty() {
+            return;
+        }
+        if self.buffer.capacity() > BUFFER_KEPT_MAX {
+            self.buffer = Vec::new();
+        }
+        if let Some(body) = &mut self.body {
+            // This fails only for more bytes than `h2` is holding, in which case the window is already open.
+            let _ = body.flow_control().release_capacity(std::mem::take(&mut self.unreleased));
+        }
+    }
+
+    /// Returns whether the service has consumed the whole message.
+    pub(super) fn is_consumed(&self) -> bool {
+        self.body.is_none() && self.buffer.is_empty()
+    }
+}

@@ -1,0 +1,255 @@
+//! The sessions and streams of one core. This file polls sessions, times them out and ends them.
+
+use super::limits::STALL_TIMEOUT;
+use super::session::{Peer, Session};
+use super::stream::{Role, State, Streams};
+use super::task::ReadyQueue;
+use super::transport::Transport;
+use crate::config::{Settings, Timeouts};
+use crate::connection_table::ConnectionTable;
+use h2::Reason;
+use machine::{
+    Address, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened, ShardInfo, TimerId,
+};
+use std::collections::BTreeMap;
+use std::task::Poll;
+use wire::http::Limits;
+
+/// The settings that the layer uses.
+#[derive(Debug)]
+pub(super) struct Options {
+    pub(super) accepts_plain: bool,
+    pub(super) limits: Limits,
+    pub(super) timeouts: Timeouts,
+}
+
+impl From<&Settings> for Options {
+    fn from(settings: &Settings) -> Self {
+        Self {
+            accepts_plain: settings.http2,
+            limits: settings.config.limits,
+            timeouts: settings.config.timeouts,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    pub(super) clients: usize,
+    pub(super) requests: u64,
+    pub(super) resets: u64,
+    errors: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Multiplexer {
+    pub(super) options: Options,
+    pub(super) sessions: ConnectionTable<Session>,
+    pub(super) streams: Streams,
+    /// Plain connections whose first bytes have not yet shown their protocol. The service owns them meanwhile.
+    pub(super) undecided: ConnectionTable<Opened>,
+    /// The sessions to each replica.
+    pub(super) by_address: BTreeMap<Address, Vec<ConnId>>,
+    pub(super) ready: ReadyQueue,
+    pub(super) transport: Transport,
+    pub(super) counters: Counters,
+    pub(super) is_shutting_down: bool,
+    /// The receiver of the service's `ClientsGone` message, which stops the replicas. The message waits for the last
+    /// client session, because a request may still be on its way when GOAWAY is sent.
+    pub(super) report_clients_gone_to: Option<machine::Peer>,
+    /// Whether the service has completed its shutdown. The runtime is notified when the last client has gone.
+    pub(super) is_service_done: bool,
+}
+
+impl Multiplexer {
+    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
+        Self {
+            options: settings.into(),
+            sessions: ConnectionTable::default(),
+            streams: Streams::new(shard),
+            undecided: ConnectionTable::default(),
+            by_address: BTreeMap::new(),
+            ready: ReadyQueue::default(),
+            transport: Transport::default(),
+            counters: Counters::default(),
+            is_shutting_down: false,
+            report_clients_gone_to: None,
+            is_service_done: false,
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_session(&self, conn: ConnId) -> bool {
+        self.sessions.get(conn).is_some()
+    }
+
+    pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
+        let Some(session) = self.sessions.get_mut(conn) else { return };
+        session.received_at = cx.now();
+        input.consume(self.poll_session(conn, input.bytes(), cx));
+        // `h2` stops reading when it cannot write an acknowledgement, which bounds floods of PING and SETTINGS.
+        if !input.bytes().is_empty() {
+            cx.pause(conn);
+        }
+    }
+
+    pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(session) = self.sessions.get_mut(conn) else { return };
+        session.flood_guard.unread_streams = 0;
+        session.task.wake();
+        cx.resume(conn);
+    }
+
+    /// Lets a session read `input` and write its pending frames. Returns the number of bytes that it has read.
+    pub(super) fn poll_session(&mut self, conn: ConnId, input: &[u8], cx: &mut impl Context) -> usize {
+        let writable = cx.writable_bytes(conn);
+        self.transport.begin(input, writable);
+        let ended = self.process_frames(conn, writable == 0);
+        let consumed = self.transport.finish(|output| cx.write(conn, output));
+        match ended {
+            Poll::Pending => self.set_session_timer(conn, cx),
+            Poll::Ready(result) => {
+                self.counters.errors += u64::from(result.is_err());
+                self.end_session(conn, DisconnectReason::Closed, cx);
+            }
+        }
+        consumed
+    }
+
+    /// Polls a session until it has no more requests. Returns `Ready` if the session has ended.
+    fn process_frames(&mut self, conn: ConnId, is_blocked: bool) -> Poll<Result<(), h2::Error>> {
+        while let Some(session) = self.sessions.get_mut(conn) {
+            if session.flood_guard.is_exceeded() {
+                session.go_away(Reason::ENHANCE_YOUR_CALM);
+                return Poll::Ready(Err(Reason::ENHANCE_YOUR_CALM.into()));
+            }
+            let before = (session.preface_by, session.is_draining);
+            match session.poll()? {
+                Poll::Ready(Some(request)) => {
+                    session.flood_guard.unread_streams += usize::from(is_blocked);
+                    self.accept_request(conn, request);
+                }
+                Poll::Ready(None) => break,
+                Poll::Pending => {
+                    if before != (session.preface_by, session.is_draining) {
+                        let streams = session.streams.iter().filter_map(|id| self.streams.get(*id));
+                        streams.for_each(|stream| stream.task.wake());
+                    }
+                    return Poll::Pending;
+                }
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Makes sure that the timer fires no later than the deadline. A timer that fires early is set again.
+    pub(super) fn set_session_timer(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if let Some(session) = self.sessions.get_mut(conn)
+            && let Some(deadline) = session.deadline(self.options.timeouts.idle)
+            && session.timer_at.is_none_or(|at| at > deadline)
+        {
+            session.timer_at = Some(deadline);
+            cx.set_timer_at(TimerId(conn.to_bits()), deadline);
+        }
+    }
+
+    /// Handles the timer of a session or of a closed stream. Returns false if the timer belongs to the service.
+    pub(super) fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
+        let conn = ConnId::from_bits(timer.0);
+        if let Some(stream) = self.streams.get_mut(conn)
+            && let State::Flushing(sent) = stream.state
+        {
+            stream.state =
+                if stream.outgoing.progress().taken == sent { State::Aborted } else { State::Closed };
+            stream.task.wake();
+            return true;
+        }
+        let Some(session) = self.sessions.get_mut(conn) else { return false };
+        session.timer_at = None;
+        if session.deadline(self.options.timeouts.idle).is_none_or(|deadline| deadline > cx.now()) {
+            self.set_session_timer(conn, cx);
+        } else if matches!(session.peer, Peer::Client(..)) && !session.is_draining {
+            session.drain(cx.now());
+        } else {
+            self.transport.begin(&[], usize::MAX);
+            session.go_away(Reason::NO_ERROR);
+            self.transport.finish(|output| cx.write(conn, output));
+            self.end_session(conn, DisconnectReason::TimedOut, cx);
+        }
+        true
+    }
+
+    /// Closes a session. Its streams end when they are polled, after a replica's complete responses are delivered.
+    pub(super) fn end_session(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
+        let Some(session) = self.sessions.remove(conn) else { return };
+        cx.cancel_timer(TimerId(conn.to_bits()));
+        cx.close(conn);
+        self.counters.clients -= usize::from(session.is_client());
+        if let Peer::Replica { target, .. } = &session.peer
+            && let Some(sessions) = self.by_address.get_mut(&target.address)
+        {
+            sessions.retain(|other| *other != conn);
+            if sessions.is_empty() {
+                self.by_address.remove(&target.address);
+            }
+        }
+        for id in &session.streams {
+            let Some(stream) = self.streams.get_mut(*id) else { continue };
+            if let Role::Replica(call) = &mut stream.role {
+                call.dial_failure = session.preface_by.is_some().then_some(reason);
+            }
+            stream.task.wake();
+        }
+    }
+
+    /// Moves a stream's data to and from `h2`. An error means that the stream has ended and must be removed.
+    pub(super) fn poll_stream(&mut self, id: ConnId, cx: &mut impl Context) -> Result<(), DisconnectReason> {
+        let stream = self.streams.get(id).ok_or(DisconnectReason::Closed)?;
+        stream.task.mark_dequeued();
+        match stream.role {
+            Role::Client(_) => self.poll_client_stream(id, cx)?,
+            Role::Replica(_) => self.poll_replica_stream(id, cx)?,
+        }
+        if let Some(stream) = self.streams.get_mut(id).filter(|stream| stream.state == State::Closed) {
+            stream.state = State::Flushing(stream.outgoing.progress().taken);
+            cx.set_timer(TimerId(id.to_bits()), STALL_TIMEOUT);
+        }
+        Ok(())
+    }
+
+    /// Removes a stream, which makes `h2` reset it if it is unfinished. Returns whether the service was still using it.
+    pub(super) fn remove_stream(&mut self, id: ConnId, cx: &mut impl Context) -> bool {
+        let Some(stream) = self.streams.remove(id) else { return false };
+        cx.cancel_timer(TimerId(id.to_bits()));
+        if let Some(session) = self.sessions.get_mut(stream.session) {
+            session.detach(id, cx.now());
+        }
+        stream.state == State::Open
+    }
+
+    pub(super) fn shut_down(&mut self, now: Instant) {
+        self.is_shutting_down = true;
+        self.sessions
+            .values_mut()
+            .filter(|session| session.is_client())
+            .for_each(|session| session.drain(now));
+    }
+
+    pub(super) fn write_metrics(&self, into: &mut Metrics) {
+        let Counters { clients, requests, resets, errors } = self.counters;
+        let upstreams = self.sessions.len() - clients;
+        into.gauge("balancer_http2_clients", "open HTTP/2 connections of clients", clients as i64);
+        into.gauge("balancer_http2_upstreams", "open HTTP/2 connections to replicas", upstreams as i64);
+        into.counter("balancer_http2_requests_total", "requests received over HTTP/2", requests);
+        into.counter(
+            "balancer_http2_resets_total",
+            "HTTP/2 requests that clients cancelled or did not complete correctly",
+            resets,
+        );
+        into.counter(
+            "balancer_http2_errors_total",
+            "HTTP/2 connections closed for a protocol error or a flood",
+            errors,
+        );
+    }
+}

@@ -1,0 +1,149 @@
+//! A message that the service writes as HTTP/1.1, on its way to an HTTP/2 peer.
+//!
+//! Body bytes are queued in `h2` without reserving a part of the peer's window, so a quiet stream holds no capacity that
+//! another stream needs. Each queued [`Payload`] counts towards its stream's backpressure until `h2` drops it.
+
+use super::heads::{self, Malformed};
+use super::limits::UNSENT_MAX;
+use super::task::Task;
+use crate::config::response_limits;
+use bytes::Buf;
+use h2::SendStream;
+use machine::Progress;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use wire::http::{Body, Framing};
+
+/// The approximate memory in bytes that `h2` needs to queue a frame.
+const FRAME_OVERHEAD: usize = 256;
+
+/// The counters that a stream shares with its payloads.
+#[derive(Debug)]
+struct Meter {
+    queued: AtomicUsize,
+    sent: AtomicU64,
+    task: Task,
+}
+
+/// Body bytes that are queued in `h2`.
+#[derive(Debug)]
+pub(super) struct Payload {
+    buffer: Vec<u8>,
+    unsent: Range<usize>,
+    meter: Arc<Meter>,
+}
+
+impl Payload {
+    fn new(buffer: Vec<u8>, unsent: Range<usize>, meter: &Arc<Meter>) -> Self {
+        meter.queued.fetch_add(buffer.len() + FRAME_OVERHEAD, Relaxed);
+        Self { buffer, unsent, meter: meter.clone() }
+    }
+}
+
+impl Buf for Payload {
+    fn remaining(&self) -> usize {
+        self.unsent.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.buffer[self.unsent.clone()]
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.unsent.start += count;
+        self.meter.sent.fetch_add(count as u64, Relaxed);
+    }
+}
+
+impl Drop for Payload {
+    fn drop(&mut self) {
+        self.meter.queued.fetch_sub(self.buffer.len() + FRAME_OVERHEAD, Relaxed);
+        self.meter.task.wake();
+    }
+}
+
+/// The body of a message whose head has been sent.
+#[derive(Debug)]
+pub(super) struct OutgoingBody {
+    pub(super) sender: SendStream<Payload>,
+    parser: Body,
+    trailers: Vec<u8>,
+}
+
+impl OutgoingBody {
+    pub(super) fn new(sender: SendStream<Payload>, framing: Framing) -> Self {
+        Self { sender, parser: Body::new(framing, response_limits()), trailers: Vec::new() }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.parser.is_done()
+    }
+
+    /// Removes the framing from `buffer[start..]` in place, and returns the position of the payload.
+    fn decode(&mut self, buffer: &mut [u8], mut start: usize) -> Result<Range<usize>, Malformed> {
+        let mut payload = 0..0;
+        while start < buffer.len() && !self.is_done() {
+            let piece = self.parser.next(&buffer[start..])?;
+            self.trailers.extend_from_slice(&buffer[start..][piece.trailers]);
+            let next = start + piece.payload.start..start + piece.payload.end;
+            if payload.is_empty() {
+                payload = next;
+            } else {
+                buffer.copy_within(next.clone(), payload.end);
+                payload.end += next.len();
+            }
+            start += piece.used;
+        }
+        Ok(payload)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    /// The bytes that the service has written since the last poll.
+    pub(super) buffer: Vec<u8>,
+    pub(super) body: Option<OutgoingBody>,
+    meter: Arc<Meter>,
+}
+
+impl Outgoing {
+    pub(super) fn new(task: Task) -> Self {
+        let meter = Meter { queued: 0.into(), sent: 0.into(), task };
+        Self { buffer: Vec::new(), body: None, meter: Arc::new(meter) }
+    }
+
+    /// Sends the buffer from offset `start` as part of the body, and discards anything after the body's end.
+    pub(super) fn send_body(&mut self, start: usize) -> Result<(), Malformed> {
+        let Some(body) = &mut self.body else { return Ok(()) };
+        let mut buffer = std::mem::take(&mut self.buffer);
+        if body.is_done() {
+            return Ok(());
+        }
+        let payload = body.decode(&mut buffer, start)?;
+        let is_last_frame = body.is_done() && body.trailers.is_empty();
+        // Sending fails if the peer has reset the stream. That is not an error here, because a replica may reset a
+        // request after it has sent a complete response.
+        if is_last_frame || !payload.is_empty() {
+            let _ = body.sender.send_data(Payload::new(buffer, payload, &self.meter), is_last_frame);
+        }
+        if body.is_done() && !is_last_frame {
+            let _ = body.sender.send_trailers(heads::to_trailers(&body.trailers)?);
+        }
+        Ok(())
+    }
+
+    /// Returns whether `h2` holds none of the body.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.meter.queued.load(Relaxed) == 0
+    }
+
+    pub(super) fn writable_bytes(&self) -> usize {
+        UNSENT_MAX.saturating_sub(self.buffer.len() + self.meter.queued.load(Relaxed))
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        let is_delivered = self.is_flushed() && self.buffer.is_empty();
+        Progress { is_delivered, taken: self.meter.sent.load(Relaxed), unread: 0 }
+    }
+}

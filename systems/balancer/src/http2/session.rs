@@ -1,0 +1,207 @@
+//! One HTTP/2 connection to a client or a replica.
+
+use super::limits::{
+    LIFETIME_RESETS_MAX, LINGER, RESET_PERIOD, RESETS_MAX, SESSION_WINDOW, STREAM_WINDOW, STREAMS_MAX,
+    UNREAD_STREAMS_MAX, header_list_max,
+};
+use super::outgoing::Payload;
+use super::stream::Target;
+use super::task::Task;
+use super::transport::Transport;
+use crate::config::response_limits;
+use h2::{Reason, RecvStream, client, server};
+use machine::{ConnId, Instant, Opened};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+use wire::http::Limits;
+
+/// A client's request, and the handle for its response.
+pub(super) type Accepted = (http::Request<RecvStream>, server::SendResponse<Payload>);
+
+#[derive(Debug)]
+pub(super) enum Peer {
+    /// A client whose connection preface is incomplete.
+    NewClient(Box<server::Handshake<Transport, Payload>>, Opened),
+    Client(Box<server::Connection<Transport, Payload>>, Opened),
+    Replica {
+        connection: Box<client::Connection<Transport, Payload>>,
+        sender: client::SendRequest<Payload>,
+        target: Target,
+    },
+}
+
+impl Peer {
+    pub(super) fn client(opened: Opened, limits: &Limits, transport: &Transport) -> Self {
+        let handshake = server::Builder::new()
+            .max_concurrent_streams(STREAMS_MAX as u32)
+            .max_pending_accept_reset_streams(RESETS_MAX as usize)
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(SESSION_WINDOW)
+            .max_header_list_size(header_list_max(limits))
+            .handshake(transport.clone());
+        Self::NewClient(Box::new(handshake), opened)
+    }
+
+    /// Begins a connection to a replica, and passes its preface to `write`.
+    pub(super) fn replica(target: Target, transport: &Transport, write: impl FnOnce(&[u8])) -> Self {
+        let mut builder = client::Builder::new();
+        builder
+            .enable_push(false)
+            // The limit rises when the replica's SETTINGS arrive, which shows that it speaks HTTP/2.
+            .initial_max_send_streams(0)
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(SESSION_WINDOW)
+            .max_header_list_size(header_list_max(&response_limits()));
+        transport.begin(&[], usize::MAX);
+        let handshake = pin!(builder.handshake(transport.clone()));
+        let Poll::Ready(Ok((sender, connection))) = handshake.poll(&mut Context::from_waker(Waker::noop()))
+        else {
+            unreachable!("a client's handshake only writes, and the transport is writable")
+        };
+        transport.finish(write);
+        Self::Replica { connection: Box::new(connection), sender, target }
+    }
+}
+
+/// Counts the streams with which a client causes work without receiving a response.
+#[derive(Debug, Default)]
+pub(super) struct FloodGuard {
+    period_end: Instant,
+    recent_resets: u32,
+    lifetime_resets: u32,
+    /// The number of streams that were opened since the connection stopped being writable.
+    pub(super) unread_streams: usize,
+}
+
+impl FloodGuard {
+    pub(super) fn count_completion(&mut self) {
+        self.recent_resets = self.recent_resets.saturating_sub(1);
+    }
+
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.recent_resets > RESETS_MAX
+            || self.lifetime_resets > 2 * LIFETIME_RESETS_MAX
+            || self.unread_streams > UNREAD_STREAMS_MAX
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) task: Task,
+    pub(super) peer: Peer,
+    pub(super) streams: Vec<ConnId>,
+    /// The streams of a client that are free for its next requests.
+    pub(super) idle: Vec<ConnId>,
+    /// The number of streams that a replica allows. It is an estimate until the replica's preface arrives.
+    pub(super) streams_max: usize,
+    /// The deadline for the peer's preface, or `None` once that has arrived.
+    pub(super) preface_by: Option<Instant>,
+    /// Whether new requests should use another session.
+    pub(super) is_draining: bool,
+    /// When the last request ended, or the session began to drain.
+    pub(super) used_at: Instant,
+    pub(super) received_at: Instant,
+    pub(super) timer_at: Option<Instant>,
+    pub(super) flood_guard: FloodGuard,
+}
+
+impl Session {
+    pub(super) fn new(task: Task, peer: Peer, now: Instant, preface_by: Instant) -> Self {
+        task.wake();
+        Self {
+            task,
+            peer,
+            streams: Vec::new(),
+            idle: Vec::new(),
+            streams_max: STREAMS_MAX,
+            preface_by: Some(preface_by),
+            is_draining: false,
+            used_at: now,
+            received_at: now,
+            timer_at: None,
+            flood_guard: FloodGuard::default(),
+        }
+    }
+
+    pub(super) fn is_client(&self) -> bool {
+        !matches!(self.peer, Peer::Replica { .. })
+    }
+
+    /// Reads and writes frames. Returns a client's next request, or `None` when the connection has ended.
+    pub(super) fn poll(&mut self) -> Poll<Option<Result<Accepted, h2::Error>>> {
+        let task = &mut self.task.context();
+        match &mut self.peer {
+            Peer::NewClient(handshake, opened) => {
+                let connection = ready!(Pin::new(handshake).poll(task))?;
+                self.peer = Peer::Client(Box::new(connection), opened.clone());
+                self.preface_by = None;
+                self.poll()
+            }
+            Peer::Client(connection, _) => {
+                if self.is_draining {
+                    connection.graceful_shutdown();
+                }
+                connection.poll_accept(task)
+            }
+            Peer::Replica { connection, sender, .. } => {
+                let ended = Pin::new(connection).poll(task)?;
+                let allowed = sender.current_max_send_streams();
+                if allowed > 0 {
+                    self.preface_by = None;
+                    self.streams_max = allowed.min(STREAMS_MAX);
+                }
+                self.is_draining |= matches!(sender.poll_ready(task), Poll::Ready(Err(_)));
+                self.is_draining |= allowed == 0 && self.preface_by.is_none();
+                ended.map(|()| None)
+            }
+        }
+    }
+
+    /// Writes the queued frames and the final GOAWAY to a client.
+    pub(super) fn go_away(&mut self, reason: Reason) {
+        let task = &mut self.task.context();
+        if let Peer::Client(connection, _) = &mut self.peer
+            && connection.poll_closed(task).is_pending()
+        {
+            connection.abrupt_shutdown(reason);
+            // The connection is closed next, whatever the result.
+            let _ = connection.poll_closed(task);
+        }
+    }
+
+    /// Lets the current requests finish, and directs new ones to another session.
+    pub(super) fn drain(&mut self, now: Instant) {
+        self.is_draining = true;
+        self.used_at = now;
+        self.task.wake();
+    }
+
+    /// Records that a client has cancelled a stream, or has caused it to be reset.
+    pub(super) fn count_reset(&mut self, now: Instant) {
+        let guard = &mut self.flood_guard;
+        if now >= guard.period_end {
+            guard.period_end = now + RESET_PERIOD;
+            guard.recent_resets = 0;
+        }
+        guard.recent_resets += 1;
+        guard.lifetime_resets += 1;
+        self.is_draining |= guard.lifetime_resets > LIFETIME_RESETS_MAX;
+    }
+
+    pub(super) fn detach(&mut self, stream: ConnId, now: Instant) {
+        self.streams.retain(|other| *other != stream);
+        match self.idle.iter().position(|other| *other == stream) {
+            Some(position) => _ = self.idle.remove(position),
+            None => self.used_at = now,
+        }
+        self.task.wake();
+    }
+
+    /// Returns when the session times out. While it has requests, the service's timeouts apply instead.
+    pub(super) fn deadline(&self, idle_timeout: Duration) -> Option<Instant> {
+        let span = if self.is_client() && !self.is_draining { idle_timeout } else { LINGER };
+        let unused_by = (self.streams.len() == self.idle.len()).then(|| self.used_at + span);
+        unused_by.into_iter().chain(self.preface_by).min()
+    }
+}

@@ -1,0 +1,172 @@
+//! The virtual connections that the service sees, and their ids.
+
+use super::incoming::Incoming;
+use super::outgoing::{Outgoing, Payload};
+use super::task::{ReadyQueue, Task};
+use h2::client::ResponseFuture;
+use h2::server::SendResponse;
+use machine::id::Key;
+use machine::{Address, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
+use std::time::Duration;
+use wire::http::Asked;
+
+/// This bit is set in the index of a stream's id. The runtime's indices are far smaller.
+const STREAM_BIT: u32 = 1 << 31;
+
+/// Returns whether the connection is a virtual one that carries HTTP/2 streams.
+#[inline]
+pub(crate) fn is_stream(conn: ConnId) -> bool {
+    conn.0.index & STREAM_BIT != 0
+}
+
+/// Converts between the key of a stream's id and its key in the slab.
+fn toggle_stream_bit(key: Key) -> Key {
+    Key { index: key.index ^ STREAM_BIT, ..key }
+}
+
+/// Whether the service still uses a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Open,
+    /// The service has closed the stream.
+    Closed,
+    /// The stream is closed and is sending its remaining output. It had sent this many bytes when its timer was set.
+    Flushing(u64),
+    Aborted,
+}
+
+/// The address of a replica. Requests with equal targets can share a session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    pub(super) address: Address,
+    pub(super) tls: Option<Tls>,
+}
+
+/// The progress of a request to a replica.
+#[derive(Debug)]
+pub(super) enum Exchange {
+    Unsent,
+    AwaitingHead(ResponseFuture),
+    ReceivingBody,
+}
+
+/// The state that only a stream to a replica has.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) target: Target,
+    pub(super) connect_timeout: Duration,
+    /// Whether the dial has been reported as successful.
+    pub(super) is_connected: bool,
+    /// The reason why the stream's session could not be established.
+    pub(super) dial_failure: Option<DisconnectReason>,
+    pub(super) exchange: Exchange,
+    /// The request as sent so far, unless it is too long to be sent again or has been answered.
+    pub(super) replay: Option<Vec<u8>>,
+    pub(super) refusals: u8,
+}
+
+#[derive(Debug)]
+pub(super) enum Role {
+    /// The stream belongs to a client. It holds the handle of the current request, if there is one.
+    Client(Option<SendResponse<Payload>>),
+    Replica(Box<Call>),
+}
+
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub(super) task: Task,
+    /// The stream's session, which may have ended.
+    pub(super) session: ConnId,
+    pub(super) role: Role,
+    pub(super) state: State,
+    pub(super) incoming: Incoming,
+    pub(super) outgoing: Outgoing,
+    pub(super) asked: Asked,
+    /// The number of 1xx responses to the current request.
+    pub(super) interim_count: u8,
+    /// The argument of an `on_open` event that is due.
+    pub(super) opened: Option<Opened>,
+    pub(super) is_paused: bool,
+    /// Whether backpressure has applied since the last `on_writable` event.
+    pub(super) is_blocked: bool,
+}
+
+impl Stream {
+    pub(super) fn write(&mut self, bytes: &[u8]) {
+        self.outgoing.buffer.extend_from_slice(bytes);
+        self.is_blocked |= self.outgoing.writable_bytes() == 0;
+        self.task.wake();
+    }
+
+    pub(super) fn resume(&mut self) {
+        if std::mem::take(&mut self.is_paused) {
+            self.incoming.needs_delivery = true;
+            self.task.wake();
+        }
+    }
+
+    /// Returns whether an `on_writable` event is due, and marks it as delivered.
+    pub(super) fn take_writable(&mut self) -> bool {
+        let is_full = self.outgoing.writable_bytes() == 0;
+        std::mem::replace(&mut self.is_blocked, is_full) && !is_full
+    }
+}
+
+/// The streams of one core.
+#[derive(Debug)]
+pub(super) struct Streams(Slab<Stream>);
+
+impl Streams {
+    pub(super) fn new(shard: ShardInfo) -> Self {
+        Self(Slab::of_core(shard))
+    }
+
+    /// Creates a stream and schedules its first poll.
+    pub(super) fn insert(
+        &mut self,
+        session: ConnId,
+        role: Role,
+        opened: Option<Opened>,
+        ready: &ReadyQueue,
+    ) -> ConnId {
+        let id = ConnId(toggle_stream_bit(self.0.next_key()));
+        let task = Task::new(id, ready);
+        task.wake();
+        self.0.insert(Stream {
+            outgoing: Outgoing::new(task.clone()),
+            task,
+            session,
+            role,
+            state: State::Open,
+            incoming: Incoming::default(),
+            asked: Asked::Plain,
+            interim_count: 0,
+            opened,
+            is_paused: false,
+            is_blocked: false,
+        });
+        id
+    }
+
+    pub(super) fn get(&self, id: ConnId) -> Option<&Stream> {
+        self.0.get(toggle_stream_bit(id.0))
+    }
+
+    pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Stream> {
+        self.0.get_mut(toggle_stream_bit(id.0))
+    }
+
+    /// Returns a stream unless the service has closed it.
+    pub(super) fn get_open(&mut self, id: ConnId) -> Option<&mut Stream> {
+        self.get_mut(id).filter(|stream| stream.state == State::Open)
+    }
+
+    pub(super) fn remove(&mut self, id: ConnId) -> Option<Stream> {
+        self.0.remove(toggle_stream_bit(id.0))
+    }
+
+    pub(super) fn open_ids(&self) -> impl Iterator<Item = ConnId> {
+        let open = self.0.iter().filter(|(_, stream)| stream.state == State::Open);
+        open.map(|(key, _)| ConnId(toggle_stream_bit(key)))
+    }
+}
