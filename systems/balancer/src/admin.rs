@@ -4,13 +4,18 @@
 //! replica choices come from core 0 alone, which is the core that serves the admin port.
 
 mod algorithm_shares;
+mod applications;
 mod explain;
 mod reports;
 
-use crate::control::{JSON, error_body};
+use crate::balancing::CoreView;
+use crate::config::OutputQuery;
+use crate::control::{JSON, Requester, error_body};
+use crate::controller::{Controller, Order, Refusal};
 use crate::message::Context;
+use crate::metrics::Totals;
 use crate::proxy::Proxy;
-use crate::replicas::ReplicaRegistry;
+use crate::replica_id::PoolId;
 use algorithm_shares::AlgorithmShares;
 use machine::{ConnId, Metrics, Rng, Seed, Ticket};
 use serde_json::json;
@@ -25,7 +30,7 @@ const STYLE: &str = include_str!("admin/page/page.css");
 const SCRIPT: &str = include_str!("admin/page/page.js");
 
 const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /metrics, /healthz, POST /kill, POST /reload, \
-                     /rep, /add and /rm";
+                     /apps, /rep, /add and /rm";
 
 enum Route {
     /// A static file and its content type.
@@ -39,19 +44,28 @@ enum Route {
     /// `POST /kill?hostname=NAME`
     Kill(String),
     Reload,
+    /// `POST /apps/NAME/deploy` and the other operations.
+    Order(String, Order),
+    /// `/apps/NAME/logs`
+    Output(String, OutputQuery),
     Error(u16, &'static str),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Report {
     Metrics,
-    Distribution,
-    Replicas,
+    Distribution(Option<String>),
+    Replicas(Option<String>),
+    Apps,
+    App(String),
 }
 
 impl Route {
     fn of(method: &str, target: &str) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        if let Some(rest) = path.strip_prefix("/apps/") {
+            return applications::route(method, rest, query);
+        }
         let wrong_method = Self::Error(405, "Method not allowed");
         let found = match path {
             "/" => Self::File(PAGE, "text/html; charset=utf-8"),
@@ -62,8 +76,9 @@ impl Route {
             "/icon.svg" => Self::asset(&web::ICON),
             "/healthz" => Self::Health,
             "/metrics" => Self::Report(Report::Metrics),
-            "/distribution" => Self::Report(Report::Distribution),
-            "/replicas" => Self::Report(Report::Replicas),
+            "/distribution" => Self::Report(Report::Distribution(parameter(query, "app"))),
+            "/replicas" => Self::Report(Report::Replicas(parameter(query, "app"))),
+            "/apps" => Self::Report(Report::Apps),
             "/explain" => parameter(query, "key")
                 .map_or(Self::Error(400, "Missing key: use /explain?key=K"), Self::Explain),
             "/kill" if method == "POST" => {
@@ -115,36 +130,63 @@ impl AdminPort {
         conn: ConnId,
         method: &str,
         target: &str,
-        registry: &mut ReplicaRegistry,
+        controller: &mut Controller,
         proxy: &mut Proxy,
         cx: &mut impl Context,
     ) {
-        let (status, content_type, text) = match Route::of(method, target) {
-            Route::File(text, content_type) => (200, content_type, text.to_owned()),
-            Route::Health => match registry.why_none_is_healthy() {
-                None => (200, "text/plain", "ok\n".to_owned()),
-                Some(message) => (503, "text/plain", message + "\n"),
+        if let Err((status, message)) = self.handle(conn, method, target, controller, proxy, cx) {
+            proxy.respond(conn, status, JSON, error_body(&message).as_bytes(), cx);
+        }
+    }
+
+    fn handle(
+        &mut self,
+        conn: ConnId,
+        method: &str,
+        target: &str,
+        controller: &mut Controller,
+        proxy: &mut Proxy,
+        cx: &mut impl Context,
+    ) -> Result<(), Refusal> {
+        let app = target.split_once('?').and_then(|(_, query)| parameter(query, "app"));
+        let app = app.as_deref();
+        let requester = Requester { core: cx.shard().core, conn };
+        match Route::of(method, target) {
+            Route::File(text, content_type) => proxy.respond(conn, 200, content_type, text.as_bytes(), cx),
+            Route::Health => match health_problem(controller, app)? {
+                None => proxy.respond(conn, 200, "text/plain", b"ok\n", cx),
+                Some(message) => proxy.respond(conn, 503, "text/plain", (message + "\n").as_bytes(), cx),
             },
             Route::Report(report) => {
                 let ticket = self.next_ticket;
                 self.next_ticket += 1;
                 self.waiting.insert(ticket, (conn, report));
-                return cx.collect_metrics(Ticket(ticket));
+                cx.collect_metrics(Ticket(ticket));
             }
             Route::Explain(key) => {
-                (200, JSON, explain::explain(&proxy.config, &mut proxy.view, &key, &mut self.rng))
+                let (id, pool) = controller.active_pool(app)?;
+                let text = explain::explain(&pool.settings.config, view_of(proxy, id)?, &key, &mut self.rng);
+                proxy.respond(conn, 200, JSON, text.as_bytes(), cx);
             }
-            Route::Kill(name) if registry.kill(&name, cx.now()) => {
-                (200, JSON, format!("{}\n", json!({ "killed": name })))
+            Route::Kill(name) => {
+                let (_, pool) = controller.active_pool(app)?;
+                if !pool.registry.kill(&name, cx.now()) {
+                    return Err((404, "There is no replica of that name".to_owned()));
+                }
+                proxy.respond(conn, 200, JSON, reports::line(&json!({ "killed": name })).as_bytes(), cx);
             }
-            Route::Kill(_) => (404, JSON, error_body("There is no replica of that name")),
             Route::Reload => {
                 self.reloading.push(conn);
-                return cx.reload_config();
+                cx.reload_config();
             }
-            Route::Error(status, message) => (status, JSON, error_body(message)),
-        };
-        proxy.respond(conn, status, content_type, text.as_bytes(), cx);
+            Route::Order(name, order) => controller.order(&name, order, requester, cx)?,
+            Route::Output(name, query) => {
+                controller.app(&name)?;
+                controller.send_output(&name, query, requester, cx);
+            }
+            Route::Error(status, message) => return Err((status, message.to_owned())),
+        }
+        Ok(())
     }
 
     /// Responds to the pending reload requests. The response lists the settings that are not in effect, or reports why the reload failed.
@@ -169,21 +211,48 @@ impl AdminPort {
         &mut self,
         ticket: Ticket,
         cores: &[Metrics],
-        registry: &ReplicaRegistry,
+        controller: &mut Controller,
         proxy: &mut Proxy,
         cx: &mut impl Context,
     ) {
         let Some((conn, report)) = self.waiting.remove(&ticket.0) else { return };
-        let (content_type, text) = match report {
-            Report::Metrics => (METRICS_TYPE, Metrics::prometheus(cores)),
-            Report::Distribution => (JSON, reports::distribution(registry, &mut proxy.view, cores)),
-            Report::Replicas => {
-                let names: Vec<&str> = registry.names().collect();
-                let algorithms = self.algorithm_shares.of(&names);
-                let (config, view) = (&proxy.config, &mut proxy.view);
-                (JSON, reports::replicas(config, registry, view, algorithms, cores, cx.now()))
-            }
+        let content_type = if matches!(report, Report::Metrics) { METRICS_TYPE } else { JSON };
+        let now = cx.now();
+        let text = match report {
+            Report::Metrics => Ok(Metrics::prometheus(cores)),
+            Report::Distribution(app) => controller
+                .active_pool(app.as_deref())
+                .and_then(|(id, pool)| Ok(reports::distribution(pool, view_of(proxy, id)?, cores))),
+            Report::Replicas(app) => controller.active_pool(app.as_deref()).and_then(|(id, pool)| {
+                let algorithms = self.algorithm_shares.of(&pool.registry.names().collect::<Vec<_>>());
+                Ok(reports::replicas(pool, view_of(proxy, id)?, algorithms, cores, now))
+            }),
+            Report::Apps => Ok(applications::report_all(controller, cores, now)),
+            Report::App(name) => controller
+                .app(&name)
+                .map(|app| reports::line(&applications::report(controller, app, &Totals::new(cores), now))),
         };
-        proxy.respond(conn, 200, content_type, text.as_bytes(), cx);
+        match text {
+            Ok(text) => proxy.respond(conn, 200, content_type, text.as_bytes(), cx),
+            Err((status, message)) => proxy.respond(conn, status, JSON, error_body(&message).as_bytes(), cx),
+        }
     }
+}
+
+/// Returns core 0's view of a pool. The message that opens a new pool may not have arrived yet.
+fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
+    proxy
+        .pools
+        .get_mut(id)
+        .map(|pool| &mut pool.view)
+        .ok_or_else(|| (503, "The application is starting".to_owned()))
+}
+
+/// Returns why `/healthz` fails. One broken application must not make a monitor restart the balancer for all of them.
+fn health_problem(controller: &mut Controller, app: Option<&str>) -> Result<Option<String>, Refusal> {
+    if app.is_some() || controller.settings.applications.is_none() {
+        return Ok(controller.active_pool(app)?.1.registry.why_none_is_healthy());
+    }
+    let is_down = controller.pools.values().all(|pool| pool.registry.why_none_is_healthy().is_some());
+    Ok(is_down.then(|| "no application has a healthy replica".to_owned()))
 }

@@ -1,8 +1,18 @@
 //! The balancer's configuration, including all limits and timeouts.
 
+mod applications;
+mod versions;
+
+pub use crate::routing::Route;
+pub use applications::{Application, Host, Output, OutputLine, OutputQuery, Run};
+pub use versions::History;
+pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
+
 use crate::access_log::{AccessLogConfig, LogSink};
 use crate::balancing::Algorithm;
 use machine::{Address, Signal};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 pub use web::Network;
 use web::Tokens;
@@ -61,6 +71,12 @@ pub enum Driver {
 }
 
 impl Driver {
+    /// Whether the replicas are processes that listen on Unix sockets.
+    #[must_use]
+    pub fn has_sockets(&self) -> bool {
+        matches!(self, Self::Process { command, .. } if command.iter().any(|word| word.contains("{socket}")))
+    }
+
     /// Whether this is the address of a static replica.
     pub(crate) fn has_address(&self, written: &Address) -> bool {
         matches!(self, Self::Static(addresses) if addresses.contains(written))
@@ -68,7 +84,7 @@ impl Driver {
 }
 
 /// The settings of the Docker driver.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Docker {
     /// The engine's unix socket.
     pub socket: Box<str>,
@@ -141,7 +157,7 @@ impl Default for Timeouts {
 }
 
 /// The test that a replica must pass to count as healthy.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HealthCheck {
     /// The replica accepts a connection. This works with any application.
     #[default]
@@ -306,6 +322,19 @@ pub struct Settings {
     pub replica_tls: bool,
     /// Whether the runtime refuses plain connections to the admin port. A reload does not change this setting.
     pub admin_requires_tls: bool,
+    /// The working directory of replica processes. By default, they inherit the balancer's.
+    pub replica_directory: Option<Box<str>>,
+    /// Environment variables for processes and containers. They override [`Config::replica_env`].
+    pub replica_variables: Vec<(Box<str>, Box<str>)>,
+    /// The directory for the Unix sockets of processes whose command contains `{socket}`. A socket is named `ID.sock`.
+    pub socket_directory: Option<Box<str>>,
+    /// How long the connections to a replaced version may stay open, if this is longer than [`Timeouts::drain`].
+    pub websocket_drain: Duration,
+    /// The applications. With `None`, all requests go to the replicas that these settings describe. A reload must not
+    /// change the value back to `None`.
+    pub applications: Option<Arc<[Application]>>,
+    /// The store for versions and output, which is required with `applications`.
+    pub host: Option<Arc<dyn Host>>,
     /// Whether [`Http2`](crate::Http2) accepts HTTP/2 on plain connections. The default is true.
     pub http2: bool,
 }
@@ -326,6 +355,12 @@ impl From<Config> for Settings {
             tokens: None,
             replica_tls: false,
             admin_requires_tls: false,
+            replica_directory: None,
+            replica_variables: Vec::new(),
+            socket_directory: None,
+            websocket_drain: Duration::ZERO,
+            applications: None,
+            host: None,
             http2: true,
             config,
         }

@@ -1,173 +1,264 @@
-//! The control plane on core 0. The controller executes the actions of the [`ReplicaRegistry`] and reports their
-//! results back to the registry.
+//! The control plane on core 0. It owns the applications and their pools, and passes each event to the right pool.
+//!
+//! An event marks its pool as changed, and [`Controller::execute_actions`] visits only the changed pools. Connections,
+//! children and deadlines are indexed, so the cost of a request or a health check does not depend on the number of
+//! applications.
 
-use crate::config::{Config, Driver, Settings};
+mod applications;
+mod deploys;
+mod host_calls;
+mod hot_upgrade;
+mod pool;
+mod processes;
+
+pub(crate) use applications::{App, Refusal};
+pub(crate) use deploys::Order;
+pub(crate) use pool::Pool;
+
+use crate::config::Settings;
 use crate::control::after_upgrade::Forwarding;
-use crate::control::{ControlRequest, Requester};
-use crate::docker::{ContainerEvent, Engine};
-use crate::health::{ProbeResult, Probes};
-use crate::message::{ArchivedMessage, Context, Message};
-use crate::replica_id::ReplicaInstance;
-use crate::replicas::{Action, ReplicaRegistry};
-use machine::{Command, ConnId, CoreId, Dial, DisconnectReason, Input, Instant, Limit, Seed, ShardInfo};
+use crate::control::{ControlRequest, Requester, error_body};
+use crate::docker::{ContainerEvent, Engine, StopMode};
+use crate::message::{ArchivedMessage, Context};
+use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
+use crate::replicas::{Replica, ReplicaRegistry};
+use host_calls::HostCalls;
+use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
+use processes::Process;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-/// The registry, together with the components that perform its I/O, such as the probes and the Docker client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// A new process waits for the state.
+    Upgrading,
+    /// A new process has the state, but may still fail to start.
+    Exported,
+    /// A new process has taken over, and answers control requests.
+    Replaced,
+    ShuttingDown,
+}
+
+/// The registries of all pools, with the components that perform their I/O.
 #[derive(Debug)]
 pub(crate) struct Controller {
-    shard: ShardInfo,
-    config: Config,
-    pub(crate) registry: ReplicaRegistry,
-    probes: Probes,
+    pub(crate) settings: Settings,
+    pub(crate) apps: BTreeMap<Box<str>, App>,
+    pub(crate) pools: BTreeMap<PoolId, Box<Pool>>,
+    last_pool: PoolId,
+    free_pools: Vec<PoolId>,
+    /// The pools that may have pending actions or a new deadline.
+    changed: BTreeSet<PoolId>,
+    deadlines: BTreeSet<(Instant, PoolId)>,
+    probe_owners: BTreeMap<ConnId, PoolId>,
+    /// The pool and the pool's own ticket for each DNS lookup in progress.
+    lookups: BTreeMap<u64, (PoolId, Ticket)>,
+    last_lookup: u64,
+    run_ids: RunIds,
+    children: BTreeMap<ChildId, Process>,
+    /// The ports of all processes, including those that do not listen yet.
+    ports: BTreeSet<u16>,
     engine: Option<Engine>,
+    /// The containers of the previous process, which the engine must not remove as leftovers.
+    inherited_containers: Vec<Box<str>>,
+    host_calls: HostCalls,
+    deploys: deploys::AwaitingReload,
     /// Control requests that were forwarded to the new process after a hot upgrade.
     forwarding: Forwarding,
-    /// Whether a new process has taken over in a hot upgrade. That process then answers control requests.
-    has_successor: bool,
-    changes: u64,
+    /// The state of the previous process, until [`Controller::begin`].
+    imported: Vec<u8>,
+    phase: Phase,
     /// The number of cores that have no clients left during shutdown.
     cores_done: u16,
-    /// The program is shutting down and all replicas have stopped.
-    pub(crate) has_stopped: bool,
+    is_stopping: bool,
 }
 
 impl Controller {
-    pub(crate) fn new(shard: ShardInfo, settings: &Settings, seed: &Seed) -> Self {
-        let config = &settings.config;
-        let engine = match &config.driver {
-            Driver::Docker(docker) => {
-                let engine = Engine::new(docker, config.timeouts.stop, config.stop_signal);
-                Some(engine.with_output(settings.container_output.clone()))
-            }
-            Driver::Process { .. } | Driver::Static(_) => None,
-        };
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            shard,
-            config: config.clone(),
-            registry: ReplicaRegistry::new(settings, shard.cores, seed),
-            probes: Probes::default(),
-            engine,
+            settings: settings.clone(),
+            apps: BTreeMap::new(),
+            pools: BTreeMap::new(),
+            last_pool: PoolId::DEFAULT,
+            free_pools: Vec::new(),
+            changed: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
+            probe_owners: BTreeMap::new(),
+            lookups: BTreeMap::new(),
+            last_lookup: 0,
+            run_ids: RunIds::default(),
+            children: BTreeMap::new(),
+            ports: BTreeSet::new(),
+            engine: None,
+            inherited_containers: Vec::new(),
+            host_calls: HostCalls::default(),
+            deploys: deploys::AwaitingReload::default(),
             forwarding: Forwarding::new(settings.admin_requires_tls),
-            has_successor: false,
-            changes: 0,
+            imported: Vec::new(),
+            phase: Phase::Running,
             cores_done: 0,
-            has_stopped: false,
+            is_stopping: false,
         }
     }
 
     /// Starts the first replicas, or takes over the previous process's replicas.
     pub(crate) fn begin(&mut self, cx: &mut impl Context) {
-        if let Some(engine) = &mut self.engine {
-            let replicas = self.registry.replicas().iter();
-            engine.adopt(replicas.filter_map(|replica| replica.container.clone()).collect());
-            engine.begin(cx);
-        }
-        self.registry.begin(cx.now());
+        self.take_over(cx);
+        self.update_applications(true, cx);
     }
 
-    pub(crate) fn reload(&mut self, settings: &Settings, now: Instant) {
-        self.config = settings.config.clone();
-        if let Some(engine) = &mut self.engine {
-            engine.set_stop_timeout(self.config.timeouts.stop);
+    pub(crate) fn reload(&mut self, settings: &Settings, cx: &mut impl Context) {
+        self.settings = settings.clone();
+        if settings.applications.is_none()
+            && let Some(pool) = self.pool_mut(PoolId::DEFAULT)
+        {
+            pool.reload(settings.clone(), cx.now());
         }
-        self.registry.reload(settings, now);
+        if self.phase == Phase::Running {
+            self.update_applications(!self.deploys.is_waiting(), cx);
+        }
+        self.continue_deploys(Ok(()), cx);
     }
 
     /// Begins the shutdown. After a hot upgrade, the new process answers control requests and logs the output of containers.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
-        self.has_successor = self.registry.has_exported();
-        if let Some(engine) = self.engine.as_mut().filter(|_| self.has_successor) {
+        self.phase = if self.phase == Phase::Exported { Phase::Replaced } else { Phase::ShuttingDown };
+        self.changed.extend(self.pools.keys());
+        if let Some(engine) = self.engine.as_mut().filter(|_| self.phase == Phase::Replaced) {
             engine.stop_following_output(cx);
         }
     }
 
+    pub(crate) fn stop_all(&mut self, now: Instant) {
+        self.is_stopping = true;
+        self.registries_mut().for_each(|registry| registry.stop_all(now));
+    }
+
+    /// Whether the program is shutting down and all replicas have stopped.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.is_stopping && self.host_calls.is_idle() && self.pools.values().all(|pool| pool.has_stopped)
+    }
+
+    /// Returns a pool and marks it as changed.
+    pub(crate) fn pool_mut(&mut self, id: PoolId) -> Option<&mut Pool> {
+        let pool = self.pools.get_mut(&id)?;
+        self.changed.insert(id);
+        Some(pool)
+    }
+
+    fn registries_mut(&mut self) -> impl Iterator<Item = &mut ReplicaRegistry> {
+        self.changed.extend(self.pools.keys());
+        self.pools.values_mut().map(|pool| &mut pool.registry)
+    }
+
     pub(crate) fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let result = self.probes.on_open(conn, cx);
-        self.on_probe_result(result, cx.now());
+        self.on_probe_event(conn, cx.now(), |probes| probes.on_open(conn, cx));
     }
 
     /// Handles bytes from a probed replica, the Docker Engine or the new process.
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
-            return self.forwarding.on_bytes(conn, input, cx);
-        }
-        match &mut self.engine {
-            Some(engine) if engine.has(conn) => {
-                engine.on_bytes(conn, input, cx);
-                self.on_container_events(cx.now());
-            }
-            Some(_) | None => {
-                let result = self.probes.on_bytes(conn, input, cx);
-                self.on_probe_result(result, cx.now());
-            }
+            self.forwarding.on_bytes(conn, input, cx);
+        } else if let Some(engine) = self.engine.as_mut().filter(|engine| engine.has(conn)) {
+            engine.on_bytes(conn, input, cx);
+            self.on_container_events(cx);
+        } else {
+            self.on_probe_event(conn, cx.now(), |probes| probes.on_bytes(conn, input, cx));
         }
     }
 
     /// Handles a connection that was closed, was half-closed or could not be established.
     pub(crate) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
-            return self.forwarding.on_close(conn, cx);
+            self.forwarding.on_close(conn, cx);
+        } else if let Some(engine) = self.engine.as_mut().filter(|engine| engine.has(conn)) {
+            engine.on_close(conn, cx);
+            self.on_container_events(cx);
+        } else if reason == DisconnectReason::Untrusted {
+            self.on_probe_event(conn, cx.now(), |probes| probes.on_tls_failed(conn));
+        } else {
+            self.on_probe_event(conn, cx.now(), |probes| probes.on_close(conn, cx));
         }
-        match &mut self.engine {
-            Some(engine) if engine.has(conn) => {
-                engine.on_close(conn, cx);
-                self.on_container_events(cx.now());
-            }
-            Some(_) | None => {
-                let result = if reason == DisconnectReason::Untrusted {
-                    self.probes.on_tls_failed(conn)
-                } else {
-                    self.probes.on_close(conn, cx)
-                };
-                self.on_probe_result(result, cx.now());
-            }
+    }
+
+    pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, now: Instant) {
+        if let Some((id, ticket)) = self.lookups.remove(&ticket.0)
+            && let Some(pool) = self.pool_mut(id)
+        {
+            pool.registry.on_resolved(ticket, found, now);
         }
     }
 
     pub(crate) fn on_message(&mut self, core: CoreId, message: &ArchivedMessage, cx: &mut impl Context) {
         match message {
-            ArchivedMessage::ReplicaIdle { index, id } => {
-                let instance = ReplicaInstance::new(index.to_native(), id.to_native());
-                self.registry.on_idle(instance, core, cx.now());
+            ArchivedMessage::ReplicaIdle { pool, index, id } => {
+                if let Some(pool) = self.pool_mut(PoolId(pool.to_native())) {
+                    pool.registry.on_idle(
+                        ReplicaInstance::new(index.to_native(), id.to_native()),
+                        core,
+                        cx.now(),
+                    );
+                }
             }
-            ArchivedMessage::ReplicaFailing { index, id } => {
-                self.registry.on_failing(ReplicaInstance::new(index.to_native(), id.to_native()), cx.now());
+            ArchivedMessage::ReplicaFailing { pool, index, id } => {
+                if let Some(pool) = self.pool_mut(PoolId(pool.to_native())) {
+                    pool.registry
+                        .on_failing(ReplicaInstance::new(index.to_native(), id.to_native()), cx.now());
+                }
             }
-            ArchivedMessage::ControlRequest { conn, action, is_json, body } => {
+            ArchivedMessage::ControlRequest { conn, app, action, is_json, body } => {
                 let requester = Requester { core, conn: ConnId::from_bits(conn.to_native()) };
-                let (action, is_json, body) = (action.into(), *is_json, body.to_vec());
-                let request = ControlRequest { requester, action, is_json, body };
-                self.registry.on_control_request(request, cx.clocks());
+                let request = ControlRequest {
+                    requester,
+                    action: action.into(),
+                    is_json: *is_json,
+                    body: body.to_vec(),
+                };
+                match self.active_pool(app.as_deref()) {
+                    Ok((_, pool)) => pool.registry.on_control_request(request, cx.clocks()),
+                    Err((status, message)) => requester.respond(status, error_body(&message), cx),
+                }
             }
             ArchivedMessage::ClientsGone => {
                 self.cores_done += 1;
-                if self.cores_done == self.shard.cores {
-                    self.registry.stop_all(cx.now());
+                if self.cores_done == cx.shard().cores {
+                    self.stop_all(cx.now());
                 }
             }
             ArchivedMessage::ReplicaChanged { .. }
-            | ArchivedMessage::ReplicasExpected { .. }
-            | ArchivedMessage::ControlResponse { .. } => {
-                unreachable!("core 0 sends these")
-            }
+            | ArchivedMessage::PoolChanged { .. }
+            | ArchivedMessage::ControlResponse { .. } => unreachable!("core 0 sends these"),
         }
     }
 
-    fn on_probe_result(&mut self, result: Option<ProbeResult>, now: Instant) {
-        match result {
-            Some(ProbeResult::Port(replica, is_free)) => self.registry.on_port_checked(replica, is_free, now),
-            Some(ProbeResult::Health(replica, outcome)) => self.registry.on_checked(replica, outcome, now),
-            None => {}
-        }
-    }
-
-    fn on_container_events(&mut self, now: Instant) {
+    fn on_container_events(&mut self, cx: &mut impl Context) {
         for event in self.engine.as_mut().map(Engine::take_events).unwrap_or_default() {
-            match event {
-                ContainerEvent::Started(replica, started) => {
-                    self.registry.on_container_started(replica, started, now);
+            let is_affected = |replica: &Replica| match &event {
+                ContainerEvent::Started(instance, _) | ContainerEvent::Removed(instance) => {
+                    replica.instance == *instance
                 }
-                ContainerEvent::Died(id, how) => self.registry.on_container_died(&id, &how, now),
-                ContainerEvent::Removed(replica) => self.registry.on_container_removed(replica, now),
+                ContainerEvent::Died(id, _) => replica.container.as_ref() == Some(id),
+            };
+            // A search is cheap compared with starting or stopping a container.
+            let owner = self.pools.iter().find(|(_, pool)| pool.registry.replicas().iter().any(is_affected));
+            let owner = owner.map(|(id, _)| *id);
+            match (event, owner.and_then(|id| self.pool_mut(id))) {
+                (ContainerEvent::Started(replica, started), Some(pool)) => {
+                    pool.registry.on_container_started(replica, started, cx.now());
+                }
+                (ContainerEvent::Died(id, how), Some(pool)) => {
+                    pool.registry.on_container_died(&id, &how, cx.now())
+                }
+                (ContainerEvent::Removed(replica), Some(pool)) => {
+                    pool.registry.on_container_removed(replica, cx.now())
+                }
+                (ContainerEvent::Started(replica, Ok((id, _))), None) => {
+                    if let Some(engine) = &mut self.engine {
+                        engine.remove(replica, &id, StopMode::Graceful, cx);
+                    }
+                }
+                (_, None) => {}
             }
         }
     }
@@ -175,109 +266,37 @@ impl Controller {
     pub(crate) fn tick(&mut self, cx: &mut impl Context) {
         if let Some(engine) = &mut self.engine {
             engine.tick(cx);
-            self.on_container_events(cx.now());
+            self.on_container_events(cx);
         }
-        self.registry.tick(cx.now());
+        while let Some(&(at, id)) = self.deadlines.first()
+            && at <= cx.now()
+        {
+            self.deadlines.pop_first();
+            if let Some(pool) = self.pool_mut(id) {
+                pool.registry.tick(cx.now());
+            }
+        }
     }
 
     /// Returns when [`Controller::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         let engine = self.engine.as_ref().and_then(Engine::next_tick);
-        self.registry.next_tick().into_iter().chain(engine).min()
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(engine).min()
     }
 
-    /// Executes the registry's actions, including any further actions that result from them.
+    /// Executes the actions of all changed pools, including any further actions that result from them.
     pub(crate) fn execute_actions(&mut self, cx: &mut impl Context) {
-        loop {
-            let actions = self.registry.take_actions();
-            if actions.is_empty() {
-                break;
-            }
-            for action in actions {
-                self.execute(action, cx);
-            }
-        }
-        if self.has_successor {
-            for request in self.registry.take_deferred() {
-                self.forwarding.send(&self.config, &request, cx);
-            }
+        while let Some(id) = self.changed.pop_first() {
+            self.settle(id, cx);
         }
     }
+}
 
-    fn execute(&mut self, action: Action, cx: &mut impl Context) {
-        match action {
-            Action::CheckPort(replica, port) => self.probes.check_port(replica, port, cx),
-            Action::Spawn(replica, port) => {
-                let child = cx.spawn(self.command(replica, port));
-                self.registry.on_spawned(replica, child);
-            }
-            Action::StartContainer(replica, name) => {
-                if let Some(engine) = &mut self.engine {
-                    engine.start(replica, &name, cx);
-                }
-            }
-            Action::RemoveContainer(replica, id, mode) => {
-                if let Some(engine) = &mut self.engine {
-                    engine.remove(replica, &id, mode, cx);
-                }
-            }
-            Action::CheckHealth(replica, at, by) => {
-                let check = self.registry.health_check_of(replica);
-                let dial = Dial { to: at, from: None, tls: self.registry.tls_of(replica), by };
-                self.probes.check_health_over(dial, replica, &check, cx);
-            }
-            Action::CancelProbes(replica) => self.probes.cancel(replica, cx),
-            Action::Signal(child, signal) => cx.signal(child, signal),
-            Action::Adopt(child) => cx.adopt(child),
-            Action::SendChange(ReplicaInstance { index, id }, change) => {
-                cx.send_to_all_cores(Message::ReplicaChanged {
-                    number: self.changes,
-                    index: index.0,
-                    id,
-                    change,
-                });
-                self.changes += 1;
-            }
-            Action::LookUp(ticket, host) => cx.resolve(ticket, &host),
-            Action::SendExpected(is_expected) => {
-                cx.send_to_all_cores(Message::ReplicasExpected { is_expected });
-            }
-            Action::Warn(message) => {
-                if let Some(warn) = self.config.warn {
-                    warn(&message);
-                }
-            }
-            Action::Inform(message) => {
-                if let Some(inform) = self.config.inform {
-                    inform(&message);
-                }
-            }
-            Action::Respond(requester, status, body) => requester.respond(status, body, cx),
-            Action::AllStopped => self.has_stopped = true,
-        }
-    }
-
-    fn command(&self, replica: ReplicaInstance, port: u16) -> Command {
-        let Driver::Process { command, .. } = &self.config.driver else {
-            unreachable!("only the process driver spawns commands")
-        };
-        let fill = |word: &str| -> Box<str> {
-            word.replace("{port}", &port.to_string())
-                .replace("{host}", "127.0.0.1")
-                .replace("{id}", &replica.id.to_string())
-                .into()
-        };
-        let mut words = command.iter().map(|word| fill(word));
-        let is_ours = |name: &str| matches!(name, "PORT" | "HOST");
-        let mut env = self.config.replica_env.clone();
-        env.retain(|(name, _)| !is_ours(name));
-        env.extend([("PORT".into(), port.to_string().into()), ("HOST".into(), "127.0.0.1".into())]);
-        Command {
-            program: words.next().unwrap_or_default(),
-            args: words.collect(),
-            env,
-            limits: self.config.shows_output.then_some(Limit::StandardError).into_iter().collect(),
-            ..Command::default()
-        }
+/// Logs a message, with the name of its application or version in front unless `subject` is empty.
+fn log(logger: Option<fn(&str)>, subject: &str, message: &str) {
+    match logger {
+        Some(logger) if subject.is_empty() => logger(message),
+        Some(logger) => logger(&format!("{subject}: {message}")),
+        None => {}
     }
 }

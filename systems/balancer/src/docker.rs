@@ -16,6 +16,8 @@ mod container_spec;
 mod lifecycle;
 mod output;
 
+pub(crate) use container_spec::Template;
+
 use crate::access_log::LogSink;
 use crate::config::Docker;
 use crate::message::Context;
@@ -80,7 +82,7 @@ enum Step {
     InspectConflict(NewContainer),
     RemoveConflict(NewContainer),
     Start(NewContainer, Box<str>),
-    Inspect(ReplicaInstance, Box<str>),
+    Inspect(NewContainer, Box<str>),
     /// Reads the log of a new container that is not running. Holds its id and exit reason.
     ReadStartLog(ReplicaInstance, Box<str>, String),
     /// Removes a container that failed to start. Holds the reason for the failure.
@@ -94,6 +96,7 @@ enum Step {
 struct NewContainer {
     replica: ReplicaInstance,
     name: Box<str>,
+    template: Box<Template>,
     /// An existing container with this name has already been removed.
     is_name_cleared: bool,
 }
@@ -119,7 +122,7 @@ pub struct Engine {
     calls: BTreeMap<ConnId, Call<Step>>,
     setup: Setup,
     setup_error: Option<String>,
-    waiting: Vec<(ReplicaInstance, Box<str>)>,
+    waiting: Vec<NewContainer>,
     /// Containers taken over in a hot upgrade, which must not be removed as leftovers.
     adopted: Vec<Box<str>>,
     /// The start time of each container by id, kept for [`EARLY_EXIT`].
@@ -158,7 +161,7 @@ impl Engine {
         }
     }
 
-    /// Applies a reloaded stop timeout.
+    /// Sets the stop timeout for the following removals.
     pub(crate) fn set_stop_timeout(&mut self, timeout: Duration) {
         self.grace = whole_seconds(timeout);
     }
@@ -211,13 +214,30 @@ impl Engine {
 
     /// Creates and starts a container called `name`. The result is reported as [`ContainerEvent::Started`].
     pub fn start(&mut self, replica: ReplicaInstance, name: &str, cx: &mut impl Context) {
+        let template = Template {
+            docker: self.config.clone(),
+            stop_signal: self.stop_signal,
+            hostname: name.into(),
+            variables: Vec::new(),
+        };
+        self.start_from(template, replica, name, cx);
+    }
+
+    /// Like [`Engine::start`], with the settings of one application.
+    pub(crate) fn start_from(
+        &mut self,
+        template: Template,
+        replica: ReplicaInstance,
+        name: &str,
+        cx: &mut impl Context,
+    ) {
+        let container =
+            NewContainer { replica, name: name.into(), template: template.into(), is_name_cleared: false };
         match self.setup {
-            Setup::Done => {
-                self.create(NewContainer { replica, name: name.into(), is_name_cleared: false }, cx);
-            }
-            Setup::Pending(_) => self.waiting.push((replica, name.into())),
+            Setup::Done => self.create(container, cx),
+            Setup::Pending(_) => self.waiting.push(container),
             Setup::NotBegun => {
-                self.waiting.push((replica, name.into()));
+                self.waiting.push(container);
                 self.begin(cx);
             }
         }
@@ -225,7 +245,7 @@ impl Engine {
 
     fn create(&mut self, container: NewContainer, cx: &mut impl Context) {
         let path = format!("/containers/create?name={}", container.name);
-        let spec = container_spec::new(&self.config, self.stop_signal, &container.name, container.replica.id);
+        let spec = container_spec::new(&self.config, &container.template, container.replica.id);
         self.call(Step::Create(container), "POST", &path, Some(&spec), cx);
     }
 
@@ -344,13 +364,13 @@ impl Engine {
         match self.setup_error.take() {
             None => {
                 self.setup = Setup::Done;
-                for (replica, name) in waiting {
-                    self.start(replica, &name, cx);
+                for container in waiting {
+                    self.create(container, cx);
                 }
             }
             Some(why) => {
                 self.setup = Setup::NotBegun;
-                for (replica, _) in waiting {
+                for NewContainer { replica, .. } in waiting {
                     self.report_failed_start(replica, &format!("has no container: {why}"));
                 }
             }

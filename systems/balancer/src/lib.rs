@@ -17,6 +17,8 @@
 //! | look for | in |
 //! |---|---|
 //! | algorithms, and the replicas as each core knows them | [`balancing`] |
+//! | the choice of an application by host and path | `routing` |
+//! | applications, their versions, deploys | `controller` |
 //! | requests, responses, retries, timeouts, errors | `proxy` |
 //! | start, replacement, removal and hot upgrade of replicas | [`replicas`] |
 //! | health checks and ejection | [`health`] |
@@ -45,6 +47,7 @@ pub mod metrics;
 mod proxy;
 pub mod replica_id;
 pub mod replicas;
+mod routing;
 pub mod service;
 
 pub use config::{Config, Settings};

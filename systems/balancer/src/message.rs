@@ -12,18 +12,16 @@ use rkyv::{Archive, Serialize};
 /// One message. `index` and `id` name a [`ReplicaInstance`](crate::ReplicaInstance).
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// From core 0 to all cores: a change to a replica. `number` is its sequence number, from 0.
-    ReplicaChanged { number: u64, index: u16, id: u32, change: ReplicaChange },
-    /// From core 0 to all cores, in order with the changes: whether any replica is serving or expected to serve soon.
-    /// If so, requests wait for a replica instead of failing. Until the first such message arrives, a core assumes
-    /// true.
-    ReplicasExpected { is_expected: bool },
+    /// From core 0 to all cores: a change to a replica. `number` is its sequence number in the pool, from 0.
+    ReplicaChanged { pool: u32, number: u64, index: u16, id: u32, change: ReplicaChange },
+    /// From core 0 to all cores, in order with the changes to replicas.
+    PoolChanged { pool: u32, change: PoolChange },
     /// To core 0: the sending core has no more requests in flight to a draining replica.
-    ReplicaIdle { index: u16, id: u32 },
+    ReplicaIdle { pool: u32, index: u16, id: u32 },
     /// To core 0: the replica has reached the limit of consecutive failures on the sending core.
-    ReplicaFailing { index: u16, id: u32 },
+    ReplicaFailing { pool: u32, index: u16, id: u32 },
     /// To core 0: a client's request that only the registry can answer.
-    ControlRequest { conn: u64, action: ControlAction, is_json: bool, body: Vec<u8> },
+    ControlRequest { conn: u64, app: Option<String>, action: ControlAction, is_json: bool, body: Vec<u8> },
     /// From core 0: the response to a control request.
     ControlResponse { conn: u64, status: u16, body: String },
     /// To core 0: the sending core is shutting down and has no clients left.
@@ -35,13 +33,28 @@ pub trait Context: machine::Context<Message = Message> {}
 
 impl<C: machine::Context<Message = Message>> Context for C {}
 
+/// A change to a pool, which holds the replicas of one version of one application.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum PoolChange {
+    /// The pool exists, but gets no requests yet.
+    Open { app: String, version: u32 },
+    /// The pool gets its application's requests, except for `share` in 10,000, which go to the pool `canary`.
+    Activate { canary: Option<u32>, share: u32 },
+    /// Whether any replica is serving or expected to serve soon. If so, requests wait for a replica instead of failing.
+    /// Until the first such message arrives, a core assumes true.
+    Expect { is_expected: bool },
+    /// The pool's last replica has left, and its id may be reused.
+    Close,
+}
+
 /// A change in a replica's state.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaChange {
     /// The replica is healthy and may receive requests.
     Join {
         name: String,
-        /// The address in the display format of [`Address`]. For TLS, a space and the server name follow.
+        /// The address in the display format of [`Address`]. For TLS, a NUL byte and the server name follow.
         address: String,
         /// The replica receives its full share immediately, without slow start.
         is_warm: bool,
@@ -79,7 +92,7 @@ impl From<&ArchivedControlAction> for ControlAction {
 
 /// Parses the address of a [`ReplicaChange::Join`].
 pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>) {
-    match text.split_once(' ') {
+    match text.split_once('\0') {
         Some((address, name)) => (parse_address(address), Some(Tls { server_name: name.into() })),
         None => (parse_address(text), None),
     }
@@ -88,6 +101,10 @@ pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>) {
 /// Parses an address in the display format of [`Address`].
 #[must_use]
 pub fn parse_address(text: &str) -> Address {
+    // `unix:80` is a host name with a port.
+    if let Some(path) = text.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()) {
+        return Address::Unix(path.into());
+    }
     match text.parse() {
         Ok(ip) => Address::Ip(ip),
         Err(_) => match text.rsplit_once(':') {

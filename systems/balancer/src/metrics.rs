@@ -1,5 +1,9 @@
 //! Per-core request counters and the names under which they are reported.
 
+mod applications;
+
+pub(crate) use applications::{APP_REQUEST_TIME, AppMetrics, Totals, of_app, version_labels};
+
 use crate::replica_id::ReplicaIndex;
 use hdrhistogram::Histogram;
 use machine::Metrics;
@@ -18,9 +22,9 @@ pub const RECENT_REQUEST_TIME: &str = "balancer_recent_request_us";
 /// The statuses that the balancer sends when it has no response from a replica.
 pub const ERROR_STATUSES: [u16; 3] = [502, 503, 504];
 
-/// Returns the name of the counter of a replica's responses.
-pub(crate) fn responses_of(replica: &str) -> String {
-    format!("balancer_answered_total{{replica=\"{replica}\"}}")
+/// Returns the name of the counter of a replica's responses. `labels` is a result of [`version_labels`].
+pub(crate) fn responses_of(labels: &str, replica: &str) -> String {
+    format!("balancer_answered_total{{{labels}replica=\"{replica}\"}}")
 }
 
 /// Returns the name of the counter of errors with this status.
@@ -47,6 +51,13 @@ pub(crate) struct RequestMetrics {
     rejected: u64,
     /// The number of errors for each status, in the order of [`ERROR_STATUSES`].
     errors: [u64; 3],
+    pub(crate) latencies: Latencies,
+}
+
+/// The number of responses from each replica of a pool.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseCounts {
+    labels: String,
     /// The name and response count of the latest replica at each index. The count continues when a replica is replaced.
     responses: Vec<(Box<str>, u64)>,
     /// The counters of replicas whose index was reused, oldest first. If a new replica has the same name as a former
@@ -54,28 +65,52 @@ pub(crate) struct RequestMetrics {
     former: VecDeque<(Box<str>, u64)>,
     /// Responses of the replicas that were evicted from `former`.
     forgotten: u64,
+}
+
+/// The durations of requests.
+#[derive(Debug)]
+pub(crate) struct Latencies {
     /// The durations of all requests except those in `recent_times`.
     times: Histogram<u64>,
-    /// The request durations of the current period and of the previous period. [`RequestMetrics::rotate`] starts a new
+    /// The request durations of the current period and of the previous period. [`Latencies::rotate`] starts a new
     /// period. Each duration is recorded in only one histogram.
     recent_times: [Histogram<u64>; 2],
 }
 
-impl RequestMetrics {
-    pub(crate) fn new() -> Self {
-        let empty = || Histogram::new_with_bounds(1, LONGEST_US, 2).expect("the histogram bounds are valid");
-        Self {
-            requests: 0,
-            retries: 0,
-            timeouts: 0,
-            rejected: 0,
-            errors: [0; 3],
-            responses: Vec::new(),
-            former: VecDeque::new(),
-            forgotten: 0,
-            times: empty(),
-            recent_times: [empty(), empty()],
+impl Latencies {
+    fn new(significant_digits: u8) -> Self {
+        let empty = || {
+            Histogram::new_with_bounds(1, LONGEST_US, significant_digits)
+                .expect("the histogram bounds are valid")
+        };
+        Self { times: empty(), recent_times: [empty(), empty()] }
+    }
+
+    pub(crate) fn record(&mut self, took: Duration) {
+        self.recent_times[0].saturating_record(took.as_micros() as u64);
+    }
+
+    /// Starts a new period, and moves the older of the two recent histograms into `times`.
+    pub(crate) fn rotate(&mut self) {
+        self.recent_times.swap(0, 1);
+        if !self.recent_times[0].is_empty() {
+            self.times.add(&self.recent_times[0]).expect("the histograms have the same range");
+            self.recent_times[0].reset();
         }
+    }
+
+    fn recent_and_all(&self) -> (Histogram<u64>, Histogram<u64>) {
+        let mut recent = self.recent_times[0].clone();
+        recent.add(&self.recent_times[1]).expect("the histograms have the same range");
+        let mut all = self.times.clone();
+        all.add(&recent).expect("the histograms have the same range");
+        (recent, all)
+    }
+}
+
+impl ResponseCounts {
+    pub(crate) fn of_version(app: &str, version: u32) -> Self {
+        Self { labels: version_labels(app, version), ..Self::default() }
     }
 
     /// From now on, counts the responses from the replica at `index` under `name`. The counter of a name never decreases.
@@ -116,11 +151,29 @@ impl RequestMetrics {
         sums
     }
 
-    pub(crate) fn count_response(&mut self, index: ReplicaIndex, took: Duration) {
+    pub(crate) fn count_response(&mut self, index: ReplicaIndex) {
         if let Some((_, count)) = self.responses.get_mut(index.as_usize()) {
             *count += 1;
         }
-        self.recent_times[0].saturating_record(took.as_micros() as u64);
+    }
+
+    pub(crate) fn write(&self, into: &mut Metrics) {
+        for (name, count) in self.responses_by_name() {
+            into.counter(responses_of(&self.labels, name), "requests answered by a replica", count);
+        }
+    }
+}
+
+impl RequestMetrics {
+    pub(crate) fn new() -> Self {
+        Self {
+            requests: 0,
+            retries: 0,
+            timeouts: 0,
+            rejected: 0,
+            errors: [0; 3],
+            latencies: Latencies::new(2),
+        }
     }
 
     /// Counts an error that the balancer itself sent.
@@ -128,15 +181,6 @@ impl RequestMetrics {
         match ERROR_STATUSES.iter().position(|error| *error == status) {
             Some(index) => self.errors[index] += 1,
             None => self.rejected += 1,
-        }
-    }
-
-    /// Starts a new period, and moves the older of the two recent histograms into `times`.
-    pub(crate) fn rotate(&mut self) {
-        self.recent_times.swap(0, 1);
-        if !self.recent_times[0].is_empty() {
-            self.times.add(&self.recent_times[0]).expect("the histograms have the same range");
-            self.recent_times[0].reset();
         }
     }
 
@@ -173,17 +217,11 @@ impl RequestMetrics {
         for (name, help, value) in gauges {
             into.gauge(*name, help, *value as i64);
         }
-        for (name, count) in self.responses_by_name() {
-            into.counter(responses_of(name), "requests answered by a replica", count);
-        }
         if let Some((healthy, listed)) = replicas {
             into.gauge(REPLICAS_HEALTHY, "healthy replicas", healthy as i64);
             into.gauge(REPLICAS, "all replicas, including unhealthy ones", listed as i64);
         }
-        let mut recent = self.recent_times[0].clone();
-        recent.add(&self.recent_times[1]).expect("the histograms have the same range");
-        let mut all = self.times.clone();
-        all.add(&recent).expect("the histograms have the same range");
+        let (recent, all) = self.latencies.recent_and_all();
         into.recent_histogram(
             RECENT_REQUEST_TIME,
             "request latency; the quantiles cover the last five to ten seconds",
@@ -206,13 +244,13 @@ mod tests {
     #[test]
     fn counters_survive_the_reuse_of_names_and_indices() {
         let mut rng = Seed::new(1).stream("joins");
-        let mut metrics = RequestMetrics::new();
+        let mut metrics = ResponseCounts::default();
         let mut expected: BTreeMap<&str, u64> = BTreeMap::new();
         for _ in 0..1000 {
             let name = ["a", "b", "c", "d", "e"][rng.below(5) as usize];
             let index = ReplicaIndex(rng.below(3) as u16);
             metrics.add_replica(index, name);
-            metrics.count_response(index, Duration::ZERO);
+            metrics.count_response(index);
             *expected.entry(name).or_default() += 1;
             assert_eq!(metrics.responses_by_name(), expected);
         }
@@ -220,10 +258,10 @@ mod tests {
 
     #[test]
     fn the_number_of_counters_is_bounded_and_their_sum_is_kept() {
-        let mut metrics = RequestMetrics::new();
+        let mut metrics = ResponseCounts::default();
         for number in 0..2000 {
             metrics.add_replica(ReplicaIndex(0), &number.to_string());
-            metrics.count_response(ReplicaIndex(0), Duration::ZERO);
+            metrics.count_response(ReplicaIndex(0));
         }
         let sums = metrics.responses_by_name();
         assert_eq!((sums.len(), sums.values().sum()), (FORMER_MAX + 2, 2000));

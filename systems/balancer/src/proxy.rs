@@ -10,6 +10,7 @@
 //!
 //! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more.
 
+mod applications;
 mod client;
 mod control_requests;
 mod error_responses;
@@ -25,16 +26,15 @@ mod timeouts;
 mod upstream;
 
 use crate::access_log::AccessLog;
-use crate::balancing::CoreView;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
 use crate::message::Context;
 use crate::metrics::RequestMetrics;
-use crate::replica_id::{ReplicaIndex, ReplicaInstance};
+use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
+use applications::{Apps, Pools};
 use client::{Client, Phase};
 pub(crate) use client::{ClientPort, OwnRequest};
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
-use retries::RetryBudget;
 use std::collections::VecDeque;
 use std::time::Duration;
 use upstream::Upstream;
@@ -55,8 +55,12 @@ pub(crate) struct ReceivedRequest {
 /// One core's clients, and its connections to replicas.
 #[derive(Debug)]
 pub(crate) struct Proxy {
+    /// The server-wide configuration. Each application has its own in `apps`.
     pub(crate) config: Config,
-    pub(crate) view: CoreView,
+    pub(crate) apps: Apps,
+    pub(crate) pools: Pools,
+    /// The number of changes to the replicas of all pools.
+    pub(crate) changes: u64,
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
     tokens: Tokens,
@@ -67,17 +71,18 @@ pub(crate) struct Proxy {
     /// already has a replica waits in that replica's queue instead.
     unplaced: VecDeque<(ConnId, u64)>,
     /// Replicas that have gained capacity, so their queues must be checked.
-    freed: Vec<ReplicaIndex>,
+    freed: Vec<(PoolId, ReplicaIndex)>,
     next_ticket: u64,
-    retry_budget: RetryBudget,
+    /// A buffer for a request target whose prefix is removed.
+    stripped_target: String,
     rng: Rng,
     /// A buffer for writing heads before they are sent.
     scratch: Vec<u8>,
     pub(crate) received: Vec<ReceivedRequest>,
     /// Draining replicas to which this core has no more requests in flight.
-    pub(crate) idle: Vec<ReplicaInstance>,
+    pub(crate) idle: Vec<(PoolId, ReplicaInstance)>,
     /// Replicas to which requests failed too often.
-    pub(crate) failing: Vec<ReplicaInstance>,
+    pub(crate) failing: Vec<(PoolId, ReplicaInstance)>,
     is_shutting_down: bool,
 }
 
@@ -86,7 +91,9 @@ impl Proxy {
         let config = &settings.config;
         Self {
             config: config.clone(),
-            view: CoreView::new(config, shard.core.0, shard.cores),
+            apps: Apps::new(settings),
+            pools: Pools::new(settings, shard),
+            changes: 0,
             metrics: RequestMetrics::new(),
             access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log")),
             tokens: settings.effective_tokens(),
@@ -96,7 +103,7 @@ impl Proxy {
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             next_ticket: 0,
-            retry_budget: RetryBudget::new(),
+            stripped_target: String::new(),
             rng: seed.stream("keys"),
             scratch: Vec::new(),
             received: Vec::new(),
@@ -110,11 +117,14 @@ impl Proxy {
         let config = &settings.config;
         self.tokens = settings.effective_tokens();
         self.config = config.clone();
-        self.view.reload(config, shard.core.0, shard.cores);
+        self.apps.reload(settings);
         self.access_log.reload(config.access_log.as_ref());
         self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
-        // The in-flight limit may have been raised.
-        self.freed.extend(self.view.replicas().map(|replica| replica.instance.index));
+        for (id, pool) in self.pools.iter_mut() {
+            pool.view.reload(&self.apps[pool.app].settings.config, shard.core.0, shard.cores);
+            // The in-flight limit may have been raised.
+            self.freed.extend(pool.view.replicas().map(|replica| (id, replica.instance.index)));
+        }
     }
 
     pub(crate) fn is_client(&self, conn: ConnId) -> bool {
@@ -133,19 +143,18 @@ impl Proxy {
     pub(crate) fn write_metrics(&self, replicas: Option<(usize, usize)>, into: &mut Metrics) {
         let waiting = self.clients.iter().filter(|(_, client)| client.phase == Phase::Queued).count();
         let clients = self.clients.iter().filter(|(_, client)| client.port == ClientPort::Traffic).count();
+        let in_flight = self.pools.iter().map(|pool| pool.view.in_flight() as usize).sum();
         let gauges = [
             ("balancer_clients", "open connections on the traffic port", clients),
             ("balancer_waiting", "requests queued until a replica is available", waiting),
             ("balancer_upstreams", "open connections to replicas", self.upstreams.len()),
-            ("balancer_in_flight", "requests in flight to replicas", self.view.in_flight() as usize),
-            (
-                "balancer_changes",
-                "the same as balancer_changes_total, as a gauge",
-                self.view.changes() as usize,
-            ),
+            ("balancer_in_flight", "requests in flight to replicas", in_flight),
+            ("balancer_changes", "the same as balancer_changes_total, as a gauge", self.changes as usize),
         ];
-        into.counter("balancer_changes_total", "updates applied to the replica table", self.view.changes());
+        into.counter("balancer_changes_total", "updates applied to the replica table", self.changes);
         self.metrics.write(&gauges, replicas, into);
+        self.pools.iter().for_each(|pool| pool.responses.write(into));
+        self.apps.configured().for_each(|app| app.metrics.write(&app.name, into));
         self.logins.metrics(into);
     }
 

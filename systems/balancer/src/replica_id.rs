@@ -1,6 +1,37 @@
 //! Identifiers of replicas and their runs.
 
-/// A replica's index in every core's tables. Indices are small, and are reused after a replica is removed.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// Identifies a pool, which holds the replicas of one version of one application. Ids are small, and are reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PoolId(pub(crate) u32);
+
+impl PoolId {
+    /// The only pool of a balancer without applications.
+    pub(crate) const DEFAULT: Self = Self(0);
+}
+
+/// The source of [`ReplicaInstance::id`]. All pools share it, so that an id can name a file or a container. Only core 0
+/// uses the counter; it is atomic so that the registry stays `Send` and `Sync`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RunIds(Arc<AtomicU32>);
+
+impl RunIds {
+    pub(crate) fn take(&self) -> u32 {
+        self.0.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(crate) fn last(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn skip_to(&self, last: u32) {
+        self.0.fetch_max(last, Ordering::Relaxed);
+    }
+}
+
+/// A replica's index in the tables of its pool. Indices are small, and are reused after a replica is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaIndex(pub u16);
 

@@ -15,6 +15,7 @@ mod removal;
 mod replacement;
 mod replica;
 mod rollout;
+mod scaling;
 mod start;
 mod static_addresses;
 mod watched_names;
@@ -27,7 +28,7 @@ use crate::config::{Config, Driver, Settings};
 use crate::control::{self, ControlError, ControlRequest, Requester, replica_names};
 use crate::docker::StopMode;
 use crate::message::{ControlAction, ReplicaChange};
-use crate::replica_id::{ReplicaIndex, ReplicaInstance};
+use crate::replica_id::{ReplicaIndex, ReplicaInstance, RunIds};
 use health_reports::Reported;
 use hot_upgrade::UpgradePhase;
 use machine::{Address, ChildId, Instant, Now, Rng, Seed, Signal, Ticket};
@@ -41,6 +42,7 @@ use watched_names::WatchedName;
 pub(crate) enum Action {
     /// Check whether a port is free, and pass the result to [`ReplicaRegistry::on_port_checked`].
     CheckPort(ReplicaInstance, u16),
+    /// Start a process on this port. The port is 0 if the process listens on a Unix socket.
     Spawn(ReplicaInstance, u16),
     /// Create and start a container with this name, and pass the result to [`ReplicaRegistry::on_container_started`].
     StartContainer(ReplicaInstance, Box<str>),
@@ -65,7 +67,7 @@ pub(crate) enum Action {
     AllStopped,
 }
 
-/// The state of all replicas.
+/// The state of the replicas of one version of an application.
 #[derive(Debug)]
 pub struct ReplicaRegistry {
     config: Config,
@@ -78,7 +80,10 @@ pub struct ReplicaRegistry {
     replicas: Vec<Replica>,
     /// The requester of each `/add` in progress, by addition number.
     additions: BTreeMap<u32, Requester>,
-    last_id: u32,
+    ids: RunIds,
+    /// The number of restarts that the controller has not counted yet.
+    pub(crate) restarts: u64,
+    socket_directory: Option<Box<str>>,
     next_addition: u32,
     next_port: u16,
     names: Rng,
@@ -88,6 +93,8 @@ pub struct ReplicaRegistry {
     reported: Reported,
     actions: Vec<Action>,
     is_stopping: bool,
+    /// The version is not needed any more, so all replicas are being removed.
+    is_retiring: bool,
     upgrade: UpgradePhase,
     /// Replicas that were exported to the new process in a hot upgrade.
     exported: Vec<Replica>,
@@ -116,7 +123,9 @@ impl ReplicaRegistry {
             cores,
             replicas: Vec::new(),
             additions: BTreeMap::new(),
-            last_id: 0,
+            ids: RunIds::default(),
+            restarts: 0,
+            socket_directory: settings.socket_directory.clone().filter(|_| config.driver.has_sockets()),
             next_addition: 0,
             next_port,
             names: seed.stream("names"),
@@ -125,11 +134,16 @@ impl ReplicaRegistry {
             reported: Reported::NOTHING,
             actions: Vec::new(),
             is_stopping: false,
+            is_retiring: false,
             upgrade: UpgradePhase::default(),
             exported: Vec::new(),
             deferred: Vec::new(),
             has_imported: false,
         }
+    }
+
+    pub(crate) fn with_ids(self, ids: RunIds) -> Self {
+        Self { ids, ..self }
     }
 
     /// Returns the pending actions. The caller must execute all of them in order.
@@ -168,7 +182,10 @@ impl ReplicaRegistry {
             }
         }
         let is_ordered = matches!(self.config.algorithm, Algorithm::Slots512(_));
-        self.replicas.iter_mut().for_each(|replica| replica.joins_in_order = is_ordered);
+        for replica in &mut self.replicas {
+            replica.joins_in_order = is_ordered;
+            replica.is_initial = true;
+        }
         self.tick(now);
     }
 

@@ -10,12 +10,13 @@ use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
 use crate::proxy::{ClientPort, OwnRequest, Proxy, ReceivedRequest};
-use crate::replica_id::ReplicaInstance;
+use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use machine::{
     ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
-    Opened, Peer, Service, Ticket, TimerId,
+    Opened, Parcel, Peer, Service, Ticket, TimerId,
 };
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -51,6 +52,10 @@ pub struct Balancer<C = Config> {
     traffic: Option<ListenerId>,
     /// When [`CONTROLLER`] is due.
     next_tick: Option<Instant>,
+    /// The controller has handled an event, so it may have pending actions or a new deadline.
+    is_controller_changed: bool,
+    /// The pools that have replicas in slow start.
+    slow_pools: BTreeSet<PoolId>,
     /// Whether [`UNPLACED`] is set.
     is_placing: bool,
     /// Whether [`ACCESS_LOG`] is set.
@@ -74,10 +79,12 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         let (shard, seed) = (cx.shard(), cx.seed());
         Self {
             proxy: Proxy::new(shard, &settings, &seed),
-            controller: (shard.core == CONTROL_CORE).then(|| Controller::new(shard, &settings, &seed)),
+            controller: (shard.core == CONTROL_CORE).then(|| Controller::new(&settings)),
             admin: AdminPort::new(&seed),
             traffic: None,
             next_tick: None,
+            is_controller_changed: false,
+            slow_pools: BTreeSet::new(),
             is_placing: false,
             is_logging: false,
             has_exported: false,
@@ -92,8 +99,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_ready(&mut self, cx: &mut impl Context) {
         self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
         cx.set_timer(CLEANUP, CLEANUP_INTERVAL);
-        if let Some(controller) = &mut self.controller {
-            cx.listen(self.proxy.config.admin.clone());
+        let admin = self.proxy.config.admin.clone();
+        if let Some(controller) = self.controller_mut() {
+            cx.listen(admin);
             controller.begin(cx);
         }
         self.after_event(cx);
@@ -112,7 +120,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             }
             Opened::Dialled if self.proxy.is_upstream(conn) => self.proxy.on_upstream_open(conn, cx),
             Opened::Dialled => {
-                if let Some(controller) = &mut self.controller {
+                if let Some(controller) = self.controller_mut() {
                     controller.on_open(conn, cx);
                     self.after_event(cx);
                 }
@@ -126,7 +134,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_client_bytes(conn, input, cx);
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_bytes(conn, input, cx);
-        } else if let Some(controller) = &mut self.controller {
+        } else if let Some(controller) = self.controller_mut() {
             controller.on_bytes(conn, input, cx);
         }
         self.after_event(cx);
@@ -141,7 +149,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_client_read_closed(conn, cx);
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_read_closed(conn, cx);
-        } else if let Some(controller) = &mut self.controller {
+        } else if let Some(controller) = self.controller_mut() {
             controller.on_close(conn, DisconnectReason::Closed, cx);
         }
         self.after_event(cx);
@@ -152,7 +160,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_client_close(conn, cx);
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_close(conn, reason, cx);
-        } else if let Some(controller) = &mut self.controller {
+        } else if let Some(controller) = self.controller_mut() {
             controller.on_close(conn, reason, cx);
         }
         self.after_event(cx);
@@ -161,13 +169,14 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_message(&mut self, from: Peer, message: &ArchivedMessage, cx: &mut impl Context) {
         let Peer::Core(core) = from else { unreachable!("a balancer has one node") };
         match message {
-            ArchivedMessage::ReplicaChanged { number, index, id, change } => {
-                self.proxy.view.count_change(number.to_native());
-                self.apply_change(ReplicaInstance::new(index.to_native(), id.to_native()), change, cx);
+            ArchivedMessage::ReplicaChanged { pool, number, index, id, change } => {
+                let pool = PoolId(pool.to_native());
+                self.proxy.pools[pool].view.count_change(number.to_native());
+                self.proxy.changes += 1;
+                self.apply_change(pool, ReplicaInstance::new(index.to_native(), id.to_native()), change, cx);
             }
-            ArchivedMessage::ReplicasExpected { is_expected } => {
-                self.proxy.view.set_expecting(*is_expected);
-                self.proxy.place_unplaced(cx);
+            ArchivedMessage::PoolChanged { pool, change } => {
+                self.proxy.change_pool(PoolId(pool.to_native()), change, cx);
             }
             ArchivedMessage::ControlResponse { conn, status, body } => {
                 let conn = ConnId::from_bits(conn.to_native());
@@ -177,7 +186,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             | ArchivedMessage::ReplicaFailing { .. }
             | ArchivedMessage::ControlRequest { .. }
             | ArchivedMessage::ClientsGone => {
-                let Some(controller) = &mut self.controller else { unreachable!("core 0 gets these") };
+                let Some(controller) = self.controller_mut() else { unreachable!("core 0 gets these") };
                 controller.on_message(core, message, cx);
             }
         }
@@ -188,19 +197,17 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         match timer {
             CONTROLLER => {
                 self.next_tick = None;
-                if let Some(controller) = &mut self.controller {
+                if let Some(controller) = self.controller_mut() {
                     controller.tick(cx);
                 }
             }
             CLEANUP => {
                 self.proxy.close_idle_upstreams(cx);
-                self.proxy.metrics.rotate();
+                self.proxy.metrics.latencies.rotate();
+                self.proxy.apps.rotate_metrics();
                 cx.set_timer(CLEANUP, CLEANUP_INTERVAL);
             }
-            SLOW_START => {
-                self.proxy.view.advance_slow_starts(cx.now());
-                self.continue_slow_starts(cx);
-            }
+            SLOW_START => self.continue_slow_starts(cx),
             UNPLACED => {
                 self.is_placing = false;
                 self.proxy.place_unplaced(cx);
@@ -213,8 +220,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 if self.drain_timeout().is_some() {
                     self.proxy.disconnect_clients(cx);
                 }
-                if let Some(controller) = &mut self.controller {
-                    controller.registry.stop_all(cx.now());
+                if let Some(controller) = self.controller_mut() {
+                    controller.stop_all(cx.now());
                 }
             }
             connection_timer => self.proxy.on_timer(connection_timer, cx),
@@ -223,22 +230,29 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_child(&mut self, child: ChildId, event: ChildEvent, cx: &mut impl Context) {
-        if let Some(controller) = &mut self.controller {
-            controller.registry.on_child(child, &event, cx.now());
+        if let Some(controller) = self.controller_mut() {
+            controller.on_child(child, &event, cx);
         }
         self.after_event(cx);
     }
 
     fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, cx: &mut impl Context) {
-        if let Some(controller) = &mut self.controller {
-            controller.registry.on_resolved(ticket, found, cx.now());
+        if let Some(controller) = self.controller_mut() {
+            controller.on_resolved(ticket, found, cx.now());
+        }
+        self.after_event(cx);
+    }
+
+    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context) {
+        if let Some(controller) = self.controller_mut() {
+            controller.on_work_done(result, cx);
         }
         self.after_event(cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context) {
-        if let Some(controller) = &self.controller {
-            self.admin.on_metrics(ticket, cores, &controller.registry, &mut self.proxy, cx);
+        if let Some(controller) = &mut self.controller {
+            self.admin.on_metrics(ticket, cores, controller, &mut self.proxy, cx);
         }
         self.after_event(cx);
     }
@@ -247,14 +261,19 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         let settings: Settings = config.clone().into();
         self.shutdown_drain = settings.shutdown_drain;
         self.proxy.reload(&settings, cx.shard());
-        if let Some(controller) = &mut self.controller {
-            controller.reload(&settings, cx.now());
-            self.admin.on_reload(Ok(controller.registry.held_back()), &mut self.proxy, cx);
+        self.proxy.place_unplaced(cx);
+        if let Some(controller) = self.controller_mut() {
+            controller.reload(&settings, cx);
+            let held_back = controller.held_back();
+            self.admin.on_reload(Ok(held_back), &mut self.proxy, cx);
         }
         self.after_event(cx);
     }
 
     fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context) {
+        if let Some(controller) = self.controller_mut() {
+            controller.continue_deploys(Err(why), cx);
+        }
         self.admin.on_reload(Err(why), &mut self.proxy, cx);
         self.after_event(cx);
     }
@@ -262,7 +281,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
         self.is_shutting_down = true;
         self.proxy.shut_down(self.has_exported, cx);
-        if let Some(controller) = &mut self.controller {
+        if let Some(controller) = self.controller_mut() {
             controller.shut_down(cx);
         }
         let span = by.since(cx.now());
@@ -272,8 +291,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_upgrade(&mut self, cx: &mut impl Context) {
-        match &mut self.controller {
-            Some(controller) => controller.registry.begin_upgrade(),
+        match self.controller_mut() {
+            Some(controller) => controller.begin_upgrade(),
             None => {
                 self.has_exported = true;
                 cx.export_state(&[]);
@@ -284,28 +303,33 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_upgrade_aborted(&mut self, cx: &mut impl Context) {
         self.has_exported = false;
-        if let Some(controller) = &mut self.controller {
-            controller.registry.abort_upgrade(cx.clocks());
+        if let Some(controller) = self.controller_mut() {
+            controller.abort_upgrade(cx);
         }
         self.after_event(cx);
     }
 
     fn on_import_state(&mut self, _: CoreId, state: &[u8]) {
-        if let Some(controller) = &mut self.controller {
-            controller.registry.import_state(state);
+        if let Some(controller) = self.controller_mut() {
+            controller.import_state(state);
         }
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        let replicas = self.registry().map(|registry| {
-            let healthy = registry.listed().filter(|replica| replica.state.is_serving());
-            (healthy.count(), registry.listed().count())
-        });
-        self.proxy.write_metrics(replicas, into);
+        self.proxy.write_metrics(self.controller.as_ref().map(Controller::replica_counts), into);
+        if let Some(controller) = &self.controller {
+            controller.write_metrics(into);
+        }
     }
 }
 
 impl<C> Balancer<C> {
+    /// Returns the controller for handling an event. Events that only the proxy handles cost the controller nothing.
+    fn controller_mut(&mut self) -> Option<&mut Controller> {
+        self.is_controller_changed = true;
+        self.controller.as_mut()
+    }
+
     /// Performs the work that the components queued while handling an event.
     fn after_event(&mut self, cx: &mut impl Context) {
         self.proxy.send_queued(cx);
@@ -320,30 +344,35 @@ impl<C> Balancer<C> {
         for request in core::mem::take(&mut self.proxy.received) {
             self.on_own_request(request, cx);
         }
-        for ReplicaInstance { index, id } in core::mem::take(&mut self.proxy.idle) {
-            cx.send_to_core(CONTROL_CORE, Message::ReplicaIdle { index: index.0, id });
+        for (PoolId(pool), ReplicaInstance { index, id }) in core::mem::take(&mut self.proxy.idle) {
+            cx.send_to_core(CONTROL_CORE, Message::ReplicaIdle { pool, index: index.0, id });
         }
-        for ReplicaInstance { index, id } in core::mem::take(&mut self.proxy.failing) {
-            cx.send_to_core(CONTROL_CORE, Message::ReplicaFailing { index: index.0, id });
+        for (PoolId(pool), ReplicaInstance { index, id }) in core::mem::take(&mut self.proxy.failing) {
+            cx.send_to_core(CONTROL_CORE, Message::ReplicaFailing { pool, index: index.0, id });
         }
         if self.is_shutting_down && !self.has_reported && !self.proxy.has_clients() {
             self.has_reported = true;
             cx.send_to_core(CONTROL_CORE, Message::ClientsGone);
         }
-        if let Some(controller) = &mut self.controller {
-            if let Some(state) = controller.registry.export_state() {
+        if core::mem::take(&mut self.is_controller_changed)
+            && let Some(controller) = &mut self.controller
+        {
+            controller.execute_actions(cx);
+            if let Some(state) = controller.export_state() {
                 self.has_exported = true;
                 cx.export_state(state.as_bytes());
+                controller.execute_actions(cx);
             }
-            controller.execute_actions(cx);
             let next = controller.next_tick();
             if next != self.next_tick {
                 self.next_tick = next;
                 cx.set_timer_at(CONTROLLER, next);
             }
         }
-        let have_replicas_stopped = self.controller.as_ref().is_none_or(|controller| controller.has_stopped);
-        if self.has_reported && have_replicas_stopped && !self.is_complete {
+        if self.has_reported
+            && !self.is_complete
+            && self.controller.as_ref().is_none_or(Controller::has_stopped)
+        {
             self.is_complete = true;
             self.proxy.access_log.flush();
             cx.shutdown_complete();
@@ -353,22 +382,23 @@ impl<C> Balancer<C> {
     fn on_own_request(&mut self, received: ReceivedRequest, cx: &mut impl Context) {
         let ReceivedRequest { conn, request, body } = received;
         match request {
-            OwnRequest::Control { action, is_json } => {
+            OwnRequest::Control { app, action, is_json } => {
                 let conn = conn.to_bits();
-                cx.send_to_core(CONTROL_CORE, Message::ControlRequest { conn, action, is_json, body });
+                cx.send_to_core(CONTROL_CORE, Message::ControlRequest { conn, app, action, is_json, body });
             }
             OwnRequest::Admin { method, target } => {
+                self.is_controller_changed = true;
                 let Some(controller) = &mut self.controller else {
                     unreachable!("only core 0 has the admin port")
                 };
-                let (registry, proxy) = (&mut controller.registry, &mut self.proxy);
-                self.admin.on_request(conn, &method, &target, registry, proxy, cx);
+                self.admin.on_request(conn, &method, &target, controller, &mut self.proxy, cx);
             }
         }
     }
 
     fn apply_change(
         &mut self,
+        pool: PoolId,
         instance: ReplicaInstance,
         change: &ArchivedReplicaChange,
         cx: &mut impl Context,
@@ -376,16 +406,25 @@ impl<C> Balancer<C> {
         let index = instance.index;
         match change {
             ArchivedReplicaChange::Join { name, address, is_warm } => {
-                self.proxy.metrics.add_replica(index, name);
-                self.proxy.view.join(instance, name, parse_join_address(address), *is_warm, cx.now());
-                if self.proxy.view.has_slow_starts() {
+                self.proxy.pools[pool].responses.add_replica(index, name);
+                self.proxy.pools[pool].view.join(
+                    instance,
+                    name,
+                    parse_join_address(address),
+                    *is_warm,
+                    cx.now(),
+                );
+                if self.proxy.pools[pool].view.has_slow_starts() {
+                    self.slow_pools.insert(pool);
                     self.continue_slow_starts(cx);
                 }
             }
-            ArchivedReplicaChange::Eject => self.proxy.view.set_rotation(index, Rotation::Ejected),
-            ArchivedReplicaChange::Readmit => self.proxy.view.set_rotation(index, Rotation::In),
-            ArchivedReplicaChange::Drain => self.proxy.drain_replica(index, cx),
-            ArchivedReplicaChange::Leave => self.proxy.remove_replica(index, cx),
+            ArchivedReplicaChange::Eject => {
+                self.proxy.pools[pool].view.set_rotation(index, Rotation::Ejected)
+            }
+            ArchivedReplicaChange::Readmit => self.proxy.pools[pool].view.set_rotation(index, Rotation::In),
+            ArchivedReplicaChange::Drain => self.proxy.drain_replica(pool, index, cx),
+            ArchivedReplicaChange::Leave => self.proxy.remove_replica(pool, index, cx),
         }
         self.proxy.place_unplaced(cx);
     }
@@ -396,20 +435,25 @@ impl<C> Balancer<C> {
         self.shutdown_drain.filter(|_| !self.has_exported)
     }
 
-    fn continue_slow_starts(&self, cx: &mut impl Context) {
-        let next = self.proxy.view.has_slow_starts().then(|| cx.now() + SLOW_START_INTERVAL);
+    fn continue_slow_starts(&mut self, cx: &mut impl Context) {
+        self.slow_pools.retain(|pool| {
+            let view = &mut self.proxy.pools[*pool].view;
+            view.advance_slow_starts(cx.now());
+            view.has_slow_starts()
+        });
+        let next = (!self.slow_pools.is_empty()).then(|| cx.now() + SLOW_START_INTERVAL);
         cx.set_timer_at(SLOW_START, next);
     }
 
-    /// The registry of replicas, on core 0.
+    /// The registry of replicas, on core 0 of a balancer without applications.
     #[must_use]
     pub fn registry(&self) -> Option<&ReplicaRegistry> {
-        self.controller.as_ref().map(|controller| &controller.registry)
+        self.controller.as_ref()?.pools.get(&PoolId::DEFAULT).map(|pool| &pool.registry)
     }
 
-    /// The replicas as this core sees them.
+    /// The replicas as this core sees them. The replicas of applications are not included.
     #[must_use]
     pub fn view(&self) -> &CoreView {
-        &self.proxy.view
+        &self.proxy.pools[PoolId::DEFAULT].view
     }
 }

@@ -1,12 +1,19 @@
 //! The `balancer` program and its subcommands.
 
 mod access_log;
+mod applications;
 mod check;
+mod command_options;
+mod commands;
 pub mod container_cleanup;
+mod env_file;
 mod option_values;
 mod options;
 mod reload;
+mod sections;
 mod settings;
+mod state;
+mod status;
 mod tls;
 
 use crate::doctor::{self, Start};
@@ -17,9 +24,11 @@ use balancer::config::HealthCheck;
 use balancer::demo_replica::{self, DemoReplica};
 use balancer::{Balancer, Http2, Settings, metrics};
 use machine::Metrics;
-use options::{Action, BeReplica, Cli, DriverName, REPLICAS, Serve};
+use options::{Action, BeReplica, Cli, REPLICAS, Serve};
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig, UpgradeHandover};
 use reload::Reloader;
+use state::State;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -44,7 +53,8 @@ const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forw
 /// Runs the program and exits.
 pub fn main() -> ! {
     crate::options::run("balancer", |cli: Cli| match cli.what {
-        Action::Serve(args) => serve(&args),
+        Action::Serve(args) => serve(&args.with_sections()?),
+        Action::App(command) => commands::run(*command),
         Action::Replica(args) => be_replica(&args),
         Action::Sweep(engine) => engine.sweep().run().map(|(containers, networks)| {
             logs::print(&format!("{containers} containers and {networks} networks removed\n"));
@@ -62,14 +72,14 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     logs::want(common.log_level, common.log_format);
     // Check the options before starting the supervisor or contacting Docker.
     let guard = args.check_guard()?;
+    args.driver_name()?;
     let count = reactor::core_count(&common.cores());
     // The supervisor must be forked before any file is opened or any thread is started.
-    let last_act = match args.driver_name()? {
-        DriverName::Docker => {
-            args.replica.engine.sweep().find_engine()?;
-            Some(args.replica.engine.last_act()?)
-        }
-        DriverName::Process | DriverName::Static => None,
+    let last_act = if args.has_containers() {
+        args.replica.engine.sweep().find_engine()?;
+        Some(args.replica.engine.last_act()?)
+    } else {
+        None
     };
     let mut handover = UpgradeHandover::take(count)?;
     let supervisor = match handover.as_mut().and_then(UpgradeHandover::supervisor) {
@@ -79,22 +89,27 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
     let mut ports = Ports::with(common, addresses);
+    if args.sections.is_some() {
+        ports.allow_public();
+    }
     let port = ports.secure(&args.tls, args.tls_config()?, args.port.0)?.ok_or_else(no_port)?;
     let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, port), guard)?;
     let admin = SocketAddr::new(args.admin_listen, args.admin_port);
     let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
     let tls = tls_field(ports.bind_tls(traffic, guard)?);
-    let mut settings = args.settings(traffic, admin, count)?;
+    let state = State::new(args);
+    let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
+    commands::publish_admin_url(args, admin, &state);
     settings.admin_requires_tls = ports.requires_tls();
     settings.config.access_log = args.access_log()?;
-    settings.container_output = args.container_output()?;
-    let uses_connect_check = settings.config.health.check == HealthCheck::Connect;
+    settings.container_output = args.container_output(&state)?;
+    let uses_connect_check = args.sections.is_none() && settings.config.health.check == HealthCheck::Connect;
     let has_own_paths = settings.config.control_on_traffic_port;
-    let mut reloader = Reloader::new(args, &settings, &ports, traffic, admin, count);
+    let mut reloader = Reloader::new(args, &settings, &ports, &state, traffic, admin, count);
     let mut plan = common.runtime("balancer", settings, ports.into_addresses());
     plan.shutdown_timeout = args.shutdown_timeout();
     plan.handover = handover;
-    plan.upgrade_timeout = Some(args.websocket_drain());
+    plan.upgrade_timeout = args.of_each_application().map(Serve::websocket_drain).max();
     plan.hot_upgrade = true;
     plan.reload = Some(Box::new(move || reloader.reload()));
     plan.supervisor = Some(supervisor);
@@ -109,11 +124,15 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             }
         }
     };
+    let network = args.sections.is_some().then(|| args.replica.engine.docker_network.clone());
     plan.on_ready = Box::new(move || {
         // During an upgrade, the old process exits as soon as this callback returns, so systemd must learn of the new main
         // process now. An error can be ignored here, because the READY notification then fails too, and that failure is logged.
         let _ = service_manager::notify_main_process();
         access_log::start();
+        if let Some(network) = &network {
+            state.follow_containers(network);
+        }
         let wait = move || {
             let until = Instant::now() + READY_WAIT_MAX;
             let sum = |cores: &[Metrics], name| cores.iter().map(|core| core.number(name)).sum::<i64>();

@@ -8,7 +8,7 @@
 pub mod auth;
 #[cfg(feature = "balancer")]
 pub mod balancer;
-#[cfg(any(feature = "dht", feature = "scheduler"))]
+#[cfg(any(feature = "balancer", feature = "dht", feature = "scheduler"))]
 mod connect;
 #[cfg(feature = "dht")]
 pub mod dht;

@@ -8,6 +8,8 @@
 mod config_file;
 mod config_text;
 mod redis_conf;
+#[cfg(feature = "balancer")]
+pub(crate) mod sections;
 
 use crate::values::{self, Cores};
 use crate::{logs, tls_options};
@@ -48,7 +50,7 @@ pub struct Common {
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
     /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a
-    /// directory under ~/.local/state/ringwise. The balancer and waves programs never store data
+    /// directory under ~/.local/state/ringwise. The balancer uses it as its --state-directory, and waves stores no data
     #[arg(long, env = "RINGWISE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Configuration file. It can set any option; the key is the option's name without the leading dashes, as in port = 6379
@@ -217,6 +219,10 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
     let matches = command.clone().ignore_errors(true).try_get_matches().ok();
     let line = matches.as_ref().and_then(ArgMatches::subcommand).and_then(|(name, matches)| {
         let file = matches.try_get_one::<PathBuf>("config").ok()??;
+        // An error in a section has its line already.
+        if error.sentence.starts_with(&format!("{} (line", file.display())) {
+            return None;
+        }
         let options = command.find_subcommand(name)?;
         let is_from_file =
             |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);

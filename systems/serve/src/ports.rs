@@ -99,6 +99,12 @@ impl Ports {
         Ok(port.or(options.tls_port))
     }
 
+    /// Lets the ports that are bound afterwards listen on any address, because the caller has checked those that need a guard.
+    #[cfg(feature = "balancer")]
+    pub(crate) fn allow_public(&mut self) {
+        self.is_open = true;
+    }
+
     /// Returns the certificates that [`secure`](Self::secure) has loaded.
     #[must_use]
     pub fn credentials(&self) -> Option<Arc<Credentials>> {

@@ -2,9 +2,9 @@
 
 use super::algorithm_shares::{self, round};
 use crate::balancing::CoreView;
-use crate::config::{Config, Driver, KeyFrom};
+use crate::config::{Driver, KeyFrom};
+use crate::controller::Pool;
 use crate::metrics::{self, ERROR_STATUSES, RECENT_REQUEST_TIME, REQUEST_TIME};
-use crate::replicas::ReplicaRegistry;
 use hdrhistogram::Histogram;
 use machine::{Instant, Metrics};
 use serde::Serialize;
@@ -25,13 +25,16 @@ struct Share {
 }
 
 /// `{"replicas":[{"hostname":…,"requests":n,"share":x,"ideal":x}]}`
-pub(super) fn distribution(registry: &ReplicaRegistry, view: &mut CoreView, cores: &[Metrics]) -> String {
-    line(&BTreeMap::from([("replicas", shares(registry, view, cores))]))
+pub(super) fn distribution(pool: &Pool, view: &mut CoreView, cores: &[Metrics]) -> String {
+    line(&BTreeMap::from([("replicas", shares(pool, view, cores))]))
 }
 
-fn shares(registry: &ReplicaRegistry, view: &mut CoreView, cores: &[Metrics]) -> Vec<Share> {
+fn shares(pool: &Pool, view: &mut CoreView, cores: &[Metrics]) -> Vec<Share> {
+    let registry = &pool.registry;
+    let labels = metrics::version_labels(&pool.app, pool.number());
     let ideals = view.shares();
-    let counts: Vec<i64> = registry.names().map(|name| sum(cores, &metrics::responses_of(name))).collect();
+    let counts: Vec<i64> =
+        registry.names().map(|name| sum(cores, &metrics::responses_of(&labels, name))).collect();
     let total: i64 = counts.iter().sum();
     let share = |(replica, requests): (&crate::replicas::Replica, i64)| {
         let ideal = ideals.iter().find(|(index, _)| *index == replica.instance.index);
@@ -51,14 +54,16 @@ fn sum(cores: &[Metrics], name: &str) -> i64 {
 
 /// Returns all data for the admin page in one response.
 pub(super) fn replicas(
-    config: &Config,
-    registry: &ReplicaRegistry,
+    pool: &Pool,
     view: &mut CoreView,
     algorithms: Value,
     cores: &[Metrics],
     now: Instant,
 ) -> String {
-    let shares = shares(registry, view, cores);
+    let registry = &pool.registry;
+    let config = &pool.settings.config;
+    let totals = metrics::Totals::new(cores);
+    let shares = shares(pool, view, cores);
     let mut entries: Vec<Value> = shares.iter().map(|share| json!(share)).collect();
     for (entry, replica) in entries.iter_mut().zip(registry.listed()) {
         entry["state"] = json!(replica.status());
@@ -69,7 +74,7 @@ pub(super) fn replicas(
         entry["trouble"] = json!(replica.problem());
         entry["failed_starts"] = json!(replica.failed_starts);
     }
-    let (recent, all) = (merged(cores, RECENT_REQUEST_TIME), merged(cores, REQUEST_TIME));
+    let (recent, all) = (totals.histogram(RECENT_REQUEST_TIME), totals.histogram(REQUEST_TIME));
     let quantile = |times: &Option<Histogram<u64>>, part| {
         times.as_ref().map_or(0, |times| times.value_at_quantile(part))
     };
@@ -96,11 +101,4 @@ pub(super) fn replicas(
         "held_back": registry.held_back(),
         "rings": algorithms,
     }))
-}
-
-fn merged(cores: &[Metrics], name: &str) -> Option<Histogram<u64>> {
-    let mut histograms = cores.iter().filter_map(|core| core.distribution(name));
-    let mut merged = histograms.next().cloned()?;
-    histograms.for_each(|other| merged.add(other).expect("all cores use the same histogram range"));
-    Some(merged)
 }

@@ -129,8 +129,9 @@ impl CoreView {
         self.changes += 1;
     }
 
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes
+    /// Whether any replica is in rotation.
+    pub(crate) fn is_serving(&self) -> bool {
+        !self.owners.is_empty()
     }
 
     pub(crate) fn join(

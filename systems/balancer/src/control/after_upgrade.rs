@@ -31,7 +31,13 @@ impl Forwarding {
         self.by_conn.contains_key(&conn)
     }
 
-    pub(crate) fn send(&mut self, config: &Config, request: &ControlRequest, cx: &mut impl Context) {
+    pub(crate) fn send(
+        &mut self,
+        config: &Config,
+        app: &str,
+        request: &ControlRequest,
+        cx: &mut impl Context,
+    ) {
         if self.admin_requires_tls {
             return request.requester.respond(
                 307,
@@ -39,10 +45,11 @@ impl Forwarding {
                 cx,
             );
         }
+        let query = if app.is_empty() { String::new() } else { format!("?app={app}") };
         let mut outgoing = match request.action {
-            ControlAction::List => ClientRequest::get("/rep"),
-            ControlAction::Add => ClientRequest::post("/add"),
-            ControlAction::Remove => ClientRequest::delete("/rm"),
+            ControlAction::List => ClientRequest::get(format!("/rep{query}")),
+            ControlAction::Add => ClientRequest::post(format!("/add{query}")),
+            ControlAction::Remove => ClientRequest::delete(format!("/rm{query}")),
         };
         if request.is_json {
             outgoing = outgoing.header("Content-Type", web::JSON);

@@ -4,21 +4,33 @@ use crate::config::Docker;
 use machine::Signal;
 use serde_json::{Value, json};
 
-/// Returns the container description for the replica called `name`. `id` identifies this run of the replica.
-pub(super) fn new(config: &Docker, stop_signal: Signal, name: &str, id: u32) -> Value {
-    let port = config.port;
-    let security: Vec<String> = config.seccomp.iter().map(|profile| format!("seccomp={profile}")).collect();
+/// The settings that differ between the containers of one engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Template {
+    /// The source of the image, the port and the seccomp profile.
+    pub(crate) docker: Docker,
+    pub(crate) stop_signal: Signal,
+    pub(crate) hostname: Box<str>,
+    pub(crate) variables: Vec<(Box<str>, Box<str>)>,
+}
+
+/// Returns the description of a container in the network of `config`. `id` identifies this run of the replica.
+pub(super) fn new(config: &Docker, template: &Template, id: u32) -> Value {
+    let Docker { image, port, seccomp, .. } = &template.docker;
+    let security: Vec<String> = seccomp.iter().map(|profile| format!("seccomp={profile}")).collect();
+    let mut env = vec![
+        format!("SERVER_ID={id}"),
+        format!("RINGWISE_ID={id}"),
+        format!("RINGWISE_PORT={port}"),
+        "RINGWISE_LISTEN=0.0.0.0".to_owned(),
+    ];
+    env.extend(template.variables.iter().map(|(name, value)| format!("{name}={value}")));
     json!({
-        "Image": config.image,
-        "Hostname": name,
-        "Env": [
-            format!("SERVER_ID={id}"),
-            format!("RINGWISE_ID={id}"),
-            format!("RINGWISE_PORT={port}"),
-            "RINGWISE_LISTEN=0.0.0.0",
-        ],
+        "Image": image,
+        "Hostname": template.hostname,
+        "Env": env,
         "Labels": labels(config),
-        "StopSignal": signal_name(stop_signal),
+        "StopSignal": signal_name(template.stop_signal),
         "HostConfig": {
             "NetworkMode": config.network,
             "SecurityOpt": security,

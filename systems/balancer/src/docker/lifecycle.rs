@@ -24,7 +24,8 @@ impl Engine {
             Step::Create(NewContainer { replica, .. })
             | Step::InspectConflict(NewContainer { replica, .. })
             | Step::RemoveConflict(NewContainer { replica, .. }) => self.report_failed_start(replica, why),
-            Step::Start(NewContainer { replica, .. }, id) | Step::Inspect(replica, id) => {
+            Step::Start(NewContainer { replica, .. }, id)
+            | Step::Inspect(NewContainer { replica, .. }, id) => {
                 self.remove_failed(replica, &id, why, cx);
             }
             Step::ReadStartLog(replica, id, how) => self.remove_failed(replica, &id, &how, cx),
@@ -62,17 +63,17 @@ impl Engine {
             Step::RemoveConflict(container) => {
                 self.create(NewContainer { is_name_cleared: true, ..container.clone() }, cx);
             }
-            Step::Start(NewContainer { replica, name, .. }, id) if is_success => {
-                self.follow_output(name, id, "all", cx);
+            Step::Start(container, id) if is_success => {
+                self.follow_output(&container.name, id, "all", cx);
                 self.started.insert(id.clone(), cx.now());
                 let path = format!("/containers/{id}/json");
-                self.call(Step::Inspect(*replica, id.clone()), "GET", &path, None, cx);
+                self.call(Step::Inspect(container.clone(), id.clone()), "GET", &path, None, cx);
             }
             Step::Start(NewContainer { replica, .. }, id) => {
                 let why = format!("could not be started: {}", call.error());
                 self.remove_failed(*replica, id, &why, cx);
             }
-            Step::Inspect(replica, id) => self.on_inspected(*replica, id, &call.json(), cx),
+            Step::Inspect(container, id) => self.on_inspected(container, id, &call.json(), cx),
             Step::ReadStartLog(replica, id, how) => {
                 self.remove_failed(*replica, id, &with_last_log_line(how, &call.decoder.response.body), cx);
             }
@@ -138,7 +139,8 @@ impl Engine {
         }
     }
 
-    fn on_inspected(&mut self, replica: ReplicaInstance, id: &str, response: &Value, cx: &mut impl Context) {
+    fn on_inspected(&mut self, container: &NewContainer, id: &str, response: &Value, cx: &mut impl Context) {
+        let replica = container.replica;
         let state = &response["State"];
         if state["Running"].as_bool() == Some(false) {
             self.started.remove(id);
@@ -148,7 +150,7 @@ impl Engine {
         let network = &response["NetworkSettings"]["Networks"][&*self.config.network];
         match network["IPAddress"].as_str().and_then(|ip| ip.parse().ok()) {
             Some(ip) => {
-                let address = Address::Ip(SocketAddr::new(ip, self.config.port));
+                let address = Address::Ip(SocketAddr::new(ip, container.template.docker.port));
                 self.events.push(ContainerEvent::Started(replica, Ok((id.into(), address))));
             }
             None => {

@@ -128,6 +128,11 @@ impl Probes {
         self.by_conn.contains_key(&conn)
     }
 
+    /// Returns the connections of all probes in ascending order.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnId> {
+        self.by_conn.keys().copied()
+    }
+
     /// Checks whether a local port is in use on either 127.0.0.1 or ::1.
     pub fn check_port(&mut self, replica: ReplicaInstance, port: u16, cx: &mut impl Context) {
         for localhost in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {

@@ -1,10 +1,11 @@
 //! The state of a client connection and its current request.
 
+use super::applications::AppIndex;
 use super::forwarded::ClientAddress;
 use crate::access_log::Entry;
 use crate::balancing::Key;
 use crate::message::{Context, ControlAction};
-use crate::replica_id::ReplicaIndex;
+use crate::replica_id::{PoolId, ReplicaIndex};
 use machine::{ConnId, Instant, Reader};
 use wire::http::{Asked, Body, Framing, Limits, RequestReader, Version};
 
@@ -46,7 +47,7 @@ pub(super) enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OwnRequest {
     /// A request of the control interface.
-    Control { action: ControlAction, is_json: bool },
+    Control { app: Option<String>, action: ControlAction, is_json: bool },
     /// Any other request on the admin port.
     Admin { method: Box<str>, target: Box<str> },
 }
@@ -67,6 +68,9 @@ pub(super) struct Client {
     pub(super) allowed_methods: &'static str,
     /// The path of the last control request, for a redirect.
     pub(super) control_path: &'static str,
+    pub(super) app: AppIndex,
+    /// The pool to which `tried` and `queued_for` refer.
+    pub(super) pool: PoolId,
     pub(super) key: Key,
     /// How the request's method affects the framing of the response.
     pub(super) asked: Asked,
@@ -123,6 +127,8 @@ impl Client {
             own_request: None,
             allowed_methods: "",
             control_path: "",
+            app: AppIndex::DEFAULT,
+            pool: PoolId::DEFAULT,
             key: Key::of_id(0),
             asked: Asked::Plain,
             version: Version::Http11,

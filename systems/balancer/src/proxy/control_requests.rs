@@ -7,7 +7,7 @@ use super::{Proxy, ReceivedRequest};
 use crate::control;
 use crate::message::{Context, ControlAction};
 use machine::{ConnId, Input, Instant};
-use web::{Login, MISDIRECTED, is_local, is_of_another_site, is_own_host, misdirected};
+use web::{Login, MISDIRECTED, Query, is_local, is_of_another_site, is_own_host, misdirected};
 use wire::http::{Framing, Method, RequestHead};
 
 impl Proxy {
@@ -39,7 +39,8 @@ impl Proxy {
         client.own_request = Some(match action {
             Some(action) => {
                 let is_json = control::is_json_type(head.fields.get("content-type"));
-                OwnRequest::Control { action, is_json }
+                let app = Query::new(head.query().unwrap_or_default()).get("app").map(Into::into);
+                OwnRequest::Control { app, action, is_json }
             }
             None => OwnRequest::Admin { method: head.method.as_str().into(), target: head.target.into() },
         });
@@ -68,9 +69,11 @@ impl Proxy {
     ) -> Option<(u16, &'static str)> {
         let client = self.clients.get(conn)?;
         let trusted = &self.config.trusted_proxies;
+        // Commands and output may contain secrets, so they are protected like a change.
+        let is_protected = is_change || head.path().starts_with("/apps");
         let is_open = match self.tokens.has_readers() {
             true => head.path() == "/healthz",
-            false => !is_change || is_local(client.address.ip, &head.fields, trusted),
+            false => !is_protected || is_local(client.address.ip, &head.fields, trusted),
         };
         if is_open {
             return None;
@@ -136,6 +139,13 @@ fn allowed_methods(path: &str) -> &'static str {
         "/add" => "GET, POST",
         "/rm" => "DELETE",
         "/kill" | "/reload" => "POST",
+        _ if matches!(
+            path.split('/').nth(3),
+            Some("deploy" | "rollback" | "promote" | "abort" | "scale")
+        ) =>
+        {
+            "POST"
+        }
         _ => "GET, HEAD",
     }
 }

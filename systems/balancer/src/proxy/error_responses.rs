@@ -23,6 +23,7 @@ impl Proxy {
         if !client.body.is_done() || !client.keep_alive || self.is_shutting_down {
             return self.reject(conn, status, message, cx);
         }
+        let pool = client.pool;
         let (upstream, queued_for) = (client.upstream.take(), client.queued_for.take());
         self.metrics.count_error(status);
         self.write_response(conn, status, JSON, control::error_body(message).as_bytes(), true, cx);
@@ -30,7 +31,7 @@ impl Proxy {
             self.end_upstream(to, cx);
         }
         if let Some(index) = queued_for {
-            self.view.cancel_wait(index);
+            self.pools[pool].view.cancel_wait(index);
         }
         self.await_request(conn, cx);
     }
@@ -76,6 +77,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
+        self.apps[client.app].metrics.count_status(status);
         self.scratch.clear();
         let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
         writer.known("Content-Type", content_type);

@@ -11,6 +11,31 @@ use wire::http::{
     Framing, HeadWriter, Method, RequestHead, ResponseHead, Target, Unsayable, Version, has_token,
 };
 
+/// The request target that a replica receives.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ForwardedTarget<'a> {
+    text: &'a str,
+    /// The prefix that was removed from the path. It may be empty.
+    prefix: &'a str,
+}
+
+impl<'a> ForwardedTarget<'a> {
+    /// Converts the target to origin form and removes `prefix`. A target that changes is written to `buffer`.
+    pub(super) fn new(head: &RequestHead<'a>, prefix: &'a str, buffer: &'a mut String) -> Self {
+        if prefix.is_empty()
+            && (head.target.starts_with('/') || !matches!(head.form(), Target::Absolute { .. }))
+        {
+            return Self { text: head.target, prefix };
+        }
+        buffer.clear();
+        buffer.push_str(head.path().strip_prefix(prefix).filter(|rest| !rest.is_empty()).unwrap_or("/"));
+        if let Some(query) = head.query() {
+            buffer.extend(["?", query]);
+        }
+        Self { text: buffer, prefix }
+    }
+}
+
 /// Appends the head that goes to a replica.
 ///
 /// # Errors
@@ -18,25 +43,16 @@ use wire::http::{
 pub(super) fn write_request(
     into: &mut Vec<u8>,
     head: &RequestHead<'_>,
+    target: ForwardedTarget<'_>,
     client: &ClientAddress,
     trusted: &[Network],
     added: ForwardedHeaders,
 ) -> Result<(), Unsayable> {
-    let target = head.target;
-    let absolute = !target.starts_with('/');
-    let rewritten: String;
-    let target = if absolute && matches!(head.form(), Target::Absolute { .. }) {
-        rewritten = match head.query() {
-            Some(query) => format!("{}?{query}", head.path()),
-            None => head.path().to_owned(),
-        };
-        &rewritten
-    } else {
-        target
-    };
-    let mut writer = HeadWriter::request(into, head.method, target)?;
+    let mut writer = HeadWriter::request(into, head.method, target.text)?;
     // HTTP/1.0 requests may omit `Host`, but nginx and others reject HTTP/1.1 requests with an empty one.
     writer.field("Host", head.host.unwrap_or("localhost"))?;
+    // A trusted proxy may have removed a prefix of its own.
+    let mut outer_prefix = None;
     let mut received = Received::default();
     for field in head.fields.end_to_end() {
         match ProxyHeader::of(&field) {
@@ -46,8 +62,19 @@ pub(super) fn write_request(
             // A forwarding header whose name is spelled with `_` instead of `-` is dropped even if a trusted proxy sent
             // it. Proxies never write that spelling themselves, but some pass it through from their clients.
             None if is_of_proxy(field.name()) && (!client.is_trusted || field.name().contains(&b'_')) => {}
+            None if !target.prefix.is_empty() && field.is("x-forwarded-prefix") => {
+                outer_prefix = Some(field.value())
+            }
             None => writer.pass(field),
         }
+    }
+    match outer_prefix {
+        Some(outer) => writer.field(
+            "X-Forwarded-Prefix",
+            [outer.strip_suffix(b"/").unwrap_or(outer), target.prefix.as_bytes()].concat(),
+        )?,
+        None if target.prefix.is_empty() => {}
+        None => writer.field("X-Forwarded-Prefix", target.prefix)?,
     }
     forwarded::write(&mut writer, head, client, trusted, added, &received)?;
     if let Some(upgrade) = head.upgrade {
@@ -121,6 +148,7 @@ mod tests {
     use wire::Outcome;
     use wire::http::{Limits, RequestReader};
 
+    const ROOT: ForwardedTarget<'_> = ForwardedTarget { text: "/", prefix: "" };
     const ALL: ForwardedHeaders = ForwardedHeaders { x_forwarded: true, forwarded: true, via: true };
     const NONE: ForwardedHeaders = ForwardedHeaders { x_forwarded: false, forwarded: false, via: false };
 
@@ -144,7 +172,8 @@ mod tests {
     fn check_request(from: &str, fields: &str, added: ForwardedHeaders, expected: &str) {
         let mut out = Vec::new();
         with_head(from, fields, |head, client| {
-            write_request(&mut out, head, client, &trusted(), added).expect("a parsed head can be written");
+            write_request(&mut out, head, ROOT, client, &trusted(), added)
+                .expect("a parsed head can be written");
         });
         let expected = format!("GET / HTTP/1.1\r\nHost: inner\r\n{expected}\r\n");
         assert_eq!(String::from_utf8_lossy(&out), expected);
@@ -225,7 +254,8 @@ mod tests {
         ] {
             with_head("10.0.0.1", spoofed, |head, client| {
                 let mut out = Vec::new();
-                write_request(&mut out, head, client, &trusted(), ALL).expect("a parsed head can be written");
+                write_request(&mut out, head, ROOT, client, &trusted(), ALL)
+                    .expect("a parsed head can be written");
                 let text = String::from_utf8_lossy(&out);
                 assert!(text.contains("X-Forwarded-Proto: http\r\n"), "{text}");
                 assert_ne!(client.origin(&head.fields, &trusted()), "2.2.2.2");

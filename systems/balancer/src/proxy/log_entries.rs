@@ -42,7 +42,11 @@ impl Proxy {
         let Some(entry) = &mut client.log else { return };
         entry.sent_at = Some(cx.now());
         entry.retries = client.attempts.saturating_sub(1) as u32;
-        entry.replica = self.view.replica(index).map(|replica| replica.name.clone());
+        entry.replica =
+            self.pools[client.pool].view.replica(index).map(|replica| match &*self.apps[client.app].name {
+                "" => replica.name.clone(),
+                app => format!("{app}/{}", replica.name).into(),
+            });
     }
 
     /// Logs the unfinished request of a closed connection. Closing is the normal end of a tunnel, so a tunnel is not

@@ -4,7 +4,7 @@ use super::Proxy;
 use super::client::Phase;
 use crate::balancing::Placement;
 use crate::message::Context;
-use crate::replica_id::ReplicaIndex;
+use crate::replica_id::{PoolId, ReplicaIndex};
 use machine::ConnId;
 
 impl Proxy {
@@ -12,22 +12,35 @@ impl Proxy {
     /// immediately.
     pub(super) fn place(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        match self.view.place(client.key, client.tried(), &mut self.rng) {
+        let app = &self.apps[client.app];
+        // The pool is chosen again for each attempt, so a waiting request follows a deploy. The active version takes over if
+        // the canary is down, or if the request has already failed twice.
+        let canary = app.canary_for(client.key, &mut self.rng);
+        let canary = canary.filter(|pool| client.attempts < 2 && self.pools[*pool].view.is_serving());
+        let Some(pool) = canary.or(app.active) else {
+            return self.await_replica(conn, app.is_configured, cx);
+        };
+        if core::mem::replace(&mut client.pool, pool) != pool {
+            client.attempts_forgiven = client.attempts;
+        }
+        match self.pools[pool].view.place(client.key, client.tried(), &mut self.rng) {
             Some(Placement::Send(index)) => self.send_request(conn, index, cx),
             Some(Placement::Wait(index)) => {
                 let ticket = self.begin_wait(conn, Some(index), cx);
-                if let Some(replica) = self.view.replica_mut(index) {
+                if let Some(replica) = self.pools[pool].view.replica_mut(index) {
                     replica.queue.push_back((conn, ticket));
                 }
             }
-            None => {
-                let ticket = self.begin_wait(conn, None, cx);
-                if self.view.is_expecting() {
-                    self.unplaced.push_back((conn, ticket));
-                } else {
-                    self.send_error_response(conn, 503, "No replica is healthy", cx);
-                }
-            }
+            None => self.await_replica(conn, self.pools[pool].view.is_expecting(), cx),
+        }
+    }
+
+    fn await_replica(&mut self, conn: ConnId, is_expected: bool, cx: &mut impl Context) {
+        let ticket = self.begin_wait(conn, None, cx);
+        if is_expected {
+            self.unplaced.push_back((conn, ticket));
+        } else {
+            self.send_error_response(conn, 503, "No replica is healthy", cx);
         }
     }
 
@@ -40,7 +53,11 @@ impl Proxy {
         let is_moving = core::mem::replace(&mut client.phase, Phase::Queued) == Phase::Queued;
         client.queued_for = queued_for;
         client.ticket = ticket;
-        let until = if is_moving { client.deadline } else { cx.now() + self.config.timeouts.queue };
+        let until = if is_moving {
+            client.deadline
+        } else {
+            cx.now() + self.apps[client.app].settings.config.timeouts.queue
+        };
         self.set_deadline(conn, until.max(cx.now()), cx);
         ticket
     }
@@ -48,20 +65,20 @@ impl Proxy {
     /// Sends queued requests to replicas that have gained capacity. This runs after each event and not during it, so
     /// that no request starts while the proxy is still in the middle of finishing another.
     pub(crate) fn send_queued(&mut self, cx: &mut impl Context) {
-        while let Some(index) = self.freed.pop() {
-            self.send_queued_for(index, cx);
+        while let Some((pool, index)) = self.freed.pop() {
+            self.send_queued_for(pool, index, cx);
         }
     }
 
-    fn send_queued_for(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
-        while let Some(replica) = self.view.replica_mut(index)
+    fn send_queued_for(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
+        while let Some(replica) = self.pools[pool].view.replica_mut(index)
             && let Some((conn, ticket)) = replica.queue.front().copied()
         {
             let is_waiting = self.clients.get(conn).is_some_and(|client| client.is_waiting(ticket));
-            if is_waiting && !self.view.admit(index) {
+            if is_waiting && !self.pools[pool].view.admit(index) {
                 return;
             }
-            if let Some(replica) = self.view.replica_mut(index) {
+            if let Some(replica) = self.pools[pool].view.replica_mut(index) {
                 replica.queue.pop_front();
             }
             if is_waiting {
@@ -87,13 +104,13 @@ impl Proxy {
     }
 
     /// Moves the queued requests of a replica that has left the rotation to other replicas.
-    pub(super) fn redistribute_queue(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
-        let Some(replica) = self.view.replica_mut(index) else { return };
+    pub(super) fn redistribute_queue(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
+        let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         for (conn, ticket) in core::mem::take(&mut replica.queue) {
             let Some(client) = self.clients.get_mut(conn) else { continue };
             if client.is_waiting(ticket) {
                 client.queued_for = None;
-                self.view.cancel_wait(index);
+                self.pools[pool].view.cancel_wait(index);
                 self.place(conn, cx);
             }
         }

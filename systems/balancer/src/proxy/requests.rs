@@ -1,5 +1,6 @@
 //! Reads requests from clients and forwards their heads and bodies to replicas.
 
+use super::applications::AppIndex;
 use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
 use super::forwarded::ClientAddress;
@@ -80,6 +81,7 @@ impl Proxy {
             // A reload may have changed the limits since the previous request.
             client.reader = RequestReader::new(self.config.limits);
             client.is_traffic = client.port == ClientPort::Traffic;
+            client.app = AppIndex::DEFAULT;
         }
         match client.reader.next(input.bytes()) {
             Outcome::Done { value: head, used } => {
@@ -117,7 +119,8 @@ impl Proxy {
         client.trailers.clear();
         (client.attempts, client.attempts_forgiven) = (0, 0);
         client.buffer.clear();
-        let is_control = self.config.control_on_traffic_port && is_control_path(head.path());
+        let is_control =
+            self.config.control_on_traffic_port && !self.apps.has_routes() && is_control_path(head.path());
         client.is_traffic &= !is_control;
         if !client.is_traffic {
             return self.begin_own_request(conn, head, cx);
@@ -126,7 +129,12 @@ impl Proxy {
         if matches!(head.form(), Target::Authority(_)) {
             return self.reject(conn, 405, "The CONNECT method is not supported", cx);
         }
-        client.key = match &self.config.key {
+        if !self.route(conn, head, cx) {
+            return;
+        }
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        let app = &mut self.apps[client.app];
+        client.key = match &app.settings.config.key {
             KeyFrom::RequestId => Key::random(&mut self.rng),
             KeyFrom::Path => Key::of_path(head.path()),
             KeyFrom::Header(name) => match head.fields.get(name) {
@@ -138,11 +146,13 @@ impl Proxy {
                 Key::of_text(origin.as_bytes())
             }
         };
-        let (trusted, added) = (&self.config.trusted_proxies, self.config.forwarded_headers);
-        if headers::write_request(&mut client.buffer, head, &client.address, trusted, added).is_err() {
+        let (trusted, added) = (&self.config.trusted_proxies, app.settings.config.forwarded_headers);
+        let target = headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target);
+        if headers::write_request(&mut client.buffer, head, target, &client.address, trusted, added).is_err()
+        {
             return self.reject(conn, 400, "the request cannot be forwarded", cx);
         }
-        self.retry_budget.earn();
+        app.retry_budget.earn();
         self.place(conn, cx);
     }
 
@@ -150,7 +160,8 @@ impl Proxy {
     pub(super) fn send_request(&mut self, conn: ConnId, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         let can_repeat = client.is_idempotent && client.body.is_done();
-        let to = match self.take_idle(index, can_repeat, cx) {
+        let pool = client.pool;
+        let to = match self.take_idle(pool, index, can_repeat, cx) {
             Some(to) => {
                 if let Some(upstream) = self.upstreams.get_mut(to) {
                     upstream.client = Some(conn);
@@ -159,13 +170,13 @@ impl Proxy {
                 to
             }
             None => {
-                let Some(replica) = self.view.replica(index) else {
+                let Some(replica) = self.pools[pool].view.replica(index) else {
                     unreachable!("a chosen replica is known")
                 };
-                let by = cx.now() + self.config.timeouts.connect;
+                let by = cx.now() + self.settings_of(conn).config.timeouts.connect;
                 let to =
                     cx.dial(Dial { to: replica.address.clone(), from: None, tls: replica.tls.clone(), by });
-                let upstream = Upstream::new(replica.instance, conn, cx.now());
+                let upstream = Upstream::new(pool, replica.instance, conn, cx.now());
                 self.upstreams.insert(to, upstream);
                 to
             }
@@ -188,7 +199,7 @@ impl Proxy {
     }
 
     fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {
-        let timeouts = &self.config.timeouts;
+        let timeouts = &self.settings_of(conn).config.timeouts;
         let span = if is_complete { timeouts.response } else { timeouts.body };
         self.set_deadline(conn, cx.now() + span, cx);
     }
@@ -307,7 +318,7 @@ impl Proxy {
         cx.cancel_timer(timer_of(conn));
         end(cx);
         if let Some(index) = client.queued_for {
-            self.view.cancel_wait(index);
+            self.pools[client.pool].view.cancel_wait(index);
         }
         if let Some(to) = client.upstream {
             self.end_upstream(to, cx);

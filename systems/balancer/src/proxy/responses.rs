@@ -1,5 +1,6 @@
 //! Reads responses from replicas and forwards them to clients.
 
+use super::applications::AppIndex;
 use super::client::{Phase, redeliver_input};
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::write_body_piece;
@@ -47,7 +48,7 @@ impl Proxy {
         input: &mut Input<'_>,
         cx: &mut impl Context,
     ) -> bool {
-        let added = self.config.forwarded_headers;
+        let added = self.settings_of(to).config.forwarded_headers;
         let Some(upstream) = self.upstreams.get_mut(conn) else { return false };
         let Some(client) = self.clients.get_mut(to) else { return false };
         let (head, used) = match upstream.reader.next(input.bytes(), client.asked) {
@@ -77,7 +78,7 @@ impl Proxy {
                 cx.write(to, &self.scratch);
             }
             input.consume(used);
-            self.set_deadline(to, cx.now() + self.config.timeouts.response, cx);
+            self.set_deadline(to, cx.now() + self.settings_of(to).config.timeouts.response, cx);
             return true;
         }
         client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
@@ -95,6 +96,8 @@ impl Proxy {
         upstream.body = Some(Body::new(head.framing, response_limits()));
         upstream.keep_alive = head.persistent;
         upstream.is_chunked = framing == Framing::Chunked && client.asked != Asked::Head;
+        self.apps[client.app].metrics.count_status(head.status);
+        let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
         cx.write(to, &self.scratch);
@@ -104,7 +107,7 @@ impl Proxy {
             upstream.keep_alive &= input.bytes().is_empty();
             input.consume(input.bytes().len());
         }
-        self.count_response(index, is_error);
+        self.count_response(pool, index, is_error);
         if is_complete {
             self.finish_response(conn, to, cx);
             return false;
@@ -140,7 +143,7 @@ impl Proxy {
     }
 
     fn await_more(&mut self, to: ConnId, is_tunnel: bool, cx: &mut impl Context) {
-        let span = if is_tunnel { TUNNEL_IDLE } else { self.config.timeouts.response };
+        let span = if is_tunnel { TUNNEL_IDLE } else { self.settings_of(to).config.timeouts.response };
         self.set_deadline(to, cx.now() + span, cx);
     }
 
@@ -191,7 +194,11 @@ impl Proxy {
         let took = cx.now().since(client.received_at);
         let (keep_alive, is_request_complete) = (client.keep_alive, client.body.is_done());
         if let Some(upstream) = self.upstreams.get(conn) {
-            self.metrics.count_response(upstream.replica.index, took);
+            self.pools[upstream.pool].responses.count_response(upstream.replica.index);
+            self.metrics.latencies.record(took);
+            if client.app != AppIndex::DEFAULT {
+                self.apps[client.app].metrics.record(took);
+            }
         }
         self.release_upstream(conn, is_request_complete, cx);
         if keep_alive {
@@ -215,7 +222,7 @@ impl Proxy {
             cx.resume(from);
             // The response timeout does not run while the replica is paused.
             if self.clients.get(conn).is_some_and(|client| client.phase == Phase::Responding) {
-                self.set_deadline(conn, cx.now() + self.config.timeouts.response, cx);
+                self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
             }
         }
     }

@@ -15,7 +15,7 @@ const RESERVE_MAX: u64 = 1024;
 /// Each request adds one token to the budget, and each retry costs this many tokens.
 const COST: u64 = 5;
 
-/// The retries that a core may still make.
+/// The retries that a core may still make for an application.
 #[derive(Debug)]
 pub(super) struct RetryBudget {
     left: u64,
@@ -49,13 +49,14 @@ impl Proxy {
     pub(super) fn fail_upstream(&mut self, conn: ConnId, why: &str, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let (to, was_connected) = (upstream.client, upstream.is_connected);
-        let keeps_replica = upstream.is_reused && self.config.key.identifies_client();
+        let app = self.pools[upstream.pool].app;
+        let keeps_replica = upstream.is_reused && self.apps[app].settings.config.key.identifies_client();
         self.end_upstream(conn, cx);
         let Some(to) = to else { return };
         let Some(client) = self.clients.get_mut(to) else { return };
         client.upstream = None;
         match client.phase {
-            Phase::Sent if can_retry(client, was_connected) && self.retry_budget.spend() => {
+            Phase::Sent if can_retry(client, was_connected) && self.apps[app].retry_budget.spend() => {
                 self.metrics.retries += 1;
                 // The failure may only mean that the replica closed an idle pooled connection. In that case the replica
                 // is healthy and still has the client's session, so the second attempt is allowed to use the same

@@ -5,7 +5,7 @@ use super::client::Phase;
 use crate::balancing::Rotation;
 use crate::config::response_limits;
 use crate::message::Context;
-use crate::replica_id::{ReplicaIndex, ReplicaInstance};
+use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use machine::{ConnId, DisconnectReason, Instant};
 use std::time::Duration;
 use wire::http::{Body, ResponseReader, chunk, trailers};
@@ -16,6 +16,7 @@ const FRESH: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Upstream {
+    pub(super) pool: PoolId,
     pub(super) replica: ReplicaInstance,
     /// The client whose request is on this connection, or `None` if the connection is idle.
     pub(super) client: Option<ConnId>,
@@ -38,8 +39,9 @@ pub(super) struct Upstream {
 }
 
 impl Upstream {
-    pub(super) fn new(replica: ReplicaInstance, client: ConnId, now: Instant) -> Self {
+    pub(super) fn new(pool: PoolId, replica: ReplicaInstance, client: ConnId, now: Instant) -> Self {
         Self {
+            pool,
             replica,
             client: Some(client),
             reader: ResponseReader::new(response_limits()),
@@ -64,7 +66,7 @@ impl Proxy {
     pub(crate) fn on_upstream_open(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get_mut(conn) else { return };
         upstream.is_connected = true;
-        if let Some(replica) = self.view.replica_mut(upstream.replica.index) {
+        if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
             replica.failures.on_connected();
         }
         if let Some(client) = upstream.client {
@@ -109,22 +111,24 @@ impl Proxy {
         if upstream.is_connected {
             return self.fail_upstream(conn, message, cx);
         }
-        let instance = upstream.replica;
-        if let Some(replica) = self.view.replica_mut(instance.index)
-            && replica.failures.on_connect_failed(&self.config.health)
+        let Upstream { pool, replica: instance, .. } = *upstream;
+        let health = &self.apps[self.pools[pool].app].settings.config.health;
+        if let Some(replica) = self.pools[pool].view.replica_mut(instance.index)
+            && replica.failures.on_connect_failed(health)
         {
-            self.failing.push(instance);
+            self.failing.push((pool, instance));
         }
         self.fail_upstream(conn, message, cx);
     }
 
     /// Records a response for passive health checking.
-    pub(super) fn count_response(&mut self, index: ReplicaIndex, is_error: bool) {
-        if self.config.health.eject_after_5xx > 0
-            && let Some(replica) = self.view.replica_mut(index)
-            && replica.failures.on_response(is_error, &self.config.health)
+    pub(super) fn count_response(&mut self, pool: PoolId, index: ReplicaIndex, is_error: bool) {
+        let health = &self.apps[self.pools[pool].app].settings.config.health;
+        if health.eject_after_5xx > 0
+            && let Some(replica) = self.pools[pool].view.replica_mut(index)
+            && replica.failures.on_response(is_error, health)
         {
-            self.failing.push(replica.instance);
+            self.failing.push((pool, replica.instance));
         }
     }
 
@@ -139,7 +143,7 @@ impl Proxy {
         if !is_request_complete || !upstream.keep_alive {
             return self.end_upstream(conn, cx);
         }
-        let instance = upstream.replica;
+        let Upstream { pool, replica: instance, .. } = *upstream;
         upstream.client = None;
         upstream.body = None;
         upstream.trailers.clear();
@@ -148,11 +152,11 @@ impl Proxy {
             upstream.is_paused = false;
             cx.resume(conn);
         }
-        match self.view.replica_mut(instance.index) {
+        match self.pools[pool].view.replica_mut(instance.index) {
             Some(replica) if replica.rotation != Rotation::Draining => replica.idle.push(conn),
             Some(_) | None => self.end_upstream(conn, cx),
         }
-        self.finish_request(instance);
+        self.finish_request(pool, instance);
     }
 
     /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because
@@ -161,10 +165,10 @@ impl Proxy {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
             cx.abort(conn);
-            return self.finish_request(upstream.replica);
+            return self.finish_request(upstream.pool, upstream.replica);
         }
         cx.close(conn);
-        if let Some(replica) = self.view.replica_mut(upstream.replica.index) {
+        if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
             replica.idle.retain(|idle| *idle != conn);
         }
     }
@@ -174,11 +178,12 @@ impl Proxy {
     /// for less than [`FRESH`].
     pub(super) fn take_idle(
         &mut self,
+        pool: PoolId,
         index: ReplicaIndex,
         can_repeat: bool,
         cx: &mut impl Context,
     ) -> Option<ConnId> {
-        let conn = self.view.replica_mut(index)?.idle.pop()?;
+        let conn = self.pools[pool].view.replica_mut(index)?.idle.pop()?;
         let upstream = self.upstreams.get(conn)?;
         let idle = cx.now().since(upstream.idle_since);
         if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) {
@@ -189,12 +194,12 @@ impl Proxy {
         None
     }
 
-    fn finish_request(&mut self, instance: ReplicaInstance) {
-        if self.view.finish(instance.index) {
-            self.idle.push(instance);
+    fn finish_request(&mut self, pool: PoolId, instance: ReplicaInstance) {
+        if self.pools[pool].view.finish(instance.index) {
+            self.idle.push((pool, instance));
         }
-        if self.view.replica(instance.index).is_some_and(|replica| !replica.queue.is_empty()) {
-            self.freed.push(instance.index);
+        if self.pools[pool].view.replica(instance.index).is_some_and(|replica| !replica.queue.is_empty()) {
+            self.freed.push((pool, instance.index));
         }
     }
 
@@ -209,28 +214,31 @@ impl Proxy {
     }
 
     /// Stops new requests to a replica. Core 0 is notified when none are left in flight.
-    pub(crate) fn drain_replica(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
-        self.view.set_rotation(index, Rotation::Draining);
-        self.redistribute_queue(index, cx);
-        let Some(replica) = self.view.replica_mut(index) else { return };
+    pub(crate) fn drain_replica(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
+        self.pools[pool].view.set_rotation(index, Rotation::Draining);
+        self.redistribute_queue(pool, index, cx);
+        let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         let (instance, idle) = (replica.instance, core::mem::take(&mut replica.idle));
         idle.into_iter().for_each(|conn| self.end_upstream(conn, cx));
-        if self.view.load(index).in_flight == 0 {
-            self.idle.push(instance);
+        if self.pools[pool].view.load(index).in_flight == 0 {
+            self.idle.push((pool, instance));
         }
     }
 
     /// Removes a replica. Its requests in flight are retried if possible.
-    pub(crate) fn remove_replica(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
-        self.view.set_rotation(index, Rotation::Draining);
-        self.redistribute_queue(index, cx);
-        let to_replica = self.upstreams.iter().filter(|(_, upstream)| upstream.replica.index == index);
+    pub(crate) fn remove_replica(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
+        self.pools[pool].view.set_rotation(index, Rotation::Draining);
+        self.redistribute_queue(pool, index, cx);
+        let to_replica = self
+            .upstreams
+            .iter()
+            .filter(|(_, upstream)| upstream.pool == pool && upstream.replica.index == index);
         let conns: Vec<ConnId> = to_replica.map(|(conn, _)| conn).collect();
         for conn in conns {
             self.fail_upstream(conn, "The replica died", cx);
         }
-        self.view.remove(index);
-        self.idle.retain(|instance| instance.index != index);
+        self.pools[pool].view.remove(index);
+        self.idle.retain(|(other, instance)| (*other, instance.index) != (pool, index));
     }
 }
 

@@ -3,7 +3,6 @@
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry, taken_names};
-use crate::config::Driver;
 use crate::control::{self, ControlError, ReplicaSelection, Requester};
 use crate::message::ReplicaChange;
 use machine::{Address, Instant, Now};
@@ -102,12 +101,8 @@ impl ReplicaRegistry {
 
     fn join(&mut self, index: usize, now: Instant) {
         let is_first = !self.replicas.iter().any(|replica| replica.state.is_serving());
-        let first_replicas = match &self.config.driver {
-            Driver::Static(addresses) => addresses.len(),
-            Driver::Process { .. } | Driver::Docker(_) => self.config.replicas,
-        };
         let replica = &mut self.replicas[index];
-        let is_warm = is_first || replica.instance.id as usize <= first_replicas;
+        let is_warm = is_first || replica.is_initial;
         replica.enter(ReplicaState::Healthy, now);
         self.send_join(index, is_warm);
     }
@@ -116,7 +111,7 @@ impl ReplicaRegistry {
         let replica = &self.replicas[index];
         let mut address = replica.reached_at().map(|address| address.to_string()).unwrap_or_default();
         if let Some(tls) = self.tls_of(replica.instance) {
-            address = format!("{address} {}", tls.server_name);
+            address = format!("{address}\0{}", tls.server_name);
         }
         let change = ReplicaChange::Join { name: replica.name.to_string(), address, is_warm };
         self.actions.push(Action::SendChange(replica.instance, change));

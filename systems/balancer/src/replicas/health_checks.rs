@@ -45,8 +45,11 @@ impl ReplicaRegistry {
         if let HealthCheck::Http { host, .. } = &mut check
             && host.is_none()
         {
-            let written = self.find(instance).and_then(|index| self.replicas[index].written.as_ref());
-            *host = written.map(|written| written.to_string().into());
+            let replica = self.find(instance).map(|index| &self.replicas[index]);
+            *host = replica.and_then(|replica| match replica.address {
+                Some(Address::Unix(_)) => Some("localhost".into()),
+                _ => replica.written.as_ref().map(|written| written.to_string().into()),
+            });
         }
         check
     }
@@ -98,8 +101,7 @@ impl ReplicaRegistry {
                 self.actions.push(Action::Inform(format!("{} is healthy again", replica.name)));
             }
             ReplicaState::Dead => {
-                self.last_id += 1;
-                replica.instance.id = self.last_id;
+                replica.instance.id = self.ids.take();
                 self.on_started(index, now);
             }
             ReplicaState::Waiting { .. }

@@ -36,7 +36,7 @@ impl ReplicaRegistry {
             self.reported.is_expected = is_expected;
             self.actions.push(Action::SendExpected(is_expected));
         }
-        if self.is_stopping || self.has_exported() {
+        if self.is_stopping || self.is_retiring || self.has_exported() {
             return;
         }
         let healthy = self.listed().filter(|replica| replica.state.is_available()).count();

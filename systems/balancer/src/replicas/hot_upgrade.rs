@@ -82,12 +82,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Returns the state for the new process, once per upgrade, as soon as no addition or launch is in progress. The
-    /// new process then takes over the health checks.
-    pub(crate) fn export_state(&mut self) -> Option<String> {
-        if self.upgrade != UpgradePhase::Requested {
-            return None;
-        }
+    /// Whether no addition or launch is in progress.
+    pub(crate) fn can_export(&self) -> bool {
         let is_launching = |replica: &Replica| match replica.state {
             ReplicaState::CheckingPort { .. } => true,
             ReplicaState::Starting { .. } => {
@@ -95,7 +91,13 @@ impl ReplicaRegistry {
             }
             _ => false,
         };
-        if !self.additions.is_empty() || self.replicas.iter().any(is_launching) {
+        self.additions.is_empty() && !self.replicas.iter().any(is_launching)
+    }
+
+    /// Returns the state for the new process, once per upgrade, as soon as no addition or launch is in progress. The
+    /// new process then takes over the health checks.
+    pub(crate) fn export_state(&mut self) -> Option<String> {
+        if self.upgrade != UpgradePhase::Requested || !self.can_export() {
             return None;
         }
         self.upgrade = UpgradePhase::Exported;
@@ -106,8 +108,13 @@ impl ReplicaRegistry {
         (self.replicas, self.exported) = (leaving, exported);
         let addresses = self.export_addresses();
         let initial_replicas = (!self.is_static()).then_some(self.rollout.initial_replicas);
-        serde_json::to_string(&ExportedState { last_id: self.last_id, replicas, addresses, initial_replicas })
-            .ok()
+        serde_json::to_string(&ExportedState {
+            last_id: self.ids.last(),
+            replicas,
+            addresses,
+            initial_replicas,
+        })
+        .ok()
     }
 
     /// Resumes control of all replicas because the new process failed to start.
@@ -154,7 +161,7 @@ impl ReplicaRegistry {
     /// Imports the state of the previous process. Malformed state is ignored, and new replicas are started instead.
     pub(crate) fn import_state(&mut self, state: &[u8]) {
         let Ok(state) = serde_json::from_slice::<ExportedState>(state) else { return };
-        self.last_id = self.last_id.max(state.last_id);
+        self.ids.skip_to(state.last_id);
         self.rollout.initial_replicas = state.initial_replicas.unwrap_or(self.config.replicas);
         let children: Vec<u64> = state.replicas.iter().filter_map(|replica| replica.child).collect();
         for (index, replica) in (0..).zip(state.replicas) {

@@ -95,9 +95,11 @@ impl ReplicaRegistry {
 
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.
     pub(super) fn stop_drained(&mut self, now: Instant) {
+        // Just after a hot upgrade, the previous process may have requests in flight that no core here has counted.
+        let is_shared = self.is_retiring && self.rollout.begins_at.is_some();
         for index in 0..self.replicas.len() {
             if let ReplicaState::Draining { until } = self.replicas[index].state
-                && (until <= now || self.is_idle(index))
+                && (until <= now || (self.is_idle(index) && !is_shared))
                 && self.room_to_stop() > 0
             {
                 self.stop(index, now);

@@ -108,6 +108,7 @@ impl ReplicaRegistry {
     fn schedule_restart(&mut self, index: usize, now: Instant) {
         let is_static = self.is_static();
         let replica = &mut self.replicas[index];
+        replica.is_initial = false;
         self.actions.push(Action::CancelProbes(replica.instance));
         if replica.is_leaving {
             return replica.enter(ReplicaState::Dead, now);

@@ -126,6 +126,8 @@ pub struct Replica {
     /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, so
     /// `Server-1` must join first.
     pub(super) joins_in_order: bool,
+    /// This is the first run of an initial replica, which needs no slow start.
+    pub(super) is_initial: bool,
     /// The replica was removed, or its addition failed.
     pub(super) is_leaving: bool,
     /// The replica's address has disappeared from the configuration or from DNS. The replica is removed once another replica serves.
@@ -156,6 +158,7 @@ impl Replica {
             ejections: 0,
             addition,
             joins_in_order: false,
+            is_initial: false,
             is_leaving: false,
             is_obsolete: false,
             last_error: None,

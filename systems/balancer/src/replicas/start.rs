@@ -23,16 +23,21 @@ const UNANSWERED_MIN: Duration = Duration::from_millis(250);
 impl ReplicaRegistry {
     /// Begins a new run of a replica.
     pub(super) fn start(&mut self, index: usize, now: Instant) {
-        self.last_id += 1;
+        let id = self.ids.take();
+        let socket = self.socket_of(id);
         let until = now + self.config.timeouts.start;
         let replica = &mut self.replicas[index];
-        replica.instance.id = self.last_id;
+        self.restarts += u64::from(replica.instance.id != 0);
+        replica.instance.id = id;
         replica.checks.misses = 0;
         replica.checks.schedule(now);
         replica.check_failure = None;
         replica.started_with = Some(self.rollout.fingerprint);
         match &self.config.driver {
-            Driver::Process { .. } => self.check_next_port(index, 0, now),
+            Driver::Process { .. } => match socket {
+                Some(path) => self.spawn(index, Address::Unix(path), 0, now),
+                None => self.check_next_port(index, 0, now),
+            },
             Driver::Docker(_) => {
                 replica.enter(ReplicaState::Starting { until }, now);
                 replica.address = None;
@@ -51,7 +56,8 @@ impl ReplicaRegistry {
             let why = format!("found no free port between {first} and {last}");
             return self.on_start_failed(index, &why, now);
         }
-        let port = self.next_port;
+        // A reload may have changed the range.
+        let port = self.next_port.clamp(first, last);
         self.next_port = if port >= last { first } else { port + 1 };
         let replica = &mut self.replicas[index];
         replica.enter(ReplicaState::CheckingPort { port, tried }, now);
@@ -63,13 +69,22 @@ impl ReplicaRegistry {
         let Some(index) = self.find(instance) else { return };
         let ReplicaState::CheckingPort { port, tried } = self.replicas[index].state else { return };
         // A port that seems free may already be assigned to a starting replica that is not listening yet.
-        let address = Some(Address::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
-        if !is_free || self.replicas.iter().any(|replica| replica.address == address) {
+        let address = Address::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        if !is_free || self.replicas.iter().any(|replica| replica.address.as_ref() == Some(&address)) {
             return self.check_next_port(index, tried + 1, now);
         }
+        self.spawn(index, address, port, now);
+    }
+
+    /// Returns the path of a run's Unix socket, or `None` if the replicas listen on ports.
+    pub(crate) fn socket_of(&self, id: u32) -> Option<Box<str>> {
+        self.socket_directory.as_ref().map(|directory| format!("{directory}/{id}.sock").into())
+    }
+
+    fn spawn(&mut self, index: usize, address: Address, port: u16, now: Instant) {
         let until = now + self.config.timeouts.start;
         let replica = &mut self.replicas[index];
-        replica.address = address;
+        replica.address = Some(address);
         replica.enter(ReplicaState::Starting { until }, now);
         replica.checks.schedule(now + start_interval(Duration::ZERO));
         self.actions.push(Action::Spawn(replica.instance, port));
@@ -90,7 +105,8 @@ impl ReplicaRegistry {
         let why = failure.within(limit);
         match (&self.config.driver, failure) {
             (Driver::Process { command, .. }, CheckFailure::DidNot(_))
-                if !command.iter().any(|word| word.contains("{port}") || word.contains("PORT")) =>
+                if self.socket_directory.is_none()
+                    && !command.iter().any(|word| word.contains("{port}") || word.contains("PORT")) =>
             {
                 format!("{why}; its command has no {{port}}, so it must listen on the port in $PORT")
             }
@@ -111,12 +127,7 @@ impl ReplicaRegistry {
         started: Result<(Box<str>, Address), String>,
         now: Instant,
     ) {
-        let Some(index) = self.find(instance) else {
-            if let Ok((id, _)) = started {
-                self.actions.push(Action::RemoveContainer(instance, id, StopMode::Graceful));
-            }
-            return;
-        };
+        let Some(index) = self.find(instance) else { return };
         let is_starting = matches!(self.replicas[index].state, ReplicaState::Starting { .. });
         match started {
             Ok((id, address)) => {

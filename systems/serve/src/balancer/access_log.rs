@@ -4,7 +4,7 @@
 //! Cores append lines to a bounded queue. Lines that do not fit are dropped, counted, and reported in a warning. If log
 //! rotation has moved the file, the log's path is opened again before the next write.
 //!
-//! The same mechanism, with a separate queue and thread, writes the output of containers to standard error.
+//! The same mechanism, with a separate queue and thread, writes the output of replicas to standard error.
 
 use crate::logs::{self, Level};
 use balancer::access_log::LogSink;
@@ -59,16 +59,16 @@ pub(super) fn sink(name: &str) -> Result<LogSink, ExitError> {
         .map_err(|error| ExitError::misuse(format!("--access-log {name} cannot be opened: {error}")))
 }
 
-/// Returns a sink that writes the output of containers to standard error.
+/// Returns a sink that writes the output of replicas to standard error.
 ///
 /// # Errors
 /// Fails with exit status 3 when no file descriptor is free.
-pub(super) fn container_sink() -> Result<LogSink, ExitError> {
+pub(super) fn replica_sink() -> Result<LogSink, ExitError> {
     let open = || {
         let file = io::stderr().as_fd().try_clone_to_owned()?.into();
         Ok(Output { path: None, file, is_line_cut: false })
     };
-    register("the log of the containers", open)
+    register("the log of the replicas", open)
         .map_err(|error| ExitError::machine(format!("cannot duplicate standard error: {error}")))
 }
 
@@ -292,7 +292,7 @@ fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o640).open(path)
 }
 
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -2,13 +2,15 @@
 //! port or log and starts no process, so it is safe to use while a balancer is running.
 
 use super::options::{Action, Cli, Serve};
+use super::state::State;
 use crate::logs::{self, Level};
 use crate::ports::{Ports, no_port};
 use crate::{options, values};
-use balancer::Config;
 use balancer::config::Driver;
+use balancer::{Config, Settings};
 use machine::Address;
 use reactor::ExitError;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -21,27 +23,26 @@ use std::path::{Path, PathBuf};
 /// Fails with exit status 2 and the error that `serve` would report. The message includes the offending line number, if it is
 /// known.
 pub(super) fn run(file: &Path) -> Result<(), ExitError> {
-    let summary = read(file).and_then(|args| {
+    let summary = read(Some(file)).and_then(Serve::with_sections).and_then(|args| {
         logs::want(args.common.log_level, args.common.log_format);
-        let config = check(&args)?;
-        Ok(summary(&args, &config))
+        Ok(summary(&args, &check(&args)?))
     });
     summary.map(|summary| logs::print(&format!("{summary}\n"))).map_err(|why| options::placed(file, why))
 }
 
-fn read(file: &Path) -> Result<Serve, ExitError> {
-    let mut named = OsString::from("--config=");
-    named.push(file);
-    let words: [OsString; 3] = ["balancer".into(), "serve".into(), named];
+/// Returns the top-level options of `serve` with this configuration file.
+pub(super) fn read(file: Option<&Path>) -> Result<Serve, ExitError> {
+    let mut words: Vec<OsString> = vec!["balancer".into(), "serve".into()];
+    words.extend(file.map(|file| OsString::from_iter(["--config=".as_ref(), file.as_os_str()])));
     match options::parse_words::<Cli>(&words)?.what {
         Action::Serve(args) => Ok(*args),
-        Action::Replica(_) | Action::Sweep(_) | Action::Check { .. } | Action::Doctor(_) => {
+        Action::App(_) | Action::Replica(_) | Action::Sweep(_) | Action::Check { .. } | Action::Doctor(_) => {
             unreachable!("the subcommand is `serve`")
         }
     }
 }
 
-fn check(args: &Serve) -> Result<Config, ExitError> {
+fn check(args: &Serve) -> Result<Settings, ExitError> {
     let common = &args.common;
     args.check_guard()?;
     let port = Ports::new(common).secure(&args.tls, args.tls_config()?, args.port.0)?.ok_or_else(no_port)?;
@@ -53,9 +54,29 @@ fn check(args: &Serve) -> Result<Config, ExitError> {
     if traffic == admin && port > 0 {
         return Err(ExitError::misuse(format!("--port and --admin-port are both {traffic}")));
     }
-    let config = args.settings(traffic, admin, reactor::core_count(&common.cores()))?.config;
-    match &config.driver {
-        Driver::Process { command, .. } => find_program(&command[0])?,
+    let cores = reactor::core_count(&common.cores());
+    let settings = args.all_settings((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
+    match args.sections.as_ref().zip(settings.applications.as_deref()) {
+        Some((sections, apps)) => {
+            for (section, app) in sections.iter().zip(apps) {
+                if let Some(problem) = &app.problem {
+                    return Err(ExitError::misuse(&**problem));
+                }
+                check_replicas(args, &app.settings).map_err(|error| section.place.locate(error))?;
+            }
+        }
+        None => check_replicas(args, &settings)?,
+    }
+    match &args.log.access_log {
+        Some(named) if named != "-" => find_folder(named)?,
+        Some(_) | None => {}
+    }
+    Ok(settings)
+}
+
+fn check_replicas(args: &Serve, settings: &Settings) -> Result<(), ExitError> {
+    match &settings.config.driver {
+        Driver::Process { command, .. } => find_program(&command[0], settings)?,
         Driver::Static(addresses) => addresses.iter().for_each(look_up),
         Driver::Docker(_) => {
             if let Err(why) = args.replica.engine.sweep().find_engine() {
@@ -63,19 +84,23 @@ fn check(args: &Serve) -> Result<Config, ExitError> {
             }
         }
     }
-    match &args.log.access_log {
-        Some(named) if named != "-" => find_folder(named)?,
-        Some(_) | None => {}
-    }
-    Ok(config)
+    Ok(())
 }
 
 /// Checks that the program of `--replica-command` exists and is executable. A name without a slash is looked up in `PATH`.
-fn find_program(program: &str) -> Result<(), ExitError> {
+fn find_program(program: &str, settings: &Settings) -> Result<(), ExitError> {
+    let directory = Path::new(settings.replica_directory.as_deref().unwrap_or("."));
     let is_executable = |path: PathBuf| {
-        path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+        directory
+            .join(path)
+            .metadata()
+            .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
     };
-    let path = std::env::var_os("PATH").unwrap_or_default();
+    let own_path = settings.replica_variables.iter().find(|(name, _)| &**name == "PATH");
+    let path = own_path
+        .map(|(_, path)| OsString::from(&**path))
+        .or_else(|| std::env::var_os("PATH"))
+        .unwrap_or_default();
     let (exists, place) = match program.contains('/') {
         true => (is_executable(program.into()), ""),
         false => (std::env::split_paths(&path).any(|folder| is_executable(folder.join(program))), " in PATH"),
@@ -108,9 +133,37 @@ fn find_folder(log: &str) -> Result<(), ExitError> {
 }
 
 /// Returns a line such as "3 replicas running `gunicorn ...`, clients at 127.0.0.1:8000, admin page at 127.0.0.1:5001".
-fn summary(args: &Serve, config: &Config) -> String {
+fn summary(args: &Serve, settings: &Settings) -> String {
+    let config = &settings.config;
+    let replicas = match args.sections.as_ref().zip(settings.applications.as_deref()) {
+        Some((sections, apps)) => sections
+            .iter()
+            .zip(apps)
+            .map(|(section, app)| {
+                let route = &app.route;
+                let hosts =
+                    route.hosts.iter().map(|host| &**host).chain(route.hosts.is_empty().then_some("*"));
+                let routes: Vec<String> = hosts.map(|host| format!("{host}{}", route.path)).collect();
+                format!(
+                    "{} ({}): {}\n",
+                    app.name,
+                    routes.join(", "),
+                    describe_replicas(&section.args, &app.settings.config)
+                )
+            })
+            .collect(),
+        None => describe_replicas(args, config) + ", ",
+    };
+    let (scheme, second) = match args.second_port() {
+        Some(port) => ("", format!(" and https://{}", SocketAddr::new(args.common.listen, port))),
+        None => (if args.tls.has_tls() { "https://" } else { "" }, String::new()),
+    };
+    format!("{replicas}clients at {scheme}{}{second}, admin page at {scheme}{}", config.traffic, config.admin)
+}
+
+fn describe_replicas(args: &Serve, config: &Config) -> String {
     let counted = |count: usize| format!("{count} replica{}", if count == 1 { "" } else { "s" });
-    let replicas = match (&config.driver, &args.replica.replica_command) {
+    match (&config.driver, &args.replica.replica_command) {
         (Driver::Process { .. }, Some(command)) => {
             format!("{} running `{command}`", counted(config.replicas))
         }
@@ -122,15 +175,5 @@ fn summary(args: &Serve, config: &Config) -> String {
             let named: Vec<&str> = args.addresses().collect();
             format!("{} at {}", counted(addresses.len()), named.join(", "))
         }
-    };
-    let second_port =
-        args.tls.tls_port.filter(|port| args.port.0.is_some_and(|main| main == 0 || main != *port));
-    let (scheme, second) = match second_port {
-        Some(port) => ("", format!(" and https://{}", SocketAddr::new(args.common.listen, port))),
-        None => (if args.tls.has_tls() { "https://" } else { "" }, String::new()),
-    };
-    format!(
-        "{replicas}, clients at {scheme}{}{second}, admin page at {scheme}{}",
-        config.traffic, config.admin
-    )
+    }
 }

@@ -110,6 +110,13 @@ impl Sweep {
         }
     }
 
+    /// Returns the ID of a local image, or `None` if the engine does not report one.
+    pub(super) fn image_id(&self, image: &str) -> Option<Box<str>> {
+        self.call("GET", &format!("/images/{}/json", percent_encode(image))).ok()?["Id"]
+            .as_str()
+            .map(Into::into)
+    }
+
     /// Checks that the engine's socket accepts connections.
     ///
     /// # Errors

@@ -112,6 +112,36 @@ pub(super) fn health_host(text: &str) -> Result<Box<str>, String> {
     }
 }
 
+/// Reads a host of an application: a name, `*.NAME`, an IP address or `*`.
+pub(super) fn route_host(text: &str) -> Result<Box<str>, String> {
+    let host = text.trim().to_ascii_lowercase();
+    if let Ok(ip) = host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {
+        return Ok(format!("[{ip}]").into());
+    }
+    let host = host.strip_suffix('.').unwrap_or(&host);
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    if host == "*" || host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label) {
+        Ok(host.into())
+    } else if host.is_ascii() {
+        Err("write a name such as shop.example or *.shop.example, without a scheme, port or path".into())
+    } else {
+        Err("write an international name in its ASCII form, which begins with xn--".into())
+    }
+}
+
+/// Reads the path prefix of an application, and removes a final `/` or `/*`.
+pub(super) fn route_path(text: &str) -> Result<Box<str>, String> {
+    let path = text.strip_suffix("/*").or(text.strip_suffix('/')).unwrap_or(text);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()+,=:@".contains(&byte);
+    let is_segment = |segment: &str| !matches!(segment, "" | "." | "..") && segment.bytes().all(is_allowed);
+    match text.starts_with('/') && path.split('/').skip(1).all(is_segment) {
+        true => Ok(path.into()),
+        false => Err("write an ASCII prefix such as /api, without patterns or percent-encoding".into()),
+    }
+}
+
 /// Inclusive ranges of HTTP status codes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Statuses(pub(super) Vec<(u16, u16)>);

@@ -1,11 +1,13 @@
 //! The subcommands and options of `balancer`. `settings.rs` turns the options of `serve` into a configuration.
 
+use super::command_options::AppCommand;
 use super::container_cleanup::Sweep;
 use super::option_values::{
     Statuses, delay, factor, head_size, header_count, health_host, interval, key, network, path, ports,
     signal, statuses, timeout,
 };
 use crate::login_options::LoginOptions;
+use crate::options::sections::Place;
 use crate::options::{self, Common};
 use crate::ports::MainPort;
 use crate::tls_options::{AcceptOptions, DialOptions};
@@ -13,7 +15,7 @@ use crate::values::{self, one_of};
 use balancer::access_log::{AccessLogFormat, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
-use balancer::config::{KeyFrom, Network};
+use balancer::config::{KeyFrom, Network, Route};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use machine::{Command, Signal};
 use reactor::ExitError;
@@ -35,6 +37,8 @@ pub(super) struct Cli {
 pub(super) enum Action {
     /// Serve in the foreground until SIGTERM
     Serve(Box<Serve>),
+    #[command(flatten)]
+    App(Box<AppCommand>),
     /// Run the demo replica that `serve` starts by default; it responds with a greeting
     Replica(BeReplica),
     /// Remove Docker containers and networks that a killed balancer left behind
@@ -162,6 +166,22 @@ pub(super) struct Serve {
     pub(super) headers: HeaderOptions,
     #[command(flatten)]
     pub(super) log: AccessLogOptions,
+    /// Directory for the versions and output of applications, and for certificates [default: a subdirectory for this
+    /// configuration file in $STATE_DIRECTORY, in /var/lib/ringwise/balancer for root, or in ~/.local/state/ringwise/balancer]
+    #[arg(long, env = "RINGWISE_STATE_DIRECTORY", value_name = "DIR")]
+    pub(super) state_directory: Option<PathBuf>,
+    /// The applications, or `None` if the top-level options describe the only one.
+    #[arg(skip)]
+    pub(super) sections: Option<Vec<Section>>,
+}
+
+/// An `[app.NAME]` section of the configuration file.
+#[derive(Clone)]
+pub(super) struct Section {
+    pub(super) place: Place,
+    pub(super) route: Route,
+    /// The top-level options, with those of the section in their place.
+    pub(super) args: Serve,
 }
 
 /// Options for how replicas are run.
@@ -172,14 +192,20 @@ pub(super) struct ReplicaOptions {
     #[arg(long, env = "RINGWISE_DRIVER")]
     pub(super) driver: Option<DriverName>,
     /// Command that starts a replica. {port}, {host} and {id} are substituted, and PORT and HOST are set in its
-    /// environment [default: balancer replica]
+    /// environment. With {socket}, the replica listens on a Unix socket at that path instead [default: balancer replica]
     #[arg(long, env = "RINGWISE_REPLICA_COMMAND", value_name = "COMMAND")]
     pub(super) replica_command: Option<String>,
+    /// Working directory of replica processes [default: the balancer's]
+    #[arg(long, env = "RINGWISE_REPLICA_DIRECTORY", value_name = "DIR")]
+    pub(super) replica_directory: Option<PathBuf>,
+    /// File with environment variables for replica processes and containers, as NAME=VALUE lines
+    #[arg(long, env = "RINGWISE_REPLICA_ENV_FILE", value_name = "FILE")]
+    pub(super) replica_env_file: Option<PathBuf>,
     /// Range of ports to assign to replicas
     #[arg(long, env = "RINGWISE_REPLICA_PORTS", default_value = "20000-29999", value_parser = ports)]
     pub(super) replica_ports: (u16, u16),
     /// Address of an externally managed replica, with the prefix `https://` for TLS. If a host name resolves to several
-    /// addresses, each one is a replica. Repeatable
+    /// addresses, each one is a replica. A Unix socket is written as unix:PATH. Repeatable
     #[arg(long, env = "RINGWISE_REPLICA_ADDRESS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) replica_address: Vec<String>,
     /// Interval at which host names in --replica-address are resolved again; at least 10ms

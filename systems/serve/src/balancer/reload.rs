@@ -4,13 +4,16 @@
 //! Most settings change immediately. The exceptions are the settings for sockets, for threads and for starting replicas, which
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
+use super::commands::publish_admin_url;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
+use super::state::State;
 use crate::options::{self, Common};
 use crate::ports::Ports;
 use crate::{logs, tls_options};
 use balancer::Settings;
 use balancer::config::Driver;
 use reactor::ExitError;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +23,9 @@ use tls::Credentials;
 pub(super) struct Reloader {
     first: Serve,
     driver: Driver,
+    state: Arc<State>,
+    /// The names of the applications, or `None` if the file has never had a section.
+    running: Option<BTreeSet<Box<str>>>,
     credentials: Option<Arc<Credentials>>,
     traffic: SocketAddr,
     admin: SocketAddr,
@@ -31,12 +37,15 @@ impl Reloader {
         first: &Serve,
         settings: &Settings,
         ports: &Ports,
+        state: &Arc<State>,
         traffic: SocketAddr,
         admin: SocketAddr,
         cores: usize,
     ) -> Self {
         Self {
             first: first.clone(),
+            state: state.clone(),
+            running: names(settings),
             driver: settings.config.driver.clone(),
             credentials: ports.credentials(),
             traffic,
@@ -47,12 +56,24 @@ impl Reloader {
 
     /// Reads the configuration and returns the settings that can take effect.
     pub(super) fn reload(&mut self) -> Result<Settings, ExitError> {
-        let Action::Serve(mut args) = options::again::<Cli>()?.what else {
+        let Action::Serve(args) = options::again::<Cli>()?.what else {
             return Err(ExitError::misuse("only `balancer serve` can reload its configuration"));
         };
-        let first = &mut self.first;
+        let mut args = args.with_sections()?;
+        if self.running.is_some() {
+            // Removing the last section must not start demo replicas or put the control paths on a public port.
+            args.sections.get_or_insert_default();
+        }
+        let mut first = self.first.clone();
+        if let Some(sections) = &mut args.sections {
+            // Applications take their replica options with each deploy, but they all keep the first Docker Engine.
+            first.replica = ReplicaOptions { engine: first.replica.engine.clone(), ..args.replica.clone() };
+            sections
+                .iter_mut()
+                .for_each(|section| section.args.replica.engine = first.replica.engine.clone());
+        }
         let drivers = [first.driver_name()?, args.driver_name()?];
-        let mut held_back = args.held_back(first, drivers);
+        let mut held_back = args.held_back(&first, drivers);
         // Keep the original options for starting replicas, so that a replica that is restarted later matches the running ones.
         let addresses = if drivers[0] == drivers[1] { &args.replica } else { &first.replica };
         let signal = if drivers[0] == DriverName::Docker { &first.replica } else { &args.replica };
@@ -63,10 +84,16 @@ impl Reloader {
             stop_signal: signal.stop_signal,
             ..first.replica.clone()
         };
-        args.check_tls_is_kept(first)?;
-        let mut settings = args.settings(self.traffic, self.admin, self.cores)?;
+        args.check_tls_is_kept(&first)?;
+        let mut settings = args.all_settings(
+            (self.traffic, self.admin),
+            self.cores,
+            &self.state,
+            &self.running.clone().unwrap_or_default(),
+        )?;
+        settings.container_output = args.container_output(&self.state)?;
         let config = &mut settings.config;
-        if drivers[0] != DriverName::Static {
+        if drivers[0] != DriverName::Static && args.sections.is_none() {
             // The Docker options were restored above, so a difference here means that the contents of the seccomp file have
             // changed.
             if drivers[0] == DriverName::Docker && config.driver != self.driver {
@@ -84,15 +111,24 @@ impl Reloader {
         if let Some(credentials) = &self.credentials {
             credentials.replace(tls_config).map_err(ExitError::misuse)?;
         }
+        if self.running.is_none() && args.sections.is_some() {
+            publish_admin_url(&args, self.admin, &self.state);
+            self.state.follow_containers(&args.replica.engine.docker_network);
+        }
         // Remember the current replica addresses. If a later reload asks for another driver, that change is not applied, and
         // these addresses must stay in use.
-        first.replica.replica_address = args.replica.replica_address;
+        self.first.replica.replica_address = args.replica.replica_address;
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);
         }
         logs::say(logs::Level::Info, "the configuration was reloaded");
+        self.running = names(&settings);
         Ok(settings)
     }
+}
+
+fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
+    settings.applications.as_ref().map(|apps| apps.iter().map(|app| app.name.clone()).collect())
 }
 
 /// Shows a port without `Some(..)` around it.
@@ -118,7 +154,7 @@ impl Serve {
         // needs a restart. The other drivers can change it at any time.
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
-        let values: [(&str, &dyn Debug, &dyn Debug); 21] = [
+        let values: [(&str, &dyn Debug, &dyn Debug); 24] = [
             ("listen", &old.listen, &new.listen),
             ("port", or_none(&first.port.0), or_none(&self.port.0)),
             ("tls-port", or_none(&first.tls.tls_port), or_none(&self.tls.tls_port)),
@@ -137,6 +173,9 @@ impl Serve {
             ("websocket-drain-timeout", &drains[0], &drains[1]),
             ("driver", &drivers[0], &drivers[1]),
             ("replica-command", &commands[0], &commands[1]),
+            ("replica-directory", &first.replica.replica_directory, &self.replica.replica_directory),
+            ("replica-env-file", &first.replica.replica_env_file, &self.replica.replica_env_file),
+            ("state-directory", &first.state_directory, &self.state_directory),
             ("replica-ports", &ports[0], &ports[1]),
             ("docker-socket", &engines[0].docker_socket, &engines[1].docker_socket),
             ("docker-image", &images[0], &images[1]),

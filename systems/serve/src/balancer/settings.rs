@@ -4,6 +4,7 @@ use super::access_log;
 use super::container_cleanup::LABEL;
 use super::option_values::{NEVER, words};
 use super::options::{DriverName, Serve};
+use super::state::State;
 use super::tls::replica_address;
 use crate::logs::{self, Level};
 use crate::ports::{Guard, Ports};
@@ -137,7 +138,10 @@ impl Serve {
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
         ports.check("--admin-listen", self.admin_listen, guard)?;
-        ports.check("--listen", self.common.listen, guard)?;
+        // With applications, the traffic port has no control paths, so there is nothing to guard.
+        if self.sections.is_none() {
+            ports.check("--listen", self.common.listen, guard)?;
+        }
         Ok(guard)
     }
 
@@ -214,9 +218,10 @@ impl Serve {
     /// The longest time from SIGTERM to the exit: requests finish first, and then the replicas are stopped.
     pub(super) fn shutdown_timeout(&self) -> Duration {
         let drain = self.common.drain_timeout.min(NEVER);
+        let stop = self.of_each_application().map(|args| args.timeouts.stop_timeout);
         match self.driver_name() {
-            Ok(DriverName::Static) => drain + KILL_TIME,
-            _ => drain + self.timeouts.stop_timeout + KILL_TIME,
+            Ok(DriverName::Static) if self.sections.is_none() => drain + KILL_TIME,
+            _ => drain + stop.fold(self.timeouts.stop_timeout, Duration::max) + KILL_TIME,
         }
     }
 
@@ -264,6 +269,7 @@ impl Serve {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
         settings.http2 = self.http2;
+        settings.websocket_drain = self.websocket_drain();
         settings.shutdown_drain = Some(self.common.drain_timeout);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
         settings.restart_after =
@@ -328,10 +334,14 @@ impl Serve {
         Ok(config)
     }
 
-    /// Returns the sink for the output of containers, or `None` unless the replicas are containers with a user's image.
-    pub(super) fn container_output(&self) -> Result<Option<LogSink>, ExitError> {
+    /// Returns the sink for the output of containers, or `None` unless the replicas are containers with a user's image
+    /// or belong to applications.
+    pub(super) fn container_output(&self, state: &State) -> Result<Option<LogSink>, ExitError> {
+        if self.sections.is_some() {
+            return Ok(Some(state.container_sink(access_log::replica_sink()?)));
+        }
         let has_containers = self.driver_name()? == DriverName::Docker && self.image() != OWN_IMAGE;
-        has_containers.then(access_log::container_sink).transpose()
+        has_containers.then(access_log::replica_sink).transpose()
     }
 
     /// Opens the access log, if one is configured. This may start its writer thread.

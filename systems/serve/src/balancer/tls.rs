@@ -9,7 +9,14 @@ use tls::TlsConfig;
 
 const HTTPS: &str = "https://";
 
+const SOCKET_PATH_MAX: usize = 107;
+
 impl Serve {
+    /// Returns the TLS port if there is a plain port beside it.
+    pub(super) fn second_port(&self) -> Option<u16> {
+        self.tls.tls_port.filter(|port| self.port.0.is_some_and(|main| main == 0 || main != *port))
+    }
+
     /// Returns whether connections to replicas use TLS. The setting applies to all replicas, including those from `/add`.
     pub(super) fn has_replica_tls(&self) -> Result<bool, ExitError> {
         let is_https = |address: &str| address.starts_with(HTTPS);
@@ -29,7 +36,8 @@ impl Serve {
         if self.http2 {
             config.protocols.insert(0, "h2".into());
         }
-        if self.has_replica_tls()? {
+        // Any earlier version of an application may use TLS, so applications can always dial with it.
+        if self.sections.is_some() || self.has_replica_tls()? {
             config.dial = Some(self.dial.config()?);
         } else if self.dial.is_given() {
             logs::say(
@@ -43,7 +51,9 @@ impl Serve {
     /// Fails if a reload would switch TLS on or off. Applying only the other changes could send plain text where the
     /// operator expects TLS.
     pub(super) fn check_tls_is_kept(&self, first: &Self) -> Result<(), ExitError> {
-        if self.tls.has_tls() == first.tls.has_tls() && self.has_replica_tls()? == first.has_replica_tls()? {
+        if self.tls.has_tls() == first.tls.has_tls()
+            && (self.sections.is_some() || self.has_replica_tls()? == first.has_replica_tls()?)
+        {
             return Ok(());
         }
         Err(ExitError::misuse(
@@ -52,8 +62,14 @@ impl Serve {
     }
 }
 
-/// Parses `HOST:PORT` or `https://HOST[:PORT][/]`.
+/// Parses `HOST:PORT`, `unix:PATH` or `https://HOST[:PORT][/]`.
 pub(super) fn replica_address(text: &str) -> Result<Address, String> {
+    if let Address::Unix(path) = balancer::message::parse_address(text) {
+        return match path.len() {
+            1..=SOCKET_PATH_MAX => Ok(Address::Unix(path)),
+            _ => Err(format!("the path of a Unix socket has 1 to {SOCKET_PATH_MAX} bytes")),
+        };
+    }
     let Some(rest) = text.strip_prefix(HTTPS) else { return values::address(text) };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     values::address(rest).or_else(|why| values::address(&format!("{rest}:443")).map_err(|_| why))

@@ -12,6 +12,10 @@ use std::path::{Path, PathBuf};
 /// Options that take a single comma-separated list instead of being repeated.
 const COMMA_LISTS: &[&str] = &["client-output-buffer-limit", "cores", "health-status"];
 
+/// The name of the table that holds the sections, and the only program that has them.
+pub(super) const SECTIONS: &str = "app";
+const PROGRAM_WITH_SECTIONS: &str = "balancer";
+
 /// Installs a file's values as the defaults of the subcommand `name`. Also returns a warning if settings were ignored.
 pub(super) fn with_file(
     mut command: Command,
@@ -21,7 +25,18 @@ pub(super) fn with_file(
     let invalid = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
     let invalid_at = |line: Option<usize>, why: String| ExitError::misuse(located(file, line, &why));
     let text = read_text(file).map_err(invalid)?;
-    let (lines, table) = (Lines::new(&text), text.parse::<toml::Table>());
+    let (lines, mut table) = (Lines::new(&text), text.parse::<toml::Table>());
+    if let Ok(table) = &mut table
+        && command.get_name() == PROGRAM_WITH_SECTIONS
+    {
+        table.retain(|key, value| key != SECTIONS || !value.is_table());
+        if let Some((key, _)) = table.iter().find(|(key, value)| value.is_table() || *key == SECTIONS) {
+            return Err(invalid_at(
+                lines.of([&*redis_conf::plain_name(key)]),
+                format!("{key} must be a plain value or a list; a section begins with [app.NAME]"),
+            ));
+        }
+    }
     let is_redis = redis_conf::is_for(&command);
     let (mut settings, mut arrays) = match &table {
         Ok(table) => {
@@ -60,20 +75,33 @@ pub(super) fn with_file(
         if !named.insert(arg.get_id().clone()) {
             return Err(invalid_here(format!("{key} is set twice, under two of its names")));
         }
-        if table.as_ref().is_ok_and(|table| is_boolean(table, &key)) && takes_any_text(&arg) {
-            return Err(invalid_here(format!("{key} takes a string, not true or false")));
-        }
-        let values = match arrays.remove(&key) {
-            Some(items) if matches!(arg.get_action(), ArgAction::Append) => items,
-            Some(items) if items.len() > 1 && !COMMA_LISTS.contains(&&*key) => {
-                return Err(invalid_here(format!("{key} takes one value, not a list")));
-            }
-            Some(_) | None => vec![value],
-        };
+        let values =
+            values_of(&arg, &key, value, arrays.remove(&key), table.as_ref().ok()).map_err(invalid_here)?;
         values.iter().try_for_each(|value| check_value(&arg, value)).map_err(invalid_here)?;
         command = with_defaults(command, name, arg.get_id().clone(), values);
     }
     Ok((command, ignored_warning))
+}
+
+/// Returns the values of a setting in `table`. If the setting is an array, `items` holds its items.
+pub(super) fn values_of(
+    arg: &Arg,
+    key: &str,
+    value: String,
+    items: Option<Vec<String>>,
+    table: Option<&toml::Table>,
+) -> Result<Vec<String>, String> {
+    if table.is_some_and(|table| is_boolean(table, key)) && takes_any_text(arg) {
+        return Err(format!("{key} takes a string, not true or false"));
+    }
+    let values = match items {
+        Some(items) if matches!(arg.get_action(), ArgAction::Append) => items,
+        Some(items) if items.len() > 1 && !COMMA_LISTS.contains(&key) => {
+            return Err(format!("{key} takes one value, not a list"));
+        }
+        Some(_) | None => vec![value],
+    };
+    Ok(values)
 }
 
 /// Prefixes a message with the file and, if it is known, the line.
@@ -81,7 +109,7 @@ pub(super) fn located(file: &Path, line: Option<usize>, message: &str) -> String
     format!("{}{}: {message}", file.display(), at_line(line))
 }
 
-fn read_text(file: &Path) -> Result<String, String> {
+pub(super) fn read_text(file: &Path) -> Result<String, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     Ok(config_text::decode(&bytes)?)
 }
@@ -123,7 +151,7 @@ fn takes_any_text(arg: &Arg) -> bool {
 }
 
 /// Returns the settings of a TOML file. An error holds the name of the invalid setting and a message.
-fn settings(table: &toml::Table) -> Result<Vec<redis_conf::Setting>, (String, String)> {
+pub(super) fn settings(table: &toml::Table) -> Result<Vec<redis_conf::Setting>, (String, String)> {
     let convert = |(key, value): (&String, &toml::Value)| {
         let name = redis_conf::plain_name(key);
         match as_argument(value) {
@@ -138,7 +166,7 @@ fn settings(table: &toml::Table) -> Result<Vec<redis_conf::Setting>, (String, St
 }
 
 /// Returns the items of each array, keyed by the setting's name. [`settings`] joins the same items with commas.
-fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
+pub(super) fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
     let convert = |(key, value): (&String, &toml::Value)| {
         Some((redis_conf::plain_name(key), value.as_array()?.iter().filter_map(as_argument).collect()))
     };
@@ -148,15 +176,18 @@ fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
 /// Returns the error for an unknown option, with its line and the most similar option name.
 fn unknown(command: &Command, subcommand: &str, name: &str, lines: &Lines) -> String {
     let line = at_line(lines.of([name]));
-    // Clap suggests a similar name when it rejects the same option on a command line.
-    let args = [command.get_name(), subcommand, &format!("--{name}")].map(str::to_owned);
+    let nearest = suggestion(command, &[command.get_name(), subcommand, &format!("--{name}")]);
+    format!("there is no option {name:?}{line}{nearest}")
+}
+
+/// Returns the end of a message with the similar option that clap suggests when it rejects this command line.
+pub(super) fn suggestion(command: &Command, args: &[&str]) -> String {
     let refused = command.clone().try_get_matches_from(args).err();
     let nearest = refused.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg));
-    let nearest = match nearest {
+    match nearest {
         Some(ContextValue::String(option)) => format!("; did you mean {}?", option.trim_start_matches('-')),
         _ => String::new(),
-    };
-    format!("there is no option {name:?}{line}{nearest}")
+    }
 }
 
 /// ` (line 3)`, or nothing if the line is not known.

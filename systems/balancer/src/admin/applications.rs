@@ -1,0 +1,144 @@
+//! The routes below `/apps`: the state and output of applications, and the operations on them.
+//!
+//! A request selects an operation and gives at most a number. Commands and images come only from the configuration.
+
+use super::reports::line;
+use super::{Report, Route, parameter};
+use crate::config::{OutputQuery, Version, WHOLE_SHARE};
+use crate::control::REPLICAS_MAX;
+use crate::controller::{App, Controller, Order};
+use crate::metrics::{self, Totals};
+use machine::{Instant, Metrics};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The default and the maximum number of lines in a response with output.
+const LINES_DEFAULT: usize = 100;
+const LINES_MAX: usize = 10_000;
+
+/// Parses a request for `/apps/{rest}`.
+pub(super) fn route(method: &str, rest: &str, query: &str) -> Route {
+    let (name, action) = rest.split_once('/').unwrap_or((rest, ""));
+    let name = name.to_owned();
+    let order = match (action, method) {
+        ("", "GET" | "HEAD") => return Route::Report(Report::App(name)),
+        ("logs", "GET" | "HEAD") => {
+            let Ok(lines) = parameter(query, "lines").map_or(Ok(LINES_DEFAULT), |text| text.parse()) else {
+                return Route::Error(400, "The number of lines must be a whole number");
+            };
+            let after = parameter(query, "after");
+            return Route::Output(
+                name,
+                OutputQuery { lines: lines.min(LINES_MAX), after, ..OutputQuery::default() },
+            );
+        }
+        ("deploy", "POST") if query.is_empty() => Order::Deploy(None),
+        // A misspelled parameter must not turn a canary into a full deploy.
+        ("deploy", "POST") => match parameter(query, "canary").as_deref().and_then(share) {
+            Some(share) => Order::Deploy(Some(share)),
+            None => return Route::Error(400, "The share of a canary must be a percentage from 0.01 to 100"),
+        },
+        ("rollback", "POST") => Order::Rollback,
+        ("promote", "POST") => Order::Promote,
+        ("abort", "POST") => Order::Abort,
+        ("scale", "POST") => match parameter(query, "replicas").and_then(|text| text.parse().ok()) {
+            Some(count @ 0..=REPLICAS_MAX) => Order::Scale(count),
+            _ => return Route::Error(400, "The number of replicas must be from 0 to 1024"),
+        },
+        ("" | "logs" | "deploy" | "rollback" | "promote" | "abort" | "scale", _) => {
+            return Route::Error(405, "Method not allowed");
+        }
+        _ => {
+            return Route::Error(
+                404,
+                "Not found. An application has /logs, /deploy, /rollback, /promote, /abort and /scale",
+            );
+        }
+    };
+    Route::Order(name, order)
+}
+
+fn share(percentage: &str) -> Option<u32> {
+    let percent: f64 = percentage.strip_suffix('%').unwrap_or(percentage).trim().parse().ok()?;
+    (0.01..=100.0).contains(&percent).then(|| (percent / 100.0 * f64::from(WHOLE_SHARE)).round() as u32)
+}
+
+pub(super) fn report_all(controller: &Controller, cores: &[Metrics], now: Instant) -> String {
+    let totals = Totals::new(cores);
+    let apps: Vec<Value> =
+        controller.apps.values().map(|app| report(controller, app, &totals, now)).collect();
+    line(&BTreeMap::from([("apps", Value::Array(apps)), ("held_back", json!(controller.held_back()))]))
+}
+
+pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, now: Instant) -> Value {
+    let name = &app.configured.name;
+    let route = &app.configured.route;
+    let history = &app.history;
+    let (healthy, scale) = controller.pools[&app.active].registry.counts();
+    let statuses = totals.statuses_of(name);
+    let latency = totals.histogram(&metrics::of_app(metrics::APP_REQUEST_TIME, name));
+    let quantile = |part| latency.as_ref().map_or(0, |times| times.value_at_quantile(part));
+    let replicas = app.pools.iter().map(|id| &controller.pools[id]).flat_map(|pool| {
+        let labels = metrics::version_labels(name, pool.number());
+        pool.registry.replicas().iter().map(move |replica| {
+            json!({
+                "hostname": replica.name,
+                "version": pool.number(),
+                "state": replica.status(),
+                "at": replica.reached_at().map(|address| address.to_string()),
+                "since_s": now.since(replica.since).as_secs(),
+                "trouble": replica.problem(),
+                "requests": totals.count(&metrics::responses_of(&labels, &replica.name)),
+            })
+        })
+    });
+    json!({
+        "name": name,
+        "hosts": route.hosts,
+        "path": if route.path.is_empty() { "/" } else { &route.path },
+        "strip_path": route.strips_path,
+        "static": history.active.code.is_static(),
+        "version": history.active.number,
+        "previous": history.previous.last().map(|version| version.number),
+        "canary": history.canary.as_ref().map(|canary| json!({ "version": canary.version.number, "percent": canary.percent() })),
+        "operation": app.operation.as_ref().map(|operation| operation.name()),
+        "last_failure": app.last_failure,
+        "changed": app.is_changed(),
+        "scale": scale,
+        "healthy": healthy,
+        "restarts": app.restarts,
+        "requests": statuses.values().sum::<u64>(),
+        "statuses": statuses,
+        "p50_us": quantile(0.5),
+        "p99_us": quantile(0.99),
+        "versions": versions(controller, app),
+        "replicas": replicas.collect::<Vec<_>>(),
+    })
+}
+
+/// Lists the versions that run or can be restored, newest first.
+fn versions(controller: &Controller, app: &App) -> Vec<Value> {
+    let running = app.pools.iter().filter_map(|id| {
+        let pool = &controller.pools[id];
+        let state = match *id {
+            id if id == app.active => "active",
+            id if Some(id) == app.canary => "canary",
+            _ if pool.registry.is_retiring() => "draining",
+            _ => "starting",
+        };
+        Some((pool.version.as_ref()?, state))
+    });
+    let describe = |(version, state): (&Version, &str)| {
+        let entry = json!({
+            "version": version.number,
+            "state": state,
+            "runs": version.code.description(),
+            "directory": version.code.directory,
+            "created_at": version.created_at,
+        });
+        (version.number, entry)
+    };
+    // If a version occurs twice, the state of its newest pool is shown.
+    let all = app.history.previous.iter().map(|version| (version, "previous")).chain(running);
+    all.map(describe).collect::<BTreeMap<_, _>>().into_values().rev().collect()
+}

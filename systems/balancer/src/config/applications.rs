@@ -1,0 +1,142 @@
+//! The applications of a balancer that serves several sites, and the host that stores their versions and output.
+
+use super::{History, Settings};
+use crate::routing::Route;
+use serde::{Deserialize, Serialize};
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// One application, as the configuration describes it now.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Application {
+    /// A unique name of letters, digits, `-` and `_`.
+    pub name: Box<str>,
+    /// The requests that the application receives.
+    pub route: Route,
+    /// The application's settings. Server-wide settings, such as listen addresses, are ignored here.
+    pub settings: Arc<Settings>,
+    /// The ID to which the name of the Docker image refers, if it is known.
+    pub image_id: Option<Box<str>>,
+    /// Why no new version can be made from these settings, such as a missing directory.
+    pub problem: Option<Box<str>>,
+    /// The value that was last passed to [`Host::save`]. It is used only when the application is added.
+    pub saved: Option<History>,
+}
+
+impl Application {
+    /// Creates an application without saved versions.
+    #[must_use]
+    pub fn new(name: &str, route: Route, settings: Settings) -> Self {
+        Self {
+            name: name.into(),
+            route,
+            settings: settings.into(),
+            image_id: None,
+            problem: None,
+            saved: None,
+        }
+    }
+}
+
+/// The file operations that applications need. The methods may block, because they run on the thread pool.
+pub trait Host: Debug + Send + Sync {
+    /// Replaces the saved versions of an application atomically and durably. `None` deletes them.
+    ///
+    /// # Errors
+    /// Returns a message for the operator.
+    fn save(&self, app: &str, history: Option<&History>) -> Result<(), String>;
+
+    /// Prepares the files of a process. Returns the path of the FIFO to which the process must write its output, or
+    /// `None` if the output is not captured.
+    fn open_run(&self, run: &Run) -> Option<Box<str>>;
+
+    /// Stores the remaining output of a process that has ended, and removes its files.
+    fn close_run(&self, id: u32);
+
+    /// Returns the most recent lines of an application's output that match the query.
+    fn output(&self, app: &str, query: &OutputQuery) -> Output;
+}
+
+/// One run of a replica's process or container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Run {
+    /// The run's number, which is unique across all applications.
+    pub id: u32,
+    /// The application's name. It is empty if the balancer has no applications.
+    pub app: Box<str>,
+    /// The version's number.
+    pub version: u32,
+    /// The replica's name.
+    pub replica: Box<str>,
+    /// The process was taken over in a hot upgrade, so its files exist already.
+    pub is_adopted: bool,
+}
+
+impl Run {
+    /// Returns a name that no other container of the Docker Engine has.
+    pub(crate) fn container_name(&self, network: &str) -> String {
+        format!("{network}-{}.v{}.{}.{}", self.app, self.version, self.id, self.replica)
+    }
+
+    /// Identifies the run from the name of an application's container.
+    #[must_use]
+    pub fn of_container(name: &str, network: &str) -> Option<Self> {
+        let mut parts = name.strip_prefix(network)?.strip_prefix('-')?.splitn(4, '.');
+        Some(Self {
+            app: parts.next()?.into(),
+            version: parts.next()?.strip_prefix('v')?.parse().ok()?,
+            id: parts.next()?.parse().ok()?,
+            replica: parts.next()?.into(),
+            is_adopted: false,
+        })
+    }
+}
+
+/// Selects lines of output.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct OutputQuery {
+    /// The maximum number of lines.
+    pub lines: usize,
+    /// Selects only the lines that were added since an earlier result had this [`Output::next`].
+    pub after: Option<String>,
+    /// Selects only the lines of this version.
+    pub version: Option<u32>,
+    /// Selects only the lines from this time on, in Unix milliseconds.
+    pub since_ms: u64,
+}
+
+/// The result of an [`OutputQuery`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Output {
+    /// The lines, oldest first.
+    pub lines: Vec<OutputLine>,
+    /// An opaque position for [`OutputQuery::after`].
+    #[serde(default)]
+    pub next: String,
+}
+
+/// A line that a replica has printed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OutputLine {
+    /// When the line was read, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The replica's version.
+    pub version: u32,
+    /// The replica's name.
+    pub replica: Box<str>,
+    /// The line without its line end.
+    pub text: String,
+}
+
+impl OutputLine {
+    /// Creates a line of `run`.
+    #[must_use]
+    pub fn new(run: &Run, time_ms: u64, text: String) -> Self {
+        Self { time_ms, version: run.version, replica: run.replica.clone(), text }
+    }
+}

@@ -1,0 +1,199 @@
+//! The versions of an application.
+//!
+//! A version records everything that determines which code a replica runs. The configuration file, a symbolic link or
+//! an image tag may change later, but a rollback or the replacement of a crashed replica still starts the same code.
+//! All other settings, such as timeouts, come from the current configuration.
+//!
+//! These types are stored on disk and passed on in hot upgrades, so their field names must not change.
+
+use super::{Application, Docker, Driver, HealthCheck, Settings};
+use crate::message::parse_address;
+use machine::WallTime;
+use serde::{Deserialize, Serialize};
+
+/// The number of earlier versions that are kept for rollbacks.
+const PREVIOUS_MAX: usize = 10;
+
+/// The unit of a canary's share. A share of this value is all requests.
+pub(crate) const WHOLE_SHARE: u32 = 10_000;
+
+/// The versions and the scale of an application. A [`Host`](super::Host) stores this value in serialized form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    pub(crate) active: Version,
+    pub(crate) canary: Option<Canary>,
+    /// The versions that were active before, oldest first.
+    pub(crate) previous: Vec<Version>,
+    /// The highest version number so far, including failed deploys.
+    pub(crate) last_number: u32,
+    pub(crate) scale: Option<Scale>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Canary {
+    pub(crate) version: Version,
+    /// The canary's part of [`WHOLE_SHARE`].
+    pub(crate) share: u32,
+}
+
+impl Canary {
+    pub(crate) fn percent(&self) -> f64 {
+        f64::from(self.share) * 100.0 / f64::from(WHOLE_SHARE)
+    }
+}
+
+/// A number of replicas that overrides the configured number until the configured number changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Scale {
+    pub(crate) replicas: usize,
+    pub(crate) configured: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Version {
+    pub(crate) number: u32,
+    /// The time of the deploy, in Unix seconds.
+    pub(crate) created_at: u64,
+    pub(crate) code: Code,
+    /// The check belongs to the version, because a new version may have a path that the old one lacks.
+    pub(crate) health_check: HealthCheck,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Code {
+    source: Source,
+    pub(crate) directory: Option<Box<str>>,
+    variables: Vec<(Box<str>, Box<str>)>,
+    has_tls: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Source {
+    Process { command: Vec<Box<str>>, ports: (u16, u16) },
+    Container { docker: Docker, image_id: Option<Box<str>> },
+    Addresses(Vec<String>),
+}
+
+impl History {
+    /// Returns the history with which an application starts.
+    pub(crate) fn at_start(app: &Application, now: WallTime) -> Self {
+        match &app.saved {
+            Some(saved) if saved.has_deploys() => saved.clone(),
+            saved => Self {
+                active: Version::new(1, app, now),
+                canary: None,
+                previous: Vec::new(),
+                last_number: 1,
+                scale: saved.as_ref().and_then(|saved| saved.scale),
+            },
+        }
+    }
+
+    /// Whether a deploy has ever begun. Until then, each start of the balancer takes version 1 from the configuration.
+    #[must_use]
+    pub fn has_deploys(&self) -> bool {
+        self.last_number > 1
+    }
+
+    /// Returns the active version and the canary.
+    pub(crate) fn serving(&self) -> impl Iterator<Item = &Version> {
+        [&self.active].into_iter().chain(self.canary.as_ref().map(|canary| &canary.version))
+    }
+
+    /// Makes `version` the active version, and ends the canary.
+    pub(crate) fn activate(&mut self, version: Version) {
+        self.canary = None;
+        self.previous.push(core::mem::replace(&mut self.active, version));
+        if self.previous.len() > PREVIOUS_MAX {
+            self.previous.remove(0);
+        }
+    }
+}
+
+impl Version {
+    pub(crate) fn new(number: u32, app: &Application, now: WallTime) -> Self {
+        let health_check = app.settings.config.health.check.clone();
+        Self { number, created_at: now.millis() / 1000, code: Code::of(app), health_check }
+    }
+
+    /// Whether a deploy would record anything different.
+    pub(crate) fn differs_from(&self, app: &Application) -> bool {
+        self.code != Code::of(app) || self.health_check != app.settings.config.health.check
+    }
+
+    /// Takes the changes from the configuration that need no new process: the health check and static addresses.
+    pub(crate) fn follow(&mut self, app: &Application) {
+        let code = Code::of(app);
+        if code == self.code
+            || (code.is_static() && self.code.is_static() && code.has_tls == self.code.has_tls)
+        {
+            self.code = code;
+            self.health_check = app.settings.config.health.check.clone();
+        }
+    }
+
+    /// Returns the current settings with the recorded ones in their place.
+    pub(crate) fn applied_to(&self, current: &Settings) -> Settings {
+        let mut settings = current.clone();
+        settings.config.driver = self.code.driver(&current.config.driver);
+        settings.config.health.check = self.health_check.clone();
+        settings.replica_directory = self.code.directory.clone();
+        settings.replica_variables = self.code.variables.clone();
+        settings.replica_tls = self.code.has_tls;
+        settings
+    }
+}
+
+impl Code {
+    fn of(app: &Application) -> Self {
+        let settings = &app.settings;
+        let source = match settings.config.driver.clone() {
+            Driver::Process { command, ports } => Source::Process { command, ports },
+            Driver::Docker(docker) => Source::Container { docker, image_id: app.image_id.clone() },
+            Driver::Static(addresses) => {
+                Source::Addresses(addresses.iter().map(ToString::to_string).collect())
+            }
+        };
+        Self {
+            source,
+            directory: settings.replica_directory.clone(),
+            variables: settings.replica_variables.clone(),
+            has_tls: settings.replica_tls,
+        }
+    }
+
+    /// Returns the driver. The port range and the Docker Engine belong to the machine, so `current` overrides them.
+    fn driver(&self, current: &Driver) -> Driver {
+        match (&self.source, current) {
+            (Source::Process { command, .. }, Driver::Process { ports, .. })
+            | (Source::Process { command, ports }, _) => {
+                Driver::Process { command: command.clone(), ports: *ports }
+            }
+            (Source::Container { docker, image_id }, _) => {
+                let engine = if let Driver::Docker(current) = current { current } else { docker };
+                Driver::Docker(Docker {
+                    image: image_id.as_ref().unwrap_or(&docker.image).clone(),
+                    port: docker.port,
+                    seccomp: docker.seccomp.clone(),
+                    ..engine.clone()
+                })
+            }
+            (Source::Addresses(addresses), _) => {
+                Driver::Static(addresses.iter().map(|text| parse_address(text)).collect())
+            }
+        }
+    }
+
+    pub(crate) fn is_static(&self) -> bool {
+        matches!(self.source, Source::Addresses(_))
+    }
+
+    /// Returns the command, the image or the addresses.
+    pub(crate) fn description(&self) -> String {
+        match &self.source {
+            Source::Process { command, .. } => command.join(" "),
+            Source::Container { docker, .. } => docker.image.to_string(),
+            Source::Addresses(addresses) => addresses.join(", "),
+        }
+    }
+}

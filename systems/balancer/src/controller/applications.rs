@@ -1,0 +1,198 @@
+//! Adds, updates and removes applications, and gives their traffic to the pools of the versions that should serve.
+
+use super::deploys::Operation;
+use super::host_calls::Save;
+use super::{Controller, Pool, log};
+use crate::config::{Application, History, Settings, Version};
+use crate::message::{Context, Message, PoolChange};
+use crate::metrics;
+use crate::replica_id::PoolId;
+use machine::Metrics;
+use std::collections::BTreeSet;
+
+/// The status and the message of an error response.
+pub(crate) type Refusal = (u16, String);
+
+/// Core 0's state of an application.
+#[derive(Debug)]
+pub(crate) struct App {
+    pub(crate) configured: Application,
+    pub(crate) history: History,
+    /// All open pools, including those that start or drain.
+    pub(crate) pools: Vec<PoolId>,
+    pub(crate) active: PoolId,
+    pub(crate) canary: Option<PoolId>,
+    pub(crate) operation: Option<Operation>,
+    /// Why the latest operation failed, if it did.
+    pub(crate) last_failure: Option<String>,
+    pub(crate) restarts: u64,
+}
+
+impl App {
+    /// Creates an application without pools. [`Controller::apply_history`] must follow.
+    pub(super) fn new(configured: &Application, history: History) -> Self {
+        Self {
+            configured: configured.clone(),
+            history,
+            pools: Vec::new(),
+            active: PoolId::DEFAULT,
+            canary: None,
+            operation: None,
+            last_failure: None,
+            restarts: 0,
+        }
+    }
+
+    pub(super) fn settings_of(&self, version: &Version) -> Settings {
+        let mut settings = version.applied_to(&self.configured.settings);
+        if let Some(scale) = self.history.scale.filter(|scale| scale.configured == settings.config.replicas) {
+            settings.config.replicas = scale.replicas;
+        }
+        settings
+    }
+
+    /// Whether the configuration describes something that is neither active nor the canary.
+    pub(crate) fn is_changed(&self) -> bool {
+        self.history.serving().all(|version| version.differs_from(&self.configured))
+    }
+
+    fn held_back(&self) -> Option<String> {
+        let name = &self.configured.name;
+        let number = self.history.active.number;
+        self.is_changed().then(|| {
+            format!("{name} stays at version {number}, although its configuration has changed; run `balancer deploy {name}`")
+        })
+    }
+}
+
+impl Controller {
+    /// Makes the set of applications match the configuration. `is_plain` is false for the reload that precedes a deploy,
+    /// which must leave every active version as it is.
+    pub(super) fn update_applications(&mut self, is_plain: bool, cx: &mut impl Context) {
+        let Some(applications) = self.settings.applications.clone() else { return };
+        self.retire(PoolId::DEFAULT, cx.now());
+        let mut removed: BTreeSet<Box<str>> = self.apps.keys().cloned().collect();
+        for configured in applications.iter() {
+            let name = &configured.name;
+            removed.remove(name);
+            let new = || App::new(configured, History::at_start(configured, cx.clocks().wall));
+            let app = self.apps.entry(name.clone()).or_insert_with(new);
+            app.configured = configured.clone();
+            if is_plain && app.operation.is_none() {
+                if !app.history.has_deploys() {
+                    app.history.active.follow(configured);
+                }
+                if let Some(message) = app.held_back() {
+                    log(self.settings.config.warn, "", &message);
+                }
+            }
+            let replicas = configured.settings.config.replicas;
+            if app.operation.is_none()
+                && app.history.scale.take_if(|scale| scale.configured != replicas).is_some()
+            {
+                let history = Some(app.history.clone());
+                self.save(Save { app: name.clone(), history, requester: None }, cx);
+            }
+            self.apply_history(name, cx);
+        }
+        for name in removed {
+            self.end_operation(&name, Err((409, format!("{name} was removed from the configuration"))), cx);
+            for id in self.apps.remove(&name).map(|app| app.pools).unwrap_or_default() {
+                self.retire(id, cx.now());
+            }
+            self.save(Save { app: name, history: None, requester: None }, cx);
+        }
+    }
+
+    /// Sends the traffic to the active version and the canary, and retires all pools that are not needed any more.
+    pub(super) fn apply_history(&mut self, name: &str, cx: &mut impl Context) {
+        let Some((name, mut app)) = self.apps.remove_entry(name) else { return };
+        let History { active, canary, .. } = app.history.clone();
+        app.active = self.provide_pool(&mut app, active, cx);
+        let share = canary.as_ref().map_or(0, |canary| canary.share);
+        app.canary = canary.map(|canary| self.provide_pool(&mut app, canary.version, cx));
+        // Every core receives this message before the messages that drain the old version.
+        let change = PoolChange::Activate { canary: app.canary.map(|pool| pool.0), share };
+        cx.send_to_all_cores(Message::PoolChanged { pool: app.active.0, change });
+        let needed =
+            [Some(app.active), app.canary, app.operation.as_ref().and_then(|operation| operation.candidate)];
+        for id in app.pools.iter().filter(|id| !needed.contains(&Some(**id))) {
+            self.retire(*id, cx.now());
+        }
+        self.apps.insert(name, app);
+    }
+
+    /// Returns the pool of a version, after opening it or updating its settings.
+    fn provide_pool(&mut self, app: &mut App, version: Version, cx: &mut impl Context) -> PoolId {
+        let settings = app.settings_of(&version);
+        let is_usable = |pool: &Pool| pool.number() == version.number && !pool.registry.is_retiring();
+        if let Some(&id) = app.pools.iter().find(|id| is_usable(&self.pools[id]))
+            && let Some(pool) = self.pool_mut(id)
+        {
+            if pool.registry.wanted() != settings.config.replicas {
+                pool.registry.scale(settings.config.replicas, cx.now());
+            }
+            pool.version = Some(version);
+            pool.reload(settings, cx.now());
+            return id;
+        }
+        let id = self.open_pool(&app.configured.name, Some(version), settings, &[], cx);
+        app.pools.push(id);
+        id
+    }
+
+    pub(crate) fn app(&self, name: &str) -> Result<&App, Refusal> {
+        self.apps.get(name).ok_or_else(|| (404, format!("There is no application named {name:?}")))
+    }
+
+    /// Returns the pool to which a request with this `app` parameter refers.
+    pub(crate) fn active_pool(&mut self, name: Option<&str>) -> Result<(PoolId, &mut Pool), Refusal> {
+        let id = match (name, self.apps.first_key_value()) {
+            _ if self.settings.applications.is_none() => Some(PoolId::DEFAULT),
+            (Some(name), _) => Some(self.app(name)?.active),
+            (None, first) => first.filter(|_| self.apps.len() == 1).map(|(_, app)| app.active),
+        };
+        id.and_then(|id| Some((id, self.pool_mut(id)?)))
+            .ok_or_else(|| (400, "Missing application: add ?app=NAME".to_owned()))
+    }
+
+    /// Returns a message for each configured setting that is not in effect.
+    pub(crate) fn held_back(&self) -> Vec<Box<str>> {
+        match self.pools.get(&PoolId::DEFAULT) {
+            Some(pool) if self.settings.applications.is_none() => pool.registry.held_back(),
+            _ => {
+                let changed = self.apps.values().filter_map(App::held_back).map(Into::into);
+                self.settings.config.needs_restart.iter().cloned().chain(changed).collect()
+            }
+        }
+    }
+
+    /// Returns the numbers of serving and listed replicas of all applications.
+    pub(crate) fn replica_counts(&self) -> (usize, usize) {
+        let counts = self.pools.values().map(|pool| pool.registry.counts());
+        counts.fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
+    }
+
+    pub(crate) fn write_metrics(&self, into: &mut Metrics) {
+        for (name, app) in &self.apps {
+            let (healthy, listed) = self.pools[&app.active].registry.counts();
+            let named = |metric| metrics::of_app(metric, name);
+            into.gauge(
+                named("balancer_app_version"),
+                "the number of the active version",
+                app.history.active.number.into(),
+            );
+            into.gauge(named("balancer_app_replicas"), "replicas of the active version", listed as i64);
+            into.gauge(
+                named("balancer_app_replicas_healthy"),
+                "healthy replicas of the active version",
+                healthy as i64,
+            );
+            into.counter(
+                named("balancer_app_restarts_total"),
+                "restarts of the application's replicas",
+                app.restarts,
+            );
+        }
+    }
+}

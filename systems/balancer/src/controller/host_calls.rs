@@ -1,0 +1,138 @@
+//! Runs the blocking methods of the [`Host`] on the thread pool.
+
+use super::processes::Process;
+use super::{Controller, log};
+use crate::config::{History, Host, Output, OutputQuery};
+use crate::control::{Requester, error_body};
+use crate::message::Context;
+use crate::replica_id::PoolId;
+use machine::{Parcel, Ticket, Work};
+use serde_json::json;
+use std::collections::VecDeque;
+
+/// Requests for output are refused while this many host calls are in progress.
+const PENDING_MAX: usize = 256;
+
+/// The result of a host call.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// The files of a process are ready. The path is the FIFO for its output.
+    Prepared(Process, Option<Box<str>>),
+    /// A call without a result has ended for this pool.
+    Done(PoolId),
+    Saved(Result<(), String>),
+    Response(Requester, u16, String),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Save {
+    pub(super) app: Box<str>,
+    /// The value to save, or `None` to delete the saved value.
+    pub(super) history: Option<History>,
+    /// The client whose operation waits for the save.
+    pub(super) requester: Option<Requester>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct HostCalls {
+    pending: usize,
+    /// Only the first save is in progress, so an older value never overwrites a newer one. Each operation or reload adds
+    /// at most one entry for an application.
+    saves: VecDeque<Save>,
+}
+
+impl HostCalls {
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending == 0
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        !self.saves.is_empty()
+    }
+}
+
+impl Controller {
+    pub(super) fn call_host(
+        &mut self,
+        call: impl FnOnce(&dyn Host) -> Outcome + Send + 'static,
+        cx: &mut impl Context,
+    ) {
+        let Some(host) = self.settings.host.clone() else {
+            return cx.fail("a balancer with applications needs `Settings::host`");
+        };
+        self.host_calls.pending += 1;
+        cx.run_blocking(Ticket(0), Work::new(move || Parcel::new(call(&*host), size_of::<Outcome>())));
+    }
+
+    pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
+        self.host_calls.pending -= 1;
+        match result.open().expect("only the controller starts blocking work") {
+            Outcome::Prepared(process, fifo) => self.on_prepared(process, fifo.as_deref(), cx),
+            Outcome::Done(id) => {
+                self.pool_mut(id).expect("a pool stays open during its host calls").host_calls -= 1
+            }
+            Outcome::Saved(result) => {
+                let save = self.host_calls.saves.pop_front().expect("a save was in progress");
+                self.start_save(cx);
+                match (save.requester.zip(save.history), result) {
+                    (Some((requester, history)), result) => {
+                        self.on_saved(&save.app, requester, result.map(|()| history), cx)
+                    }
+                    (None, Err(why)) => log(self.settings.config.warn, &save.app, &why),
+                    (None, Ok(())) => {}
+                }
+            }
+            Outcome::Response(requester, status, body) => requester.respond(status, body, cx),
+        }
+    }
+
+    pub(super) fn save(&mut self, save: Save, cx: &mut impl Context) {
+        self.host_calls.saves.push_back(save);
+        if self.host_calls.saves.len() == 1 {
+            self.start_save(cx);
+        }
+    }
+
+    fn start_save(&mut self, cx: &mut impl Context) {
+        if let Some(save) = self.host_calls.saves.front().cloned() {
+            self.call_host(move |host| Outcome::Saved(host.save(&save.app, save.history.as_ref())), cx);
+        }
+    }
+
+    /// Responds with an application's recent output.
+    pub(crate) fn send_output(
+        &mut self,
+        app: &str,
+        query: OutputQuery,
+        requester: Requester,
+        cx: &mut impl Context,
+    ) {
+        if self.host_calls.pending >= PENDING_MAX {
+            return requester.respond(503, error_body("The balancer is busy: repeat the request"), cx);
+        }
+        let app = app.to_owned();
+        self.call_host(
+            move |host| Outcome::Response(requester, 200, format!("{}\n", json!(host.output(&app, &query)))),
+            cx,
+        );
+    }
+
+    /// Responds with an error and the output that explains it.
+    pub(super) fn send_failure(
+        &mut self,
+        app: &str,
+        why: &str,
+        query: OutputQuery,
+        requester: Requester,
+        cx: &mut impl Context,
+    ) {
+        let app = app.to_owned();
+        let message = format!("<Error> {why}");
+        let respond = move |host: &dyn Host| {
+            let Output { lines, .. } = host.output(&app, &query);
+            let body = json!({ "message": message, "status": "failure", "lines": lines });
+            Outcome::Response(requester, 422, format!("{body}\n"))
+        };
+        self.call_host(respond, cx);
+    }
+}

@@ -1,0 +1,104 @@
+//! Passes all applications to a new process in a hot upgrade.
+//!
+//! A balancer without applications exports only the state of its one registry, as earlier releases did. Pools that are
+//! draining stay with the old process, and a deploy whose candidate is still starting fails.
+
+use super::{App, Controller, Phase};
+use crate::config::History;
+use crate::message::Context;
+use crate::replica_id::PoolId;
+use crate::replicas::ReplicaRegistry;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The two processes may be different versions, so the field names must not change.
+#[derive(Default, Serialize, Deserialize)]
+struct Exported {
+    apps: BTreeMap<Box<str>, ExportedApp>,
+    /// All containers, including those that the old process is still draining.
+    containers: Vec<Box<str>>,
+    last_id: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ExportedApp {
+    history: History,
+    /// The states of the registries, in the order of [`History::serving`].
+    registries: Vec<String>,
+}
+
+impl Controller {
+    pub(crate) fn begin_upgrade(&mut self) {
+        if self.phase == Phase::Running {
+            self.phase = Phase::Upgrading;
+            self.registries_mut().for_each(ReplicaRegistry::begin_upgrade);
+        }
+    }
+
+    pub(crate) fn abort_upgrade(&mut self, cx: &mut impl Context) {
+        self.registries_mut().for_each(|registry| registry.abort_upgrade(cx.clocks()));
+        if matches!(self.phase, Phase::Upgrading | Phase::Exported) {
+            self.phase = Phase::Running;
+            self.update_applications(false, cx);
+        }
+    }
+
+    /// Returns the state for the new process, once per upgrade, as soon as no save or launch is in progress.
+    pub(crate) fn export_state(&mut self) -> Option<String> {
+        if self.phase != Phase::Upgrading
+            || self.host_calls.is_saving()
+            || !self.pools.values().all(|pool| pool.registry.can_export())
+        {
+            return None;
+        }
+        self.phase = Phase::Exported;
+        self.changed.extend(self.pools.keys());
+        if let Some(pool) = self.pools.get_mut(&PoolId::DEFAULT).filter(|pool| !pool.registry.is_retiring()) {
+            return pool.registry.export_state();
+        }
+        let replicas = self.pools.values().flat_map(|pool| pool.registry.replicas());
+        let containers = replicas.filter_map(|replica| replica.container.clone()).collect();
+        let apps = self.apps.iter().map(|(name, app)| {
+            let serving = [app.active].into_iter().chain(app.canary);
+            let registries =
+                serving.filter_map(|id| self.pools.get_mut(&id)?.registry.export_state()).collect();
+            (name.clone(), ExportedApp { history: app.history.clone(), registries })
+        });
+        serde_json::to_string(&Exported { apps: apps.collect(), containers, last_id: self.run_ids.last() })
+            .ok()
+    }
+
+    pub(crate) fn import_state(&mut self, state: &[u8]) {
+        // Only core 0 exports anything.
+        self.imported.extend_from_slice(state);
+    }
+
+    /// Opens the pools of the previous process, and the default pool if there are no applications. Replicas that are not
+    /// taken over, because their application was removed, are ended by the supervisor when the previous process exits.
+    pub(super) fn take_over(&mut self, cx: &mut impl Context) {
+        let state = core::mem::take(&mut self.imported);
+        let mut exported: Exported = serde_json::from_slice(&state).unwrap_or_default();
+        self.run_ids.skip_to(exported.last_id);
+        self.inherited_containers = exported.containers;
+        let Some(applications) = self.settings.applications.clone() else {
+            self.open_pool("", None, self.settings.clone(), &state, cx);
+            return;
+        };
+        for configured in applications.iter() {
+            let name = &configured.name;
+            let Some(ExportedApp { history, registries }) = exported.apps.remove(name) else { continue };
+            let mut app = App::new(configured, history.clone());
+            for (version, registry) in history.serving().zip(registries) {
+                let settings = app.settings_of(version);
+                app.pools.push(self.open_pool(
+                    name,
+                    Some(version.clone()),
+                    settings,
+                    registry.as_bytes(),
+                    cx,
+                ));
+            }
+            self.apps.insert(name.clone(), app);
+        }
+    }
+}

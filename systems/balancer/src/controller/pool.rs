@@ -1,0 +1,242 @@
+//! A pool: the replicas of one version of one application. This module executes the actions of a pool's registry.
+
+use super::{Controller, Phase, log};
+use crate::config::{Driver, Run, Settings, Version};
+use crate::docker::{Engine, Template};
+use crate::health::{ProbeResult, Probes};
+use crate::message::{Context, Message, PoolChange};
+use crate::replica_id::{PoolId, ReplicaInstance};
+use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
+use machine::{ConnId, Dial, Instant, Ticket};
+
+#[derive(Debug)]
+pub(crate) struct Pool {
+    /// The application's name, which is empty for the default pool.
+    pub(crate) app: Box<str>,
+    /// The version, which is `None` for the default pool.
+    pub(crate) version: Option<Version>,
+    pub(crate) settings: Settings,
+    pub(crate) registry: ReplicaRegistry,
+    probes: Probes,
+    /// The pool's entries in the controller's indices of probes and deadlines.
+    indexed_probes: Vec<ConnId>,
+    indexed_deadline: Option<Instant>,
+    /// The number of replica changes that were sent to the cores.
+    changes: u64,
+    /// The number of host calls in progress for the pool's processes. The pool stays open until they end.
+    pub(super) host_calls: usize,
+    pub(super) has_stopped: bool,
+}
+
+impl Pool {
+    pub(crate) fn number(&self) -> u32 {
+        self.version.as_ref().map_or(0, |version| version.number)
+    }
+
+    pub(super) fn reload(&mut self, settings: Settings, now: Instant) {
+        self.registry.reload(&settings, now);
+        self.settings = settings;
+    }
+
+    pub(super) fn run(&self, id: u32, replica: &str) -> Run {
+        Run { id, app: self.app.clone(), version: self.number(), replica: replica.into(), is_adopted: false }
+    }
+
+    fn log(&self, logger: Option<fn(&str)>, message: &str) {
+        let subject = self.version.as_ref().map(|version| format!("{} v{}", self.app, version.number));
+        log(logger, &subject.unwrap_or_default(), message);
+    }
+}
+
+impl Controller {
+    /// Creates a pool and starts its replicas. If `imported` is not empty, the pool takes over the replicas in it.
+    pub(super) fn open_pool(
+        &mut self,
+        app: &str,
+        version: Option<Version>,
+        settings: Settings,
+        imported: &[u8],
+        cx: &mut impl Context,
+    ) -> PoolId {
+        let mut id = PoolId::DEFAULT;
+        let mut seed = cx.seed();
+        if let Some(version) = &version {
+            id = self.free_pools.pop().unwrap_or(PoolId(self.last_pool.0 + 1));
+            self.last_pool = self.last_pool.max(id);
+            seed = seed.derive(app, self.run_ids.last().into());
+            let change = PoolChange::Open { app: app.into(), version: version.number };
+            cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
+        }
+        let mut registry =
+            ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
+        registry.import_state(imported);
+        if let (Driver::Docker(docker), None) = (&settings.config.driver, &self.engine) {
+            let mut engine = Engine::new(docker, settings.config.timeouts.stop, settings.config.stop_signal)
+                .with_output(self.settings.container_output.clone());
+            let own = registry.replicas().iter().filter_map(|replica| replica.container.clone());
+            engine.adopt(own.chain(self.inherited_containers.drain(..)).collect());
+            engine.begin(cx);
+            self.engine = Some(engine);
+        }
+        registry.begin(cx.now());
+        let pool = Pool {
+            app: app.into(),
+            version,
+            settings,
+            registry,
+            probes: Probes::default(),
+            indexed_probes: Vec::new(),
+            indexed_deadline: None,
+            changes: 0,
+            host_calls: 0,
+            has_stopped: false,
+        };
+        self.pools.insert(id, Box::new(pool));
+        self.changed.insert(id);
+        id
+    }
+
+    /// Drains and stops a pool's replicas. The pool is closed when the last one has stopped.
+    pub(super) fn retire(&mut self, id: PoolId, now: Instant) {
+        if let Some(pool) = self.pool_mut(id).filter(|pool| !pool.registry.is_retiring()) {
+            pool.registry.retire(pool.settings.config.timeouts.drain.max(pool.settings.websocket_drain), now);
+        }
+    }
+
+    pub(super) fn on_probe_event(
+        &mut self,
+        conn: ConnId,
+        now: Instant,
+        handle: impl FnOnce(&mut Probes) -> Option<ProbeResult>,
+    ) {
+        let Some(id) = self.probe_owners.get(&conn) else { return };
+        let Some(pool) = self.pools.get_mut(id) else { return };
+        self.changed.insert(*id);
+        match handle(&mut pool.probes) {
+            Some(ProbeResult::Port(replica, is_free)) => {
+                let state = pool.registry.replica_of_run(replica.id).map(|replica| replica.state);
+                let is_assigned = matches!(state, Some(ReplicaState::CheckingPort { port, .. }) if self.ports.contains(&port));
+                pool.registry.on_port_checked(replica, is_free && !is_assigned, now);
+            }
+            Some(ProbeResult::Health(replica, outcome)) => pool.registry.on_checked(replica, outcome, now),
+            None => {}
+        }
+    }
+
+    /// Executes a changed pool's actions, updates the indices, and continues the operation that waits for the pool.
+    pub(super) fn settle(&mut self, id: PoolId, cx: &mut impl Context) {
+        let Some(mut pool) = self.pools.remove(&id) else { return };
+        for action in pool.registry.take_actions() {
+            self.execute(id, &mut pool, action, cx);
+        }
+        if self.phase == Phase::Replaced {
+            for request in pool.registry.take_deferred() {
+                self.forwarding.send(&self.settings.config, &pool.app, &request, cx);
+            }
+        }
+        self.index_probes(id, &mut pool);
+        if let Some(at) = pool.indexed_deadline.take() {
+            self.deadlines.remove(&(at, id));
+        }
+        let name = pool.app.clone();
+        if let Some(app) = self.apps.get_mut(&name) {
+            app.restarts += core::mem::take(&mut pool.registry.restarts);
+        }
+        if pool.registry.is_retiring() && pool.registry.replicas().is_empty() && pool.host_calls == 0 {
+            self.close_pool(id, &name, cx);
+        } else {
+            self.pools.insert(id, pool);
+        }
+        let operation = self.continue_operation(&name, id, cx);
+        if let Some(pool) = self.pools.get_mut(&id) {
+            pool.indexed_deadline = pool.registry.next_tick().into_iter().chain(operation).min();
+            self.deadlines.extend(pool.indexed_deadline.map(|at| (at, id)));
+        }
+    }
+
+    fn index_probes(&mut self, id: PoolId, pool: &mut Pool) {
+        let before = core::mem::replace(&mut pool.indexed_probes, pool.probes.connections().collect());
+        for conn in before.iter().filter(|conn| pool.indexed_probes.binary_search(conn).is_err()) {
+            self.probe_owners.remove(conn);
+        }
+        let new = pool.indexed_probes.iter().filter(|conn| before.binary_search(conn).is_err());
+        self.probe_owners.extend(new.map(|conn| (*conn, id)));
+    }
+
+    fn close_pool(&mut self, id: PoolId, name: &str, cx: &mut impl Context) {
+        self.lookups.retain(|_, (pool, _)| *pool != id);
+        if let Some(app) = self.apps.get_mut(name) {
+            app.pools.retain(|pool| *pool != id);
+        }
+        if id != PoolId::DEFAULT {
+            self.free_pools.push(id);
+            cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change: PoolChange::Close });
+        }
+    }
+
+    fn execute(&mut self, id: PoolId, pool: &mut Pool, action: Action, cx: &mut impl Context) {
+        match action {
+            Action::CheckPort(replica, port) => pool.probes.check_port(replica, port, cx),
+            Action::Spawn(replica, port) => self.start_process(id, pool, replica, port, cx),
+            Action::StartContainer(replica, name) => self.start_container(pool, replica, name, cx),
+            Action::RemoveContainer(replica, container, mode) => {
+                if let Some(engine) = &mut self.engine {
+                    engine.set_stop_timeout(pool.settings.config.timeouts.stop);
+                    engine.remove(replica, &container, mode, cx);
+                }
+            }
+            Action::CheckHealth(replica, at, by) => {
+                let check = pool.registry.health_check_of(replica);
+                let dial = Dial { to: at, from: None, tls: pool.registry.tls_of(replica), by };
+                pool.probes.check_health_over(dial, replica, &check, cx);
+            }
+            Action::CancelProbes(replica) => pool.probes.cancel(replica, cx),
+            Action::Signal(child, signal) => cx.signal(child, signal),
+            Action::Adopt(child) => self.adopt_process(id, pool, child, cx),
+            Action::SendChange(replica, change) => {
+                cx.send_to_all_cores(Message::ReplicaChanged {
+                    pool: id.0,
+                    number: pool.changes,
+                    index: replica.index.0,
+                    id: replica.id,
+                    change,
+                });
+                pool.changes += 1;
+            }
+            Action::LookUp(ticket, host) => {
+                self.last_lookup += 1;
+                self.lookups.insert(self.last_lookup, (id, ticket));
+                cx.resolve(Ticket(self.last_lookup), &host);
+            }
+            Action::SendExpected(is_expected) => {
+                cx.send_to_all_cores(Message::PoolChanged {
+                    pool: id.0,
+                    change: PoolChange::Expect { is_expected },
+                });
+            }
+            Action::Warn(message) => pool.log(self.settings.config.warn, &message),
+            Action::Inform(message) => pool.log(self.settings.config.inform, &message),
+            Action::Respond(requester, status, body) => requester.respond(status, body, cx),
+            Action::AllStopped => pool.has_stopped = true,
+        }
+    }
+
+    fn start_container(
+        &mut self,
+        pool: &Pool,
+        replica: ReplicaInstance,
+        hostname: Box<str>,
+        cx: &mut impl Context,
+    ) {
+        let config = &pool.settings.config;
+        let (Some(engine), Driver::Docker(docker)) = (&mut self.engine, &config.driver) else { return };
+        let name = match pool.version {
+            Some(_) => pool.run(replica.id, &hostname).container_name(&docker.network),
+            None => hostname.to_string(),
+        };
+        let variables = pool.settings.replica_variables.clone();
+        let template =
+            Template { docker: docker.clone(), stop_signal: config.stop_signal, hostname, variables };
+        engine.start_from(template, replica, &name, cx);
+    }
+}

@@ -1,0 +1,160 @@
+//! Starts the processes of replicas, and tracks their ports and files.
+
+use super::host_calls::Outcome;
+use super::{Controller, Pool};
+use crate::config::{Driver, Run};
+use crate::message::Context;
+use crate::replica_id::{PoolId, ReplicaInstance};
+use crate::replicas::ReplicaState;
+use machine::{Address, ChildEvent, ChildId, Command, Limit};
+
+/// The words in front of a command whose output is captured. The FIFO's path follows them. The shell opens the FIFO for
+/// reading too, so that the replica never gets SIGPIPE, and then replaces itself with the command.
+const REDIRECTION: [&str; 4] = ["/bin/sh", "-c", r#"exec 1<>"$1" 2>&1; shift; exec "$@""#, "sh"];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Process {
+    pool: PoolId,
+    replica: ReplicaInstance,
+    /// The assigned port, or 0 if the process listens on a Unix socket.
+    port: u16,
+    /// Whether the host has files for the process.
+    has_files: bool,
+}
+
+impl Controller {
+    pub(super) fn start_process(
+        &mut self,
+        id: PoolId,
+        pool: &mut Pool,
+        replica: ReplicaInstance,
+        port: u16,
+        cx: &mut impl Context,
+    ) {
+        let process = self.register(id, pool, replica, port);
+        if process.has_files {
+            let name = pool.registry.replica_of_run(replica.id).map_or("", |replica| &replica.name);
+            let run = pool.run(replica.id, name);
+            pool.host_calls += 1;
+            self.call_host(move |host| Outcome::Prepared(process, host.open_run(&run)), cx);
+        } else {
+            self.spawn(pool, process, None, cx);
+        }
+    }
+
+    pub(super) fn adopt_process(
+        &mut self,
+        id: PoolId,
+        pool: &mut Pool,
+        child: ChildId,
+        cx: &mut impl Context,
+    ) {
+        cx.adopt(child);
+        let Some(replica) = pool.registry.replicas().iter().find(|replica| replica.child == Some(child))
+        else {
+            return;
+        };
+        let port = if let Some(Address::Ip(at)) = replica.address { at.port() } else { 0 };
+        let process = self.register(id, pool, replica.instance, port);
+        self.children.insert(child, process);
+        if process.has_files {
+            let run = Run { is_adopted: true, ..pool.run(replica.instance.id, &replica.name) };
+            pool.host_calls += 1;
+            self.call_host(
+                move |host| {
+                    host.open_run(&run);
+                    Outcome::Done(id)
+                },
+                cx,
+            );
+        }
+    }
+
+    fn register(&mut self, id: PoolId, pool: &Pool, replica: ReplicaInstance, port: u16) -> Process {
+        self.ports.insert(port);
+        let has_files = self.settings.host.is_some() && (pool.version.is_some() || port == 0);
+        Process { pool: id, replica, port, has_files }
+    }
+
+    /// Spawns a process whose files are ready, unless its replica was stopped in the meantime.
+    pub(super) fn on_prepared(&mut self, process: Process, fifo: Option<&str>, cx: &mut impl Context) {
+        let mut pool = self.pools.remove(&process.pool).expect("a pool stays open during its host calls");
+        pool.host_calls -= 1;
+        let replica = pool.registry.replica_of_run(process.replica.id);
+        let is_wanted = replica.is_some_and(|replica| matches!(replica.state, ReplicaState::Starting { .. }));
+        if is_wanted {
+            self.spawn(&mut pool, process, fifo, cx);
+        }
+        self.pools.insert(process.pool, pool);
+        if !is_wanted {
+            self.release(process, cx);
+        }
+    }
+
+    pub(crate) fn on_child(&mut self, child: ChildId, event: &ChildEvent, cx: &mut impl Context) {
+        if !matches!(event, ChildEvent::Started { .. })
+            && let Some(process) = self.children.remove(&child)
+            && let Some(pool) = self.pool_mut(process.pool)
+        {
+            pool.registry.on_child(child, event, cx.now());
+            self.release(process, cx);
+        }
+    }
+
+    fn release(&mut self, process: Process, cx: &mut impl Context) {
+        self.ports.remove(&process.port);
+        if let Some(pool) = self.pool_mut(process.pool).filter(|_| process.has_files) {
+            pool.host_calls += 1;
+            self.call_host(
+                move |host| {
+                    host.close_run(process.replica.id);
+                    Outcome::Done(process.pool)
+                },
+                cx,
+            );
+        }
+    }
+
+    fn spawn(&mut self, pool: &mut Pool, process: Process, fifo: Option<&str>, cx: &mut impl Context) {
+        let child = cx.spawn(self.command(pool, process, fifo));
+        self.children.insert(child, process);
+        pool.registry.on_spawned(process.replica, child);
+    }
+
+    fn command(&self, pool: &Pool, Process { replica, port, .. }: Process, fifo: Option<&str>) -> Command {
+        let settings = &pool.settings;
+        let Driver::Process { command, .. } = &settings.config.driver else {
+            unreachable!("only the process driver spawns commands")
+        };
+        let socket = pool.registry.socket_of(replica.id);
+        let fill = |word: &str| -> Box<str> {
+            word.replace("{port}", &port.to_string())
+                .replace("{host}", "127.0.0.1")
+                .replace("{id}", &replica.id.to_string())
+                .replace("{socket}", socket.as_deref().unwrap_or("{socket}"))
+                .into()
+        };
+        let redirection = fifo.into_iter().flat_map(|fifo| REDIRECTION.into_iter().chain([fifo]));
+        let mut words = redirection.map(Box::from).chain(command.iter().map(|word| fill(word)));
+        let address = [("PORT".into(), port.to_string().into()), ("HOST".into(), "127.0.0.1".into())];
+        let directory = settings.replica_directory.clone().map(|path| ("PWD".into(), path));
+        let mut env = self.settings.config.replica_env.clone();
+        for variable in settings
+            .replica_variables
+            .iter()
+            .chain(&directory)
+            .chain(address.iter().filter(|_| socket.is_none()))
+        {
+            env.retain(|(name, _)| *name != variable.0);
+            env.push(variable.clone());
+        }
+        Command {
+            program: words.next().unwrap_or_default(),
+            args: words.collect(),
+            env,
+            dir: settings.replica_directory.clone(),
+            limits: settings.config.shows_output.then_some(Limit::StandardError).into_iter().collect(),
+            ..Command::default()
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! One core's applications and pools, and the routing of a request to them.
+//!
+//! A *pool* holds the replicas of one version of one application. Routes and settings arrive with a reload, whereas
+//! pools and their shares of the traffic arrive as messages from core 0. The two can arrive in either order, so an
+//! application exists here as long as it is configured or has a pool. Its requests wait until both have arrived.
+
+use super::Proxy;
+use super::retries::RetryBudget;
+use crate::balancing::{CoreView, Key};
+use crate::config::{KeyFrom, Settings, WHOLE_SHARE};
+use crate::message::{ArchivedPoolChange, Context};
+use crate::metrics::{AppMetrics, ResponseCounts};
+use crate::replica_id::PoolId;
+use crate::routing::{RouteError, Router};
+use machine::{ConnId, Rng, ShardInfo};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Index, IndexMut};
+use std::sync::Arc;
+use wire::http::RequestHead;
+
+/// An application's position in this core's table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct AppIndex(usize);
+
+impl AppIndex {
+    /// The nameless application with the top-level settings. Every request belongs to it until the request is routed.
+    pub(crate) const DEFAULT: Self = Self(0);
+}
+
+/// One core's state of an application.
+#[derive(Debug)]
+pub(crate) struct App {
+    pub(crate) name: Box<str>,
+    pub(crate) settings: Arc<Settings>,
+    /// The prefix that is removed from paths. It may be empty.
+    pub(super) stripped: Box<str>,
+    pub(super) metrics: AppMetrics,
+    pub(super) retry_budget: RetryBudget,
+    pub(super) is_configured: bool,
+    pub(super) active: Option<PoolId>,
+    /// The canary's pool, and its part of [`WHOLE_SHARE`].
+    canary: Option<(PoolId, u32)>,
+    open_pools: usize,
+}
+
+impl App {
+    fn new(name: &str, settings: Arc<Settings>) -> Self {
+        Self {
+            name: name.into(),
+            settings,
+            stripped: Box::default(),
+            metrics: AppMetrics::default(),
+            retry_budget: RetryBudget::new(),
+            is_configured: false,
+            active: None,
+            canary: None,
+            open_pools: 0,
+        }
+    }
+
+    /// Returns the canary's pool if a request with this key belongs to the canary's share. The key decides, so that a
+    /// client stays with one version. A path does not decide, because one popular path could exceed any share.
+    pub(super) fn canary_for(&self, key: Key, rng: &mut Rng) -> Option<PoolId> {
+        let (pool, share) = self.canary?;
+        let draw = if self.settings.config.key == KeyFrom::Path { rng.next_u64() } else { key.hash };
+        (draw % u64::from(WHOLE_SHARE) < u64::from(share)).then_some(pool)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Apps {
+    all: Vec<App>,
+    by_name: BTreeMap<Box<str>, AppIndex>,
+    free: Vec<AppIndex>,
+    /// This is `None` if the default application receives all requests.
+    router: Option<Router<AppIndex>>,
+}
+
+impl Apps {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let default = App { active: Some(PoolId::DEFAULT), ..App::new("", settings.clone().into()) };
+        let mut apps = Self { all: vec![default], by_name: BTreeMap::new(), free: Vec::new(), router: None };
+        apps.reload(settings);
+        apps
+    }
+
+    pub(super) fn reload(&mut self, settings: &Settings) {
+        self[AppIndex::DEFAULT].settings = settings.clone().into();
+        let Some(applications) = &settings.applications else { return };
+        let mut removed: BTreeSet<AppIndex> = self.by_name.values().copied().collect();
+        let mut router = Router::default();
+        for configured in applications.iter() {
+            let index = self.find_or_insert(&configured.name);
+            let route = &configured.route;
+            removed.remove(&index);
+            router.insert(route, index);
+            let app = &mut self[index];
+            app.settings = configured.settings.clone();
+            app.stripped = if route.strips_path { route.path.clone() } else { Box::default() };
+            app.is_configured = true;
+        }
+        self.router = Some(router);
+        for index in removed {
+            self[index].is_configured = false;
+            self.free_if_unused(index);
+        }
+    }
+
+    fn find_or_insert(&mut self, name: &str) -> AppIndex {
+        if let Some(index) = self.by_name.get(name) {
+            return *index;
+        }
+        let app = App::new(name, self[AppIndex::DEFAULT].settings.clone());
+        let index = self.free.pop().unwrap_or(AppIndex(self.all.len()));
+        put(&mut self.all, index.0, app);
+        self.by_name.insert(name.into(), index);
+        index
+    }
+
+    fn free_if_unused(&mut self, index: AppIndex) {
+        let app = &self.all[index.0];
+        if !app.is_configured && app.open_pools == 0 {
+            self.by_name.remove(&app.name);
+            self.free.push(index);
+        }
+    }
+
+    pub(super) fn has_routes(&self) -> bool {
+        self.router.is_some()
+    }
+
+    pub(super) fn configured(&self) -> impl Iterator<Item = &App> {
+        self.all.iter().filter(|app| app.is_configured)
+    }
+
+    pub(crate) fn rotate_metrics(&mut self) {
+        self.all.iter_mut().for_each(|app| app.metrics.rotate());
+    }
+}
+
+/// One core's state of a pool.
+#[derive(Debug)]
+pub(crate) struct PoolView {
+    pub(crate) view: CoreView,
+    pub(crate) responses: ResponseCounts,
+    pub(super) app: AppIndex,
+}
+
+/// The pools by id. A closed pool stays in the table, without replicas, until core 0 reuses its id.
+#[derive(Debug)]
+pub(crate) struct Pools(Vec<PoolView>);
+
+impl Pools {
+    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
+        let view = CoreView::new(&settings.config, shard.core.0, shard.cores);
+        Self(vec![PoolView { view, responses: ResponseCounts::default(), app: AppIndex::DEFAULT }])
+    }
+
+    pub(crate) fn get_mut(&mut self, id: PoolId) -> Option<&mut PoolView> {
+        self.0.get_mut(id.0 as usize)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &PoolView> {
+        self.0.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (PoolId, &mut PoolView)> {
+        (0..).map(PoolId).zip(&mut self.0)
+    }
+}
+
+impl Proxy {
+    /// Assigns the request to an application. If there is none, sends an error and returns false.
+    pub(super) fn route(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) -> bool {
+        let Some(router) = &mut self.apps.router else { return true };
+        let Some(client) = self.clients.get_mut(conn) else { return false };
+        let (status, message) = match router.find(head.host.unwrap_or_default(), head.path()) {
+            Ok(app) => {
+                client.app = app;
+                return true;
+            }
+            Err(RouteError::NotFound) => (404, "No application serves this host and path"),
+            Err(RouteError::AmbiguousPath) => (400, "The path has dot segments or an ambiguous encoding"),
+        };
+        self.reject(conn, status, message, cx);
+        false
+    }
+
+    /// Returns the settings of the application to which a client's current request belongs.
+    pub(super) fn settings_of(&self, conn: ConnId) -> &Settings {
+        &self.apps[self.clients.get(conn).map_or(AppIndex::DEFAULT, |client| client.app)].settings
+    }
+
+    pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
+        match change {
+            ArchivedPoolChange::Open { app: name, version } => {
+                let app = self.apps.find_or_insert(name);
+                self.apps[app].open_pools += 1;
+                let view =
+                    CoreView::new(&self.apps[app].settings.config, cx.shard().core.0, cx.shard().cores);
+                let responses = ResponseCounts::of_version(name, version.to_native());
+                put(&mut self.pools.0, id.0 as usize, PoolView { view, responses, app });
+            }
+            ArchivedPoolChange::Activate { canary, share } => {
+                let app = &mut self.apps[self.pools[id].app];
+                app.active = Some(id);
+                app.canary = canary.as_ref().map(|pool| (PoolId(pool.to_native()), share.to_native()));
+            }
+            ArchivedPoolChange::Expect { is_expected } => self.pools[id].view.set_expecting(*is_expected),
+            ArchivedPoolChange::Close => {
+                self.pools[id].responses = ResponseCounts::default();
+                let index = core::mem::take(&mut self.pools[id].app);
+                let app = &mut self.apps[index];
+                app.active.take_if(|pool| *pool == id);
+                app.canary.take_if(|(pool, _)| *pool == id);
+                app.open_pools -= 1;
+                self.apps.free_if_unused(index);
+            }
+        }
+        self.place_unplaced(cx);
+    }
+}
+
+/// Replaces the entry at `index`, or appends it if `index` is the table's length.
+fn put<T>(table: &mut Vec<T>, index: usize, value: T) {
+    if index == table.len() {
+        table.push(value);
+    } else {
+        table[index] = value;
+    }
+}
+
+impl Index<AppIndex> for Apps {
+    type Output = App;
+
+    fn index(&self, index: AppIndex) -> &App {
+        &self.all[index.0]
+    }
+}
+
+impl IndexMut<AppIndex> for Apps {
+    fn index_mut(&mut self, index: AppIndex) -> &mut App {
+        &mut self.all[index.0]
+    }
+}
+
+impl Index<PoolId> for Pools {
+    type Output = PoolView;
+
+    fn index(&self, id: PoolId) -> &PoolView {
+        &self.0[id.0 as usize]
+    }
+}
+
+impl IndexMut<PoolId> for Pools {
+    fn index_mut(&mut self, id: PoolId) -> &mut PoolView {
+        &mut self.0[id.0 as usize]
+    }
+}

@@ -1,0 +1,71 @@
+//! Operations on all replicas of one version: scaling, waiting until they are healthy, and retiring them.
+
+use super::ReplicaRegistry;
+use super::replica::{Replica, ReplicaState};
+use crate::control::replica_names;
+use machine::Instant;
+use std::time::Duration;
+
+impl ReplicaRegistry {
+    /// Starts or drains processes or containers until there are `count`. Replicas that do not serve are removed first.
+    pub(crate) fn scale(&mut self, count: usize, now: Instant) {
+        self.rollout.initial_replicas = count;
+        if self.is_static() || self.has_exported() {
+            return;
+        }
+        let mut listed: Vec<usize> =
+            (0..self.replicas.len()).filter(|index| self.replicas[*index].is_listed()).collect();
+        listed.sort_by_key(|index| !self.replicas[*index].state.is_serving());
+        for _ in listed.len()..count {
+            self.insert(&self.free_name(1, replica_names::initial), None, now);
+        }
+        for index in listed.into_iter().skip(count) {
+            self.drain(index, now);
+        }
+    }
+
+    /// Returns the number of replicas that was last asked for, regardless of `/add` and `/rm`.
+    pub(crate) fn wanted(&self) -> usize {
+        self.rollout.initial_replicas
+    }
+
+    /// Returns the numbers of serving and of listed replicas.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.listed().filter(|replica| replica.state.is_serving()).count(), self.listed().count())
+    }
+
+    /// Whether every replica has passed its latest health check.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.listed().all(|replica| replica.state == ReplicaState::Healthy)
+    }
+
+    /// Describes the first replica that has failed and is not serving.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let mut down = self.listed().filter(|replica| !replica.state.is_serving());
+        down.find_map(|replica| Some(format!("{} {}", replica.name, replica.last_error.as_ref()?)))
+    }
+
+    /// Removes all replicas. Their requests and WebSockets get `timeout` to finish.
+    pub(crate) fn retire(&mut self, timeout: Duration, now: Instant) {
+        self.is_retiring = true;
+        self.config.timeouts.drain = timeout;
+        self.watched_names.clear();
+        for index in 0..self.replicas.len() {
+            if let Some(addition) = self.replicas[index].addition {
+                self.cancel_addition(addition, index, "belongs to a version that was replaced", now);
+            }
+            if !self.replicas[index].is_leaving {
+                self.drain(index, now);
+            }
+        }
+        self.tick(now);
+    }
+
+    pub(crate) fn is_retiring(&self) -> bool {
+        self.is_retiring
+    }
+
+    pub(crate) fn replica_of_run(&self, id: u32) -> Option<&Replica> {
+        self.replicas.iter().find(|replica| replica.instance.id == id)
+    }
+}

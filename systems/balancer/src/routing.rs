@@ -1,0 +1,172 @@
+//! Chooses the application for a request by host and path.
+//!
+//! An exact host takes precedence over a wildcard, and a wildcard over a route without hosts. Within each of these, the
+//! longest path prefix wins. A lookup takes a few hash table probes, regardless of the number of routes.
+//!
+//! Applications disagree on the meaning of `/a/../api`, `/%61pi` and `//api`. If the balancer guessed, a request could
+//! reach one application with a path that belongs to another. Such paths are therefore refused on hosts that have path
+//! prefixes, and are forwarded unchanged on all other hosts.
+
+use state::hash::hash64;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+
+/// The requests that an application receives.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Route {
+    /// Host names in lower case, without a port or a final dot. In `*.example.com`, the star stands for one label. An
+    /// empty list matches every host.
+    pub hosts: Vec<Box<str>>,
+    /// The path prefix without a final slash. An empty prefix matches every path.
+    pub path: Box<str>,
+    /// Whether the prefix is removed before the request is forwarded.
+    pub strips_path: bool,
+}
+
+/// Why a request has no application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RouteError {
+    NotFound,
+    AmbiguousPath,
+}
+
+/// Only the operator inserts keys, so the hash needs no random seed.
+#[derive(Default)]
+struct StableHasher(u64);
+
+impl Hasher for StableHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = hash64(bytes, self.0);
+    }
+
+    fn write_usize(&mut self, length: usize) {
+        self.0 ^= length as u64;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+type Table<T> = HashMap<Box<[u8]>, T, BuildHasherDefault<StableHasher>>;
+
+/// The routes of one host pattern.
+#[derive(Debug, Default)]
+struct Site<T> {
+    root: Option<T>,
+    prefixes: Table<T>,
+    /// The length of the longest prefix, which bounds the work for a long path.
+    longest: usize,
+}
+
+/// Maps requests to values of type `T`.
+#[derive(Debug, Default)]
+pub(crate) struct Router<T> {
+    exact: Table<Site<T>>,
+    /// The wildcard hosts, without their leading `*.`.
+    wildcards: Table<Site<T>>,
+    any_host: Site<T>,
+    /// Buffers for the normalized host and path, so that a lookup does not allocate.
+    host: Vec<u8>,
+    path: Vec<u8>,
+}
+
+impl<T: Copy + Default + PartialEq> Router<T> {
+    pub(crate) fn insert(&mut self, route: &Route, value: T) {
+        if route.hosts.is_empty() {
+            self.any_host.insert(&route.path, value);
+        }
+        for host in &route.hosts {
+            let entry = match host.strip_prefix("*.") {
+                Some(parent) => self.wildcards.entry(parent.as_bytes().into()),
+                None => self.exact.entry(host.as_bytes().into()),
+            };
+            entry.or_default().insert(&route.path, value);
+        }
+    }
+
+    /// Finds the route for a `Host` header and an undecoded path.
+    pub(crate) fn find(&mut self, host: &str, path: &str) -> Result<T, RouteError> {
+        let host =
+            host.trim_end_matches(|each: char| each.is_ascii_digit()).strip_suffix(':').unwrap_or(host);
+        self.host.clear();
+        self.host.extend_from_slice(host.strip_suffix('.').unwrap_or(host).as_bytes());
+        self.host.make_ascii_lowercase();
+        if let Some(site) = self.exact.get(&self.host[..])
+            && let Some(found) = site.find(path, &mut self.path)?
+        {
+            return Ok(found);
+        }
+        if let Some(dot @ 1..) = self.host.iter().position(|byte| *byte == b'.')
+            && let Some(site) = self.wildcards.get(&self.host[dot + 1..])
+            && let Some(found) = site.find(path, &mut self.path)?
+        {
+            return Ok(found);
+        }
+        self.any_host.find(path, &mut self.path)?.ok_or(RouteError::NotFound)
+    }
+}
+
+impl<T: Copy + PartialEq> Site<T> {
+    fn insert(&mut self, prefix: &str, value: T) {
+        if prefix.is_empty() {
+            self.root = Some(value);
+        } else {
+            self.prefixes.insert(prefix.as_bytes().into(), value);
+            self.longest = self.longest.max(prefix.len());
+        }
+    }
+
+    fn find(&self, path: &str, normalized: &mut Vec<u8>) -> Result<Option<T>, RouteError> {
+        if self.prefixes.is_empty() {
+            return Ok(self.root);
+        }
+        let path = path.as_bytes();
+        let found = self.longest_match(path);
+        let is_unusual = |pair: &[u8]| matches!(pair, [b'/', b'/' | b'.'] | [_, b'%' | b'\\' | b';' | b'#']);
+        if path.windows(2).any(is_unusual) {
+            normalize(path, normalized);
+            let has_dots =
+                normalized.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b".."));
+            if has_dots || self.longest_match(normalized) != found {
+                return Err(RouteError::AmbiguousPath);
+            }
+        }
+        Ok(found)
+    }
+
+    fn longest_match(&self, path: &[u8]) -> Option<T> {
+        (1..=self.longest.min(path.len()))
+            .rev()
+            .filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'))
+            .find_map(|end| self.prefixes.get(&path[..end]).copied())
+            .or(self.root)
+    }
+}
+
+/// Writes the path as the most lenient application reads it: percent-decoded, with backslashes as slashes, and without
+/// repeated slashes or the part of a segment that follows `;` or `#`.
+fn normalize(mut path: &[u8], into: &mut Vec<u8>) {
+    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
+    let mut is_parameter = false;
+    into.clear();
+    while let Some(&first) = path.first() {
+        let (byte, length) = match (first, digit(path.get(1)), digit(path.get(2))) {
+            (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 3),
+            _ => (first, 1),
+        };
+        path = &path[length..];
+        match byte {
+            b'/' | b'\\' => {
+                is_parameter = false;
+                if into.last() != Some(&b'/') {
+                    into.push(b'/');
+                }
+            }
+            b';' | b'#' => is_parameter = true,
+            _ if is_parameter => {}
+            _ => into.push(byte),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Builds the settings of each application, and resolves the directory, the variables and the image that a new version
+//! would run with.
+
+use super::env_file;
+use super::options::{Section, Serve};
+use super::state::State;
+use balancer::Settings;
+use balancer::config::{Application, Driver, History};
+use reactor::ExitError;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+impl Serve {
+    /// Returns the settings with those of all applications. `running` names the applications that exist already.
+    ///
+    /// A missing directory or env file is an error only if the application has no version to run instead. Otherwise a
+    /// broken release of one application would prevent a restart, and the deploys of all others.
+    pub(super) fn all_settings(
+        &self,
+        (traffic, admin): (SocketAddr, SocketAddr),
+        cores: usize,
+        state: &Arc<State>,
+        running: &BTreeSet<Box<str>>,
+    ) -> Result<Settings, ExitError> {
+        let mut settings = self.settings(traffic, admin, cores)?;
+        settings.host = Some(state.clone());
+        let Some(sections) = &self.sections else {
+            self.read_replica_files(&mut settings, state)?;
+            return Ok(settings);
+        };
+        let application = |Section { place, route, args }: &Section| {
+            let mut own = args.settings(traffic, admin, cores).map_err(|error| place.locate(error))?;
+            // Replicas inherit the environment from the top-level settings, so a copy would only waste memory.
+            own.config.replica_env = Vec::new();
+            let is_running = running.contains(&*place.name);
+            let saved = if is_running { None } else { state.load(&place.name)? };
+            let problem =
+                match args.read_replica_files(&mut own, state).and_then(|()| pin_directory(&mut own)) {
+                    Ok(()) => None,
+                    Err(error) if is_running || saved.as_ref().is_some_and(History::has_deploys) => {
+                        Some(place.locate(error).sentence.into())
+                    }
+                    Err(error) => return Err(place.locate(error)),
+                };
+            let mut app = Application::new(&place.name, route.clone(), own);
+            if let Driver::Docker(docker) = &app.settings.config.driver {
+                app.image_id = args.replica.engine.sweep().image_id(&docker.image);
+            }
+            app.problem = problem;
+            app.saved = saved;
+            Ok(app)
+        };
+        settings.applications = Some(sections.iter().map(application).collect::<Result<_, _>>()?);
+        settings.config.control_on_traffic_port = false;
+        Ok(settings)
+    }
+
+    fn read_replica_files(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
+        let driver = &settings.config.driver;
+        // An earlier version may use sockets even if the configured command does not.
+        let sockets = state.socket_directory();
+        settings.socket_directory = if driver.has_sockets() { Some(sockets?) } else { sockets.ok() };
+        if let (Some(path), Driver::Process { .. }) = (&self.replica.replica_directory, driver) {
+            let absolute = std::path::absolute(path).ok().filter(|path| path.is_dir());
+            settings.replica_directory =
+                Some(absolute.ok_or_else(|| no_directory(path))?.to_string_lossy().into());
+        }
+        if let (Some(path), Driver::Process { .. } | Driver::Docker(_)) =
+            (&self.replica.replica_env_file, driver)
+        {
+            settings.replica_variables = env_file::read(path)
+                .map_err(|why| ExitError::misuse(format!("--replica-env-file {}: {why}", path.display())))?;
+        }
+        Ok(())
+    }
+}
+
+/// Resolves the symbolic links in the replicas' directory, also in the words of the command that begin with it.
+fn pin_directory(settings: &mut Settings) -> Result<(), ExitError> {
+    let (Some(directory), Driver::Process { command, .. }) =
+        (&mut settings.replica_directory, &mut settings.config.driver)
+    else {
+        return Ok(());
+    };
+    let written = Path::new(&**directory);
+    let resolved = written.canonicalize().map_err(|_| no_directory(written))?;
+    for word in command.iter_mut().filter(|_| resolved != written) {
+        let rest = word.strip_prefix(directory.trim_end_matches('/'));
+        if let Some(rest) = rest.filter(|rest| rest.is_empty() || rest.starts_with('/')) {
+            *word = format!("{}{rest}", resolved.display()).into();
+        }
+    }
+    *directory = resolved.to_string_lossy().into();
+    Ok(())
+}
+
+fn no_directory(path: &Path) -> ExitError {
+    ExitError::misuse(format!("--replica-directory {} is not a directory", path.display()))
+}

@@ -1,0 +1,160 @@
+//! `balancer deploy`, `status`, `logs` and the other clients of the admin port.
+
+use super::command_options::{AppCommand, Server, Target};
+use super::options::Serve;
+use super::state::State;
+use super::{check, status};
+use crate::connect::{self, Stream};
+use crate::{auth, logs};
+use balancer::config::Output;
+use reactor::ExitError;
+use serde_json::Value;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::time::Duration;
+use tls::Credentials;
+use web::Method;
+use web::client::{BlockingResponse, ClientRequest, percent_encode};
+
+/// The timeout for connecting and for reports. An operation has none, because the balancer's start timeout limits it.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The interval at which `logs --follow` asks for new lines.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The maximum size of a response in bytes.
+const RESPONSE_MAX: u64 = 64 << 20;
+
+/// The exit status of an operation that the balancer could not perform.
+const STATUS_FAILED: u8 = 1;
+
+pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
+    let (target, action) = match command {
+        AppCommand::Deploy { target, canary: None } => (target, "deploy".to_owned()),
+        AppCommand::Deploy { target, canary: Some(share) } => {
+            (target, format!("deploy?canary={}", percent_encode(&share)))
+        }
+        AppCommand::Promote(target) => (target, "promote".to_owned()),
+        AppCommand::Abort(target) => (target, "abort".to_owned()),
+        AppCommand::Rollback(target) => (target, "rollback".to_owned()),
+        AppCommand::Scale { target, replicas } => (target, format!("scale?replicas={replicas}")),
+        AppCommand::Logs { target, follow, lines } => return print_logs(&target, follow, lines),
+        AppCommand::Status { app, json, server } => {
+            let path = app.as_deref().map_or_else(|| "/apps".to_owned(), path_of);
+            let report = Admin::find(&server)?.ask(Method::Get, &path)?;
+            logs::print(&if json { format!("{report:#}\n") } else { status::format(&report) });
+            return Ok(());
+        }
+    };
+    let response =
+        Admin::find(&target.server)?.ask(Method::Post, &format!("{}/{action}", path_of(&target.app)))?;
+    logs::print(&format!("{}\n", response["message"].as_str().unwrap_or_default()));
+    Ok(())
+}
+
+fn path_of(app: &str) -> String {
+    format!("/apps/{}", percent_encode(app))
+}
+
+fn print_logs(target: &Target, follows: bool, lines: usize) -> Result<(), ExitError> {
+    let admin = Admin::find(&target.server)?;
+    let mut query = format!("lines={lines}");
+    loop {
+        let response = admin.ask(Method::Get, &format!("{}/logs?{query}", path_of(&target.app)))?;
+        let output: Output = serde_json::from_value(response).unwrap_or_default();
+        if io::stdout().write_all(format_lines(&output).as_bytes()).is_err() || !follows {
+            return Ok(());
+        }
+        query = format!("lines={}&after={}", u32::MAX, percent_encode(&output.next));
+        std::thread::sleep(FOLLOW_INTERVAL);
+    }
+}
+
+fn format_lines(output: &Output) -> String {
+    output.lines.iter().map(|line| format!("v{} {}: {}\n", line.version, line.replica, line.text)).collect()
+}
+
+/// Records the admin port in the state directory, unless the commands can find it in the configuration file.
+pub(super) fn publish_admin_url(args: &Serve, admin: SocketAddr, state: &State) {
+    if args.sections.is_some() {
+        let url = admin_url(args, admin.port());
+        let in_file = check::read(args.common.config.as_deref())
+            .is_ok_and(|file| admin_url(&file, file.admin_port) == url);
+        let is_known = in_file && std::env::var_os("RINGWISE_ADMIN_PORT").is_none();
+        state.set_admin_url((!is_known).then_some(&url));
+    }
+}
+
+fn admin_url(args: &Serve, port: u16) -> String {
+    let ip = match args.admin_listen {
+        ip if ip == Ipv4Addr::UNSPECIFIED => Ipv4Addr::LOCALHOST.into(),
+        ip if ip == Ipv6Addr::UNSPECIFIED => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    };
+    let scheme = if args.tls.has_tls() && args.second_port().is_none() { "https" } else { "http" };
+    format!("{scheme}://{}", SocketAddr::new(ip, port))
+}
+
+/// The admin port of a running balancer.
+struct Admin {
+    address: String,
+    credentials: Option<Arc<Credentials>>,
+    token: Option<Box<str>>,
+}
+
+impl Admin {
+    fn find(server: &Server) -> Result<Self, ExitError> {
+        let args = check::read(server.file.as_deref())?;
+        let url = server.admin.clone().or_else(|| State::new(&args).admin_url());
+        let url = url.unwrap_or_else(|| admin_url(&args, args.admin_port));
+        let (scheme, address) = url.split_once("://").unwrap_or(("http", &url));
+        let login = match &server.auth_file {
+            Some(file) => Some(auth::first_credentials(file)?),
+            // A local client usually needs no token, and may not be allowed to read the server's file.
+            None => args.auth_file.and_then(|file| auth::first_credentials(&file).ok()),
+        };
+        Ok(Self {
+            address: address.trim_end_matches('/').to_owned(),
+            credentials: (scheme == "https").then(|| server.dial.credentials()).transpose()?,
+            token: login.map(|login| login.token),
+        })
+    }
+
+    fn connect(&self) -> io::Result<Stream> {
+        let socket = connect::to_any(self.address.to_socket_addrs()?, TIMEOUT)?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        let host = self.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+        Stream::new(socket, host, self.credentials.as_deref())
+    }
+
+    /// Returns the body of a successful response. If a failure comes with output of replicas, prints that output.
+    fn ask(&self, method: Method<'_>, path: &str) -> Result<Value, ExitError> {
+        let address = &self.address;
+        let stream = self.connect().map_err(|error| {
+            ExitError::machine(format!("cannot connect to a balancer at {address}: {error}; start it, or select it with --config or --admin"))
+        })?;
+        let mut request = ClientRequest::new(method, format!("http://{address}{path}"));
+        if let Some(token) = &self.token {
+            request = request.header("Authorization", format!("Bearer {token}"));
+        }
+        let exchange = || -> io::Result<(u16, Value)> {
+            stream.socket().set_read_timeout((method == Method::Get).then_some(TIMEOUT))?;
+            let response = BlockingResponse::fetch(stream, request)?;
+            Ok((response.status(), serde_json::from_reader(io::BufReader::new(response.take(RESPONSE_MAX)))?))
+        };
+        let (status, body) = exchange().map_err(|error| {
+            ExitError::machine(format!(
+                "the balancer at {address} did not answer: {error}; see `balancer status`"
+            ))
+        })?;
+        if status == 200 {
+            return Ok(body);
+        }
+        let error =
+            ExitError::misuse(body["message"].as_str().unwrap_or_default().trim_start_matches("<Error> "));
+        let _ = io::stderr()
+            .write_all(format_lines(&serde_json::from_value(body).unwrap_or_default()).as_bytes());
+        Err(if matches!(status, 400..=405) { error } else { ExitError { status: STATUS_FAILED, ..error } })
+    }
+}

@@ -1,0 +1,229 @@
+//! The state directory. Each part of it is created when it is first needed, and only its owner can access it.
+//!
+//! | path | content |
+//! |---|---|
+//! | `apps/NAME.json` | the versions and the scale of an application |
+//! | `logs/NAME.log`, `logs/NAME.old` | the recent output of its replicas |
+//! | `run/ID.out`, `run/ID.sock` | the FIFO and the Unix socket of a process |
+//! | `admin-url` | the admin port, if the configuration file does not determine it |
+
+mod capture;
+mod output_log;
+
+use super::options::Serve;
+use crate::logs::{self, Level};
+use crate::options;
+use balancer::access_log::LogSink;
+use balancer::balancing::Key;
+use balancer::config::{History, Host, Output, OutputQuery, Run};
+use capture::Capture;
+use reactor::{ExitError, create_private_folder};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once};
+use tempfile::NamedTempFile;
+
+/// The version of the format of `apps/NAME.json`.
+const FORMAT: u32 = 1;
+
+/// The longest directory in which `/ID.sock` still fits into the 107 bytes of a socket's path.
+const SOCKET_DIRECTORY_MAX: usize = 91;
+
+#[derive(Serialize, Deserialize)]
+struct Saved<T> {
+    format: u32,
+    history: T,
+}
+
+impl Serve {
+    /// Returns the state directory without creating it. By default, each configuration file has a directory of its own.
+    pub(super) fn state_directory(&self) -> Result<PathBuf, ExitError> {
+        let unknown = || {
+            ExitError::misuse("there is no default directory for the balancer's state: set --state-directory")
+        };
+        if let Some(given) = self.state_directory.as_ref().or(self.common.data.as_ref()) {
+            return std::path::absolute(given).map_err(|_| unknown());
+        }
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let base = match variable("STATE_DIRECTORY") {
+            Some(list) => std::env::split_paths(&list).next(),
+            None if rustix::process::geteuid().is_root() && variable("XDG_STATE_HOME").is_none() => {
+                Some("/var/lib/ringwise/balancer".into())
+            }
+            None => options::usual_data("balancer"),
+        };
+        let name =
+            self.common.config.as_deref().map_or_else(|| format!("port-{}", self.admin_port), directory_name);
+        base.and_then(|base| std::path::absolute(base.join(name)).ok()).ok_or_else(unknown)
+    }
+}
+
+/// Returns a name such as `balancer-1f0c93ab` for a configuration file. Symbolic links are not resolved, because deploy
+/// tools and Kubernetes change their targets.
+fn directory_name(file: &Path) -> String {
+    let mut path = PathBuf::new();
+    for part in &std::path::absolute(file).unwrap_or_else(|_| file.to_owned()) {
+        if part == ".." {
+            path.pop();
+        } else {
+            path.push(part);
+        }
+    }
+    let hash = Key::of_text(path.as_os_str().as_encoded_bytes()).hash as u32;
+    format!("{:.16}-{hash:08x}", file.file_stem().unwrap_or_default().to_string_lossy())
+}
+
+/// The files of a balancer. A missing default directory is an error only for the operations that need it.
+#[derive(Debug)]
+pub(super) struct State {
+    directory: Result<PathBuf, String>,
+    capture: Option<Arc<Capture>>,
+    capture_warning: Once,
+}
+
+impl State {
+    pub(super) fn new(args: &Serve) -> Arc<Self> {
+        let directory = args.state_directory().map_err(|error| error.sentence);
+        let capture = directory.as_ref().ok().map(|directory| Capture::new(directory.join("logs")));
+        Arc::new(Self { directory, capture, capture_warning: Once::new() })
+    }
+
+    fn path(&self, name: &str) -> Result<PathBuf, String> {
+        self.directory.clone().map(|directory| directory.join(name))
+    }
+
+    pub(super) fn socket_directory(&self) -> Result<Box<str>, ExitError> {
+        let path = self.path("run").map_err(ExitError::misuse)?;
+        path.to_str().filter(|path| path.len() <= SOCKET_DIRECTORY_MAX).map(Into::into).ok_or_else(|| {
+            ExitError::misuse(format!(
+                "{} is too long for {{socket}}: set a shorter --state-directory",
+                path.display()
+            ))
+        })
+    }
+
+    /// Returns the saved versions of an application. An unreadable file is an error, because starting the configured
+    /// version instead could undo a rollback.
+    pub(super) fn load(&self, app: &str) -> Result<Option<History>, ExitError> {
+        let Some(path) = self.path(&format!("apps/{app}.json")).ok().filter(|path| path.exists()) else {
+            return Ok(None);
+        };
+        let read = || -> io::Result<History> {
+            match serde_json::from_slice(&fs::read(&path)?)? {
+                Saved { format: FORMAT, history } => Ok(serde_json::from_value(history)?),
+                Saved { format, .. } => {
+                    Err(io::Error::other(format!("format {format} needs a newer release")))
+                }
+            }
+        };
+        read().map(Some).map_err(|why| {
+            ExitError::unreadable(format!(
+                "cannot read {}: {why}; remove the file to start {app} as it is configured",
+                path.display()
+            ))
+        })
+    }
+
+    /// Replaces a file atomically and durably, with mode 0600. `None` removes the file.
+    fn replace(&self, name: &str, bytes: Option<&[u8]>) -> Result<(), String> {
+        let path = self.path(name)?;
+        let parent = path.parent().unwrap_or(&path);
+        let write = || -> io::Result<()> {
+            let created = parent.ancestors().take_while(|directory| !directory.exists()).count();
+            match bytes {
+                Some(bytes) => {
+                    create_private_folder(parent)?;
+                    let mut file = NamedTempFile::new_in(parent)?;
+                    file.write_all(bytes)?;
+                    file.as_file().sync_all()?;
+                    file.persist(&path)?;
+                }
+                None if path.exists() => fs::remove_file(&path)?,
+                None => return Ok(()),
+            }
+            parent.ancestors().take(created + 1).try_for_each(|directory| File::open(directory)?.sync_all())
+        };
+        write().map_err(|error| format!("cannot write {}: {error}; see --state-directory", path.display()))
+    }
+
+    pub(super) fn admin_url(&self) -> Option<String> {
+        fs::read_to_string(self.path("admin-url").ok()?).ok()
+    }
+
+    pub(super) fn set_admin_url(&self, url: Option<&str>) {
+        if let (Err(why), Some(_)) = (self.replace("admin-url", url.map(str::as_bytes)), url) {
+            logs::say(Level::Warn, &why);
+        }
+    }
+
+    /// Returns a sink that stores the lines of the applications' containers, and passes all lines on to `echo`.
+    pub(super) fn container_sink(&self, echo: LogSink) -> LogSink {
+        let Some(capture) = self.capture.clone() else { return echo };
+        LogSink(Arc::new(move |lines| {
+            capture.queue_container_lines(lines);
+            (echo.0)(lines);
+        }))
+    }
+
+    /// Starts storing the output of containers. Call it after the runtime has blocked signals.
+    pub(super) fn follow_containers(&self, network: &str) {
+        if let Some(capture) = &self.capture {
+            capture.follow_containers(network.to_owned());
+        }
+    }
+
+    fn prepare(&self, run: &Run) -> io::Result<Option<Box<str>>> {
+        let directory = self.path("run").map_err(io::Error::other)?;
+        create_private_folder(&directory)?;
+        if !run.is_adopted {
+            // A balancer that was killed may have left files with the same id.
+            self.remove_files(run.id);
+        }
+        let Some(capture) = self.capture.as_ref().filter(|_| !run.app.is_empty()) else { return Ok(None) };
+        if !Path::new("/bin/sh").exists() {
+            return Err(io::Error::new(ErrorKind::NotFound, "there is no /bin/sh"));
+        }
+        let fifo = directory.join(format!("{}.out", run.id));
+        capture.follow_process(run, &fifo)?;
+        Ok(fifo.to_str().map(Into::into))
+    }
+
+    fn remove_files(&self, id: u32) {
+        for path in ["out", "sock"].iter().flat_map(|extension| self.path(&format!("run/{id}.{extension}"))) {
+            // Most processes have no socket, and some remove their own.
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+impl Host for State {
+    fn save(&self, app: &str, history: Option<&History>) -> Result<(), String> {
+        let bytes = history.map(|history| serde_json::to_vec_pretty(&Saved { format: FORMAT, history }));
+        self.replace(
+            &format!("apps/{app}.json"),
+            bytes.transpose().map_err(|error| error.to_string())?.as_deref(),
+        )
+    }
+
+    fn open_run(&self, run: &Run) -> Option<Box<str>> {
+        self.prepare(run).unwrap_or_else(|error| {
+            let message =
+                format!("`balancer logs` and {{socket}} are unavailable: {error}; see --state-directory");
+            self.capture_warning.call_once(|| logs::say(Level::Warn, &message));
+            None
+        })
+    }
+
+    fn close_run(&self, id: u32) {
+        self.remove_files(id);
+        if let Some(capture) = &self.capture {
+            capture.finish_process(id);
+        }
+    }
+
+    fn output(&self, app: &str, query: &OutputQuery) -> Output {
+        self.capture.as_ref().map(|capture| capture.log.read(app, query)).unwrap_or_default()
+    }
+}
