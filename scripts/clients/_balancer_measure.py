@@ -80,7 +80,10 @@ def applications(programs, origin, numbers):
     """Health checks are made rare, so that their cost is not counted as routing."""
     sections = [f'[app.site{n}]\nhost = "site{n}.example"\nreplica-address = "127.0.0.1:{origin}"\n' for n in numbers]
     config = write(f"{len(sections)}.toml", 'health-interval = "10m"\n' + "".join(sections))
-    return lambda port: f"{programs}/balancer serve --port {port} --admin-port 0 --config {config}"
+    state = config.with_suffix(".state")
+    return lambda port: (
+        f"{programs}/balancer serve --port {port} --admin-port 0 --state-directory {state} --config {config}"
+    )
 
 
 def proxies(case, programs, origin):

@@ -40,7 +40,8 @@ def send_until_blocked(connection, unit):
 
 
 def test_curl_nghttp_and_h2load_work_with_and_without_tls():
-    with Balancer(*TLS, "--replicas", "1") as balancer:
+    log = CA.folder / "access.log"
+    with Balancer(*TLS, "--replicas", "1", "--access-log", log) as balancer:
         secure = f"https://{balancer.keys['tls']}"
         assert curl(f"{secure}/home") == curl("--http2-prior-knowledge", f"{balancer.site}/home") == "2 200"
         assert curl(f"{secure}/rep") == curl(f"https://{balancer.keys['admin']}/healthz") == "2 200"
@@ -50,6 +51,7 @@ def test_curl_nghttp_and_h2load_work_with_and_without_tls():
             assert "1000 2xx" in output_of("h2load", "-n1000", "-c2", "-m200", f"{site}/home")
         until(lambda: balancer.metric("balancer_http2_clients") == 0, "the connections are closed")
         assert balancer.metric("balancer_http2_requests_total") == 2006
+    assert '"GET /home HTTP/2.0" 200' in log.read_text()
 
 
 def test_http2_can_be_switched_off():
@@ -67,7 +69,7 @@ def test_headers_and_trailers_are_translated():
         rest = "Keep-Alive: 1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n2\r\nbc\r\n0\r\nSum: 2\r\n\r\n"
         request = replica.respond(rest=rest, after=b"\r\n\r\n5\r\nhello\r\n0\r\nsum: 1\r\n\r\n")
         assert request.startswith("post /a?b http/1.1\r\nhost: site\r\ncookie: a=1; b=2\r\n"), request
-        assert "\nte: trailers\r" in request, request
+        assert "\nte: trailers\r" in request and "\nvia: 2.0 ringwise\r" in request, request
         assert client.message(stream) == ([{":status": "200", "via": "1.1 ringwise"}, {"sum": "2"}], b"abc", None)
         for method, status, length in ("HEAD", 200, "7"), ("GET", 304, "7"), ("GET", 204, None):
             stream = client.request(method)
@@ -177,7 +179,7 @@ def test_a_client_that_floods_without_reading_is_paused():
 
 
 def test_idle_and_slow_connections_are_closed():
-    with proxied("--idle-timeout", "2s", "--head-timeout", "2s", "--body-timeout", "100ms") as (client, balancer, _):
+    with proxied("--idle-timeout", "3s", "--head-timeout", "3s", "--body-timeout", "100ms") as (client, balancer, _):
         assert client.status(client.request("POST", end=False)) == 408
         assert say(balancer.http, h2.PREFACE[:10], wait=30)[1]
         assert [client.goaway(), client.goaway()] == [(2**31 - 1, h2.NO_ERROR), (1, h2.NO_ERROR)]

@@ -71,7 +71,7 @@ pub(crate) struct Entry {
     /// Whether the client or the replica disconnected before the end of the response.
     pub(crate) is_cut: bool,
     received_at: Instant,
-    request: RequestText,
+    pub(crate) request: RequestText,
 }
 
 /// The access log of one core.

@@ -320,6 +320,11 @@ pub struct Settings {
     pub tokens: Option<Tokens>,
     /// Whether requests and health checks use TLS to reach replicas. A reload does not change this setting.
     pub replica_tls: bool,
+    /// Whether requests and HTTP health checks use HTTP/2 to reach replicas. This requires [`Http2`](crate::Http2).
+    /// A reload does not change this setting.
+    pub replica_http2: bool,
+    /// Whether [`HealthCheck::Connect`] also waits for the replica's HTTP/2 preface.
+    pub(crate) checks_http2_preface: bool,
     /// Whether the runtime refuses plain connections to the admin port. A reload does not change this setting.
     pub admin_requires_tls: bool,
     /// The working directory of replica processes. By default, they inherit the balancer's.
@@ -354,6 +359,8 @@ impl From<Config> for Settings {
             container_output: None,
             tokens: None,
             replica_tls: false,
+            replica_http2: false,
+            checks_http2_preface: false,
             admin_requires_tls: false,
             replica_directory: None,
             replica_variables: Vec::new(),

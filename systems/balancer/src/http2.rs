@@ -32,8 +32,15 @@ mod stream;
 mod task;
 mod transport;
 
+pub(crate) use heads::is_grpc;
 pub use layer::Http2;
+use machine::{ConnId, Context, Dial};
 pub(crate) use stream::is_stream;
 
 /// The ALPN name of HTTP/2. A service that dials with this protocol gets a stream.
-pub(crate) const PROTOCOL: &str = "h2";
+const PROTOCOL: &str = "h2";
+
+/// Opens a connection on which the caller speaks HTTP/1.1. If `is_http2` is set, the layer translates it.
+pub(crate) fn dial(dial: Dial, is_http2: bool, cx: &mut impl Context) -> ConnId {
+    if is_http2 { cx.dial_with_protocol(dial, PROTOCOL) } else { cx.dial(dial) }
+}

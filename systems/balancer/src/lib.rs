@@ -1,4 +1,4 @@
-//! An HTTP/1.1 load balancer that starts and replaces its replicas.
+//! An HTTP load balancer that starts and replaces its replicas.
 //!
 //! The balancer starts replicas as processes or containers, and spreads requests over them by consistent hashing. It
 //! checks their health, and replaces a dead replica with a new one of the same name. Each core proxies its own clients

@@ -55,6 +55,7 @@ pub enum ReplicaChange {
     Join {
         name: String,
         /// The address in the display format of [`Address`]. For TLS, a NUL byte and the server name follow.
+        /// For HTTP/2, `h2://` precedes it.
         address: String,
         /// The replica receives its full share immediately, without slow start.
         is_warm: bool,
@@ -90,11 +91,15 @@ impl From<&ArchivedControlAction> for ControlAction {
     }
 }
 
-/// Parses the address of a [`ReplicaChange::Join`].
-pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>) {
+/// The prefix of the address in a [`ReplicaChange::Join`] if the replica speaks HTTP/2.
+pub(crate) const HTTP2_PREFIX: &str = "h2://";
+
+/// Parses the address of a [`ReplicaChange::Join`]. The last value is true for HTTP/2.
+pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>, bool) {
+    let (text, is_http2) = text.strip_prefix(HTTP2_PREFIX).map_or((text, false), |rest| (rest, true));
     match text.split_once('\0') {
-        Some((address, name)) => (parse_address(address), Some(Tls { server_name: name.into() })),
-        None => (parse_address(text), None),
+        Some((address, name)) => (parse_address(address), Some(Tls { server_name: name.into() }), is_http2),
+        None => (parse_address(text), None, is_http2),
     }
 }
 

@@ -142,10 +142,14 @@ impl Proxy {
     /// Writes this core's metrics. On core 0, `replicas` holds the numbers of serving and listed replicas.
     pub(crate) fn write_metrics(&self, replicas: Option<(usize, usize)>, into: &mut Metrics) {
         let waiting = self.clients.iter().filter(|(_, client)| client.phase == Phase::Queued).count();
-        let clients = self.clients.iter().filter(|(_, client)| client.port == ClientPort::Traffic).count();
+        let clients = self
+            .clients
+            .iter()
+            .filter(|(_, client)| client.port == ClientPort::Traffic && !client.address.is_http2)
+            .count();
         let in_flight = self.pools.iter().map(|pool| pool.view.in_flight() as usize).sum();
         let gauges = [
-            ("balancer_clients", "open connections on the traffic port", clients),
+            ("balancer_clients", "open HTTP/1 connections on the traffic port", clients),
             ("balancer_waiting", "requests queued until a replica is available", waiting),
             ("balancer_upstreams", "open connections to replicas", self.upstreams.len()),
             ("balancer_in_flight", "requests in flight to replicas", in_flight),

@@ -74,6 +74,7 @@ pub struct ReplicaRegistry {
     health_timeout: Duration,
     restart_after: Option<Duration>,
     has_tls: bool,
+    pub(crate) has_http2: bool,
     rollout: Rollout,
     cores: u16,
     /// All replicas, in the order in which they were added.
@@ -119,6 +120,7 @@ impl ReplicaRegistry {
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
             has_tls: settings.replica_tls,
+            has_http2: settings.replica_http2,
             rollout: Rollout::new(config),
             cores,
             replicas: Vec::new(),

@@ -25,11 +25,11 @@ macro_rules! name {
 /// Raw values from the request head. They are not escaped until the line is written, because escaping depends on the
 /// log format, and a reload may change the format while the request is in progress.
 #[derive(Debug)]
-pub(super) struct RequestText {
+pub(crate) struct RequestText {
     text: Vec<u8>,
     /// The ranges in `text` of the client, method, target, referer and user agent.
     values: [Option<Range<usize>>; 5],
-    protocol: Option<&'static str>,
+    pub(crate) protocol: Option<&'static str>,
 }
 
 impl RequestText {

@@ -38,6 +38,7 @@ pub struct ReplicaView {
     pub name: Box<str>,
     pub(crate) address: Address,
     pub(crate) tls: Option<Tls>,
+    pub(crate) is_http2: bool,
     pub(crate) rotation: Rotation,
     /// The pool of idle connections, with the most recently used one last.
     pub(crate) idle: Vec<ConnId>,
@@ -138,7 +139,7 @@ impl CoreView {
         &mut self,
         instance: ReplicaInstance,
         name: &str,
-        (address, tls): (Address, Option<Tls>),
+        (address, tls, is_http2): (Address, Option<Tls>, bool),
         is_warm: bool,
         now: Instant,
     ) {
@@ -155,6 +156,7 @@ impl CoreView {
             name: name.into(),
             address,
             tls,
+            is_http2,
             rotation: Rotation::In,
             idle: Vec::new(),
             queue: VecDeque::new(),

@@ -65,6 +65,8 @@ pub(crate) struct Code {
     pub(crate) directory: Option<Box<str>>,
     variables: Vec<(Box<str>, Box<str>)>,
     has_tls: bool,
+    #[serde(default)]
+    has_http2: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,7 +127,10 @@ impl Version {
     pub(crate) fn follow(&mut self, app: &Application) {
         let code = Code::of(app);
         if code == self.code
-            || (code.is_static() && self.code.is_static() && code.has_tls == self.code.has_tls)
+            || (code.is_static()
+                && self.code.is_static()
+                && code.has_tls == self.code.has_tls
+                && code.has_http2 == self.code.has_http2)
         {
             self.code = code;
             self.health_check = app.settings.config.health.check.clone();
@@ -140,6 +145,7 @@ impl Version {
         settings.replica_directory = self.code.directory.clone();
         settings.replica_variables = self.code.variables.clone();
         settings.replica_tls = self.code.has_tls;
+        settings.replica_http2 = self.code.has_http2;
         settings
     }
 }
@@ -159,6 +165,7 @@ impl Code {
             directory: settings.replica_directory.clone(),
             variables: settings.replica_variables.clone(),
             has_tls: settings.replica_tls,
+            has_http2: settings.replica_http2,
         }
     }
 

@@ -246,7 +246,9 @@ impl Controller {
         let version = next.canary.as_ref().map_or(&next.active, |canary| &canary.version).clone();
         let mut settings = app.settings_of(&version);
         settings.config.replicas = settings.config.replicas.max(1);
-        if version.health_check == HealthCheck::Connect {
+        // Some gRPC servers reset every request that is not a call, so their preface has to suffice.
+        settings.checks_http2_preface = settings.replica_http2;
+        if version.health_check == HealthCheck::Connect && !settings.replica_http2 {
             settings.config.health.check = first_request(&app.configured.route);
         }
         let patience = if version.code.is_static() { settings.config.timeouts.start } else { Duration::ZERO };

@@ -1,7 +1,7 @@
 //! A pool: the replicas of one version of one application. This module executes the actions of a pool's registry.
 
 use super::{Controller, Phase, log};
-use crate::config::{Driver, Run, Settings, Version};
+use crate::config::{Driver, HealthCheck, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::{ProbeResult, Probes};
 use crate::message::{Context, Message, PoolChange};
@@ -188,7 +188,11 @@ impl Controller {
             Action::CheckHealth(replica, at, by) => {
                 let check = pool.registry.health_check_of(replica);
                 let dial = Dial { to: at, from: None, tls: pool.registry.tls_of(replica), by };
-                pool.probes.check_health_over(dial, replica, &check, cx);
+                let is_http2 = match check {
+                    HealthCheck::Connect => pool.settings.checks_http2_preface,
+                    HealthCheck::Http { .. } => pool.registry.has_http2,
+                };
+                pool.probes.check_health_over(dial, is_http2, replica, &check, cx);
             }
             Action::CancelProbes(replica) => pool.probes.cancel(replica, cx),
             Action::Signal(child, signal) => cx.signal(child, signal),

@@ -1,9 +1,10 @@
 //! Probes with which core 0 checks whether a replica is healthy or a port is free.
 //!
 //! Each probe opens a new connection, because a replica that serves old connections but accepts no new ones is not
-//! healthy. A probe produces exactly one result unless it is cancelled.
+//! healthy. Only HTTP/2 checks may share a connection. A probe produces exactly one result unless it is cancelled.
 
 use crate::config::HealthCheck;
+use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, ConnId, Dial, Input, Instant};
@@ -151,19 +152,20 @@ impl Probes {
         by: Instant,
         cx: &mut impl Context,
     ) {
-        self.check_health_over(Dial { to: at, from: None, tls: None, by }, replica, check, cx);
+        self.check_health_over(Dial { to: at, from: None, tls: None, by }, false, replica, check, cx);
     }
 
     /// Starts a health check on a connection with these parameters.
     pub(crate) fn check_health_over(
         &mut self,
         dial: Dial,
+        is_http2: bool,
         replica: ReplicaInstance,
         check: &HealthCheck,
         cx: &mut impl Context,
     ) {
         let at = dial.to.clone();
-        let conn = cx.dial(dial);
+        let conn = http2::dial(dial, is_http2, cx);
         let kind = match check {
             HealthCheck::Connect => ProbeKind::Connect(at),
             HealthCheck::Http { path, host, statuses } => {

@@ -2,7 +2,7 @@
 
 use super::heads::{self, Malformed};
 use super::incoming::Incoming;
-use super::limits::INTERIM_MAX;
+use super::limits::{DISCARD_TIMEOUT, INTERIM_MAX};
 use super::multiplexer::Multiplexer;
 use super::outgoing::OutgoingBody;
 use super::session::{Accepted, Peer, Session};
@@ -11,7 +11,7 @@ use super::task::Task;
 use crate::config::response_limits;
 use h2::Reason;
 use http::Method;
-use machine::{ConnId, Context, DisconnectReason, Instant, Opened};
+use machine::{ConnId, Context, DisconnectReason, Instant, Opened, TimerId};
 use wire::Outcome;
 use wire::http::{Asked, Framing, ResponseReader};
 
@@ -62,6 +62,13 @@ impl Multiplexer {
         if matches!(stream.role, Role::Client(None)) {
             return if is_open { Ok(()) } else { Err(DisconnectReason::Closed) };
         }
+        if stream.state == State::Discarding {
+            return stream
+                .incoming
+                .discard(&mut stream.task.context())
+                .then_some(())
+                .ok_or(DisconnectReason::Closed);
+        }
         if stream.is_reset() || stream.incoming.receive(&mut stream.task.context()).is_err() {
             self.counters.resets += 1;
             session.count_reset(cx.now());
@@ -77,8 +84,12 @@ impl Multiplexer {
             return if is_open { Ok(()) } else { Err(stream.reset(Reason::INTERNAL_ERROR)) };
         }
         session.flood_guard.count_completion();
+        if !is_open && stream.incoming.discard(&mut stream.task.context()) {
+            stream.state = State::Discarding;
+            cx.set_timer(TimerId(id.to_bits()), DISCARD_TIMEOUT);
+            return Ok(());
+        }
         if !is_open || !stream.incoming.is_consumed() {
-            // If the client is still sending its request, `h2` stops it with RST_STREAM and NO_ERROR.
             return Err(DisconnectReason::Closed);
         }
         stream.role = Role::Client(None);

@@ -87,6 +87,13 @@ impl Incoming {
         }
     }
 
+    /// Drops the data that has arrived. Returns whether more may follow.
+    pub(super) fn discard(&mut self, task: &mut Context<'_>) -> bool {
+        let is_intact = self.receive(task).is_ok();
+        self.consume(self.buffer.len());
+        is_intact && self.body.is_some()
+    }
+
     /// Returns whether the service has consumed the whole message.
     pub(super) fn is_consumed(&self) -> bool {
         self.body.is_none() && self.buffer.is_empty()

@@ -23,6 +23,10 @@ pub(super) const INTERIM_MAX: u8 = 16;
 /// How long a session without requests stays open, if it leads to a replica or has sent GOAWAY.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
+/// How long the rest of a request is discarded after its response, before the stream is reset with NO_ERROR. If that
+/// reset arrives together with the response, curl 7.88 reports an error instead of the response.
+pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A stream that the service has closed is reset if the client accepts none of its remaining output for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -42,7 +46,7 @@ pub(super) const UNREAD_STREAMS_MAX: usize = 8 * STREAMS_MAX;
 pub(super) const REPLAY_MAX: usize = 64 * 1024;
 
 /// A request fails if it has been refused, or has found its session full, this many times.
-pub(super) const REFUSALS_MAX: u8 = 8;
+pub(super) const REFUSALS_MAX: u8 = 12;
 
 /// If a request is cancelled on a session that has received nothing for this long, the session gets no new requests,
 /// because its network path may be dead.

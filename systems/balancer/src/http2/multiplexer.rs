@@ -156,6 +156,10 @@ impl Multiplexer {
     /// Handles the timer of a session or of a closed stream. Returns false if the timer belongs to the service.
     pub(super) fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
         let conn = ConnId::from_bits(timer.0);
+        if self.streams.get(conn).is_some_and(|stream| stream.state == State::Discarding) {
+            self.remove_stream(conn, cx);
+            return true;
+        }
         if let Some(stream) = self.streams.get_mut(conn)
             && let State::Flushing(sent) = stream.state
         {

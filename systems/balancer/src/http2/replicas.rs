@@ -25,7 +25,7 @@ impl Multiplexer {
     /// Opens a stream to a replica.
     pub(super) fn dial(&mut self, dial: Dial, cx: &mut impl Context) -> ConnId {
         let target = Target { address: dial.to, tls: dial.tls };
-        let conn = self.find_or_dial_session(&target, dial.by, cx);
+        let conn = self.find_or_dial_session(&target, 0, dial.by, cx);
         let call = Call {
             target,
             connect_timeout: dial.by.since(cx.now()),
@@ -40,15 +40,24 @@ impl Multiplexer {
         id
     }
 
-    /// Returns a session that has room for another stream.
-    fn find_or_dial_session(&mut self, to: &Target, by: Instant, cx: &mut impl Context) -> ConnId {
+    /// Returns a session that has room for another stream. Each refusal halves the number of streams that may be ahead
+    /// of a request, because some replicas accept only the first few requests of each connection.
+    fn find_or_dial_session(
+        &mut self,
+        to: &Target,
+        refusals: u8,
+        by: Instant,
+        cx: &mut impl Context,
+    ) -> ConnId {
         let known = self.by_address.entry(to.address.clone()).or_default();
         let mut streams_max = STREAMS_MAX;
         for conn in known.iter() {
             if let Some(session) = self.sessions.get(*conn)
                 && matches!(&session.peer, Peer::Replica { target, .. } if target == to)
             {
-                if !session.is_draining && session.streams.len() < session.streams_max {
+                if !session.is_draining
+                    && session.streams.len() < session.streams_max.min(STREAMS_MAX >> refusals)
+                {
                     return *conn;
                 }
                 streams_max = streams_max.min(session.streams_max);
@@ -86,8 +95,9 @@ impl Multiplexer {
             session.detach(id, cx.now());
         }
         let target = call.target.clone();
+        let refusals = call.refusals;
         let by = cx.now() + call.connect_timeout;
-        let conn = self.find_or_dial_session(&target, by, cx);
+        let conn = self.find_or_dial_session(&target, refusals, by, cx);
         self.attach(id, conn);
         Ok(())
     }

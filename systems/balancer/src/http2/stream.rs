@@ -13,6 +13,9 @@ use wire::http::Asked;
 /// This bit is set in the index of a stream's id. The runtime's indices are far smaller.
 const STREAM_BIT: u32 = 1 << 31;
 
+/// The initial size of the buffer for a message, so that a head and a small body need only one allocation.
+const FIRST_CAPACITY: usize = 2048;
+
 /// Returns whether the connection is a virtual one that carries HTTP/2 streams.
 #[inline]
 pub(crate) fn is_stream(conn: ConnId) -> bool {
@@ -32,6 +35,8 @@ pub(super) enum State {
     Closed,
     /// The stream is closed and is sending its remaining output. It had sent this many bytes when its timer was set.
     Flushing(u64),
+    /// The stream is closed and its response is complete, but the client is still sending the request.
+    Discarding,
     Aborted,
 }
 
@@ -93,6 +98,9 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn write(&mut self, bytes: &[u8]) {
+        if self.outgoing.body.is_none() && self.outgoing.buffer.is_empty() {
+            self.outgoing.buffer.reserve(FIRST_CAPACITY);
+        }
         self.outgoing.buffer.extend_from_slice(bytes);
         self.is_blocked |= self.outgoing.writable_bytes() == 0;
         self.task.wake();

@@ -4,6 +4,7 @@ use super::applications::AppIndex;
 use super::forwarded::ClientAddress;
 use crate::access_log::Entry;
 use crate::balancing::Key;
+use crate::http2::is_stream;
 use crate::message::{Context, ControlAction};
 use crate::replica_id::{PoolId, ReplicaIndex};
 use machine::{ConnId, Instant, Reader};
@@ -81,6 +82,7 @@ pub(super) struct Client {
     /// with a reset.
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
+    pub(super) is_grpc: bool,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
@@ -111,7 +113,7 @@ pub(super) struct Client {
     /// Tracks how much of the proxy's output the receiver has read. The receiver is the replica while the request is
     /// sent, and the client while the response is sent.
     pub(super) reading: Reader,
-    /// When the timer fires. This is never later than `deadline` or `probe_at`.
+    /// When the timer fires. This is never later than [`Client::expires_at`] or `probe_at`.
     pub(super) timer_at: Option<Instant>,
 }
 
@@ -135,6 +137,7 @@ impl Client {
             keep_alive: true,
             fin_hides_truncation: false,
             is_idempotent: false,
+            is_grpc: false,
             body: Body::new(Framing::None, limits),
             is_chunked: false,
             trailers: Vec::new(),
@@ -160,6 +163,13 @@ impl Client {
     pub(super) fn tried(&self) -> &[ReplicaIndex] {
         let attempts = self.attempts.min(ATTEMPTS_MAX);
         &self.tried[self.attempts_forgiven.min(attempts)..attempts]
+    }
+
+    /// Whether a gRPC call to an HTTP/2 replica is streaming in either direction.
+    pub(super) fn is_streaming_call(&self) -> bool {
+        self.is_grpc
+            && self.upstream.is_some_and(is_stream)
+            && (self.phase == Phase::Responding || self.phase == Phase::Sent && !self.body.is_done())
     }
 
     pub(super) fn is_waiting(&self, ticket: u64) -> bool {

@@ -10,8 +10,11 @@ use machine::Address;
 use std::net::{IpAddr, SocketAddr};
 use wire::http::{Field, Fields, HeadWriter, RequestHead, Unsayable, tokens};
 
-/// The balancer's entry in `Via` (RFC 9110 section 7.6.3). It is a pseudonym that reveals nothing about the machine.
-pub(super) const VIA: &str = "1.1 ringwise";
+/// Returns the balancer's entry in `Via` (RFC 9110 section 7.6.3). It has the protocol in which the message was
+/// received, and a pseudonym that reveals nothing about the machine.
+pub(super) const fn via(is_http2: bool) -> &'static str {
+    if is_http2 { "2.0 ringwise" } else { "1.1 ringwise" }
+}
 
 /// A client's address, as it is reported to replicas.
 #[derive(Debug, Clone)]
@@ -22,6 +25,7 @@ pub(super) struct ClientAddress {
     /// Whether the client is a trusted proxy.
     pub(super) is_trusted: bool,
     pub(super) is_tls: bool,
+    pub(super) is_http2: bool,
 }
 
 impl ClientAddress {
@@ -31,7 +35,7 @@ impl ClientAddress {
             Address::Unix(_) | Address::Name(..) => None,
         };
         let text = ip.map_or_else(|| "unknown".into(), |ip| ip.to_string().into());
-        let mut address = Self { text, ip, is_trusted: false, is_tls: false };
+        let mut address = Self { text, ip, is_trusted: false, is_tls: false, is_http2: false };
         address.set_trust(trusted);
         address
     }
@@ -214,7 +218,7 @@ pub(super) fn write(
     write_single(writer, ProxyHeader::Proto, proto_before, if_on(added.x_forwarded, proto))?;
     write_single(writer, ProxyHeader::Host, host_before, if_on(added.x_forwarded, host))?;
     write_list(writer, head, ProxyHeader::Forwarded, received, &elements)?;
-    write_list(writer, head, ProxyHeader::Via, received, if_on(added.via, VIA))
+    write_list(writer, head, ProxyHeader::Via, received, if_on(added.via, via(client.is_http2)))
 }
 
 /// Formats an address according to RFC 7239 section 6, which puts IPv6 addresses in brackets and quotes.

@@ -4,7 +4,7 @@
 //! [`Fields::end_to_end`](wire::http::Fields::end_to_end) implements. The `forwarded` module adds the headers about the
 //! client and the proxies.
 
-use super::forwarded::{self, ClientAddress, ProxyHeader, Received, VIA};
+use super::forwarded::{self, ClientAddress, ProxyHeader, Received};
 use crate::config::{ForwardedHeaders, Network};
 use wire::http::trailers::is_of_proxy;
 use wire::http::{
@@ -109,7 +109,7 @@ pub(super) fn write_response(
     head: &ResponseHead<'_>,
     client: Version,
     keep_alive: bool,
-    added: ForwardedHeaders,
+    via: Option<&str>,
 ) -> Framing {
     let framing = match (head.framing, client) {
         (Framing::None, _) => match head.length {
@@ -123,8 +123,10 @@ pub(super) fn write_response(
     };
     let mut writer = HeadWriter::response(into, Version::Http11, head.status, head.reason);
     head.fields.end_to_end().for_each(|field| writer.pass(field));
-    if added.via && !head.is_interim() {
-        writer.known("Via", VIA);
+    if let Some(via) = via
+        && !head.is_interim()
+    {
+        writer.known("Via", via);
     }
     if framing == Framing::Tunnel {
         writer.known("Connection", "upgrade");

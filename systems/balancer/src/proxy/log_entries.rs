@@ -17,6 +17,11 @@ impl Proxy {
         if client.port == ClientPort::Traffic {
             let origin = client.address.origin(&head.fields, &self.config.trusted_proxies);
             client.log = self.access_log.begin(head, origin, client.received_at);
+            if let Some(entry) = &mut client.log
+                && client.address.is_http2
+            {
+                entry.request.protocol = Some("HTTP/2.0");
+            }
         }
     }
 

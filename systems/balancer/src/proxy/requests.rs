@@ -10,11 +10,12 @@ use super::upstream::{Upstream, write_body_piece};
 use super::{LINGER, Proxy};
 use crate::balancing::Key;
 use crate::config::KeyFrom;
+use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
-use wire::http::{Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
+use wire::http::{Asked, Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
 
 impl Proxy {
     pub(crate) fn on_client_open(
@@ -26,6 +27,7 @@ impl Proxy {
     ) {
         let mut address = ClientAddress::new(from, &self.config.trusted_proxies);
         address.is_tls = cx.is_tls(conn);
+        address.is_http2 = http2::is_stream(conn);
         let client = Client::new(port, address, self.config.limits, cx.now());
         self.clients.insert(conn, client);
         let span = if self.is_shutting_down { LINGER } else { self.config.timeouts.idle };
@@ -115,6 +117,7 @@ impl Proxy {
         client.is_idempotent = head.method.is_idempotent() && head.upgrade.is_none();
         client.body = Body::new(head.framing, self.config.limits);
         client.is_chunked = head.framing == Framing::Chunked;
+        client.is_grpc = client.is_chunked && head.fields.get("content-type").is_some_and(http2::is_grpc);
         client.is_body_sent = false;
         client.trailers.clear();
         (client.attempts, client.attempts_forgiven) = (0, 0);
@@ -161,7 +164,9 @@ impl Proxy {
         let Some(client) = self.clients.get(conn) else { return };
         let can_repeat = client.is_idempotent && client.body.is_done();
         let pool = client.pool;
-        let to = match self.take_idle(pool, index, can_repeat, cx) {
+        let is_http2 = client.asked != Asked::Upgrade
+            && self.pools[pool].view.replica(index).is_some_and(|replica| replica.is_http2);
+        let to = match self.take_idle(pool, index, can_repeat, is_http2, cx) {
             Some(to) => {
                 if let Some(upstream) = self.upstreams.get_mut(to) {
                     upstream.client = Some(conn);
@@ -174,8 +179,8 @@ impl Proxy {
                     unreachable!("a chosen replica is known")
                 };
                 let by = cx.now() + self.settings_of(conn).config.timeouts.connect;
-                let to =
-                    cx.dial(Dial { to: replica.address.clone(), from: None, tls: replica.tls.clone(), by });
+                let dial = Dial { to: replica.address.clone(), from: None, tls: replica.tls.clone(), by };
+                let to = http2::dial(dial, is_http2, cx);
                 let upstream = Upstream::new(pool, replica.instance, conn, cx.now());
                 self.upstreams.insert(to, upstream);
                 to

@@ -4,8 +4,9 @@ use super::applications::AppIndex;
 use super::client::{Phase, redeliver_input};
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::write_body_piece;
-use super::{Proxy, headers};
+use super::{Proxy, forwarded, headers};
 use crate::config::response_limits;
+use crate::http2::is_stream;
 use crate::message::Context;
 use machine::{ConnId, Input};
 use std::time::Duration;
@@ -48,7 +49,8 @@ impl Proxy {
         input: &mut Input<'_>,
         cx: &mut impl Context,
     ) -> bool {
-        let added = self.settings_of(to).config.forwarded_headers;
+        let via =
+            self.settings_of(to).config.forwarded_headers.via.then_some(forwarded::via(is_stream(conn)));
         let Some(upstream) = self.upstreams.get_mut(conn) else { return false };
         let Some(client) = self.clients.get_mut(to) else { return false };
         let (head, used) = match upstream.reader.next(input.bytes(), client.asked) {
@@ -56,8 +58,8 @@ impl Proxy {
             Outcome::Partial { need: _ } => return false,
             Outcome::Fault(fault) => return self.refuse_response(conn, input, fault, cx),
         };
-        // Detect a malformed first chunk before any of the response is sent to the client.
-        if head.framing == Framing::Chunked {
+        // Detect a malformed first chunk before any of the response is sent to the client. HTTP/2 has no chunks.
+        if head.framing == Framing::Chunked && !is_stream(conn) {
             let behind = &input.bytes()[used..];
             if let Err(fault) = Body::new(head.framing, response_limits()).next(behind) {
                 return self.refuse_response(conn, input, fault, cx);
@@ -74,7 +76,7 @@ impl Proxy {
         self.scratch.clear();
         if head.is_interim() {
             if client.version == Version::Http11 {
-                headers::write_response(&mut self.scratch, &head, client.version, true, added);
+                headers::write_response(&mut self.scratch, &head, client.version, true, via);
                 cx.write(to, &self.scratch);
             }
             input.consume(used);
@@ -83,7 +85,7 @@ impl Proxy {
         }
         client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
         let framing =
-            headers::write_response(&mut self.scratch, &head, client.version, client.keep_alive, added);
+            headers::write_response(&mut self.scratch, &head, client.version, client.keep_alive, via);
         client.fin_hides_truncation = framing == Framing::UntilClose;
         client.keep_alive &= !client.fin_hides_truncation;
         client.phase = if framing == Framing::Tunnel { Phase::Tunnel } else { Phase::Responding };

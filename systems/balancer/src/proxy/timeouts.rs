@@ -8,7 +8,7 @@
 //! applies to that side and restarts whenever that side reads more.
 
 use super::Proxy;
-use super::client::Phase;
+use super::client::{Client, Phase};
 use crate::http2::is_stream;
 use crate::message::Context;
 use machine::{ConnId, Instant, TimerId};
@@ -29,10 +29,18 @@ pub(super) fn timer_of(conn: ConnId) -> TimerId {
     TimerId(conn.to_bits())
 }
 
+impl Client {
+    /// Returns when the current phase times out. Like a tunnel, a gRPC stream may be quiet for a long time.
+    pub(super) fn expires_at(&self) -> Instant {
+        if self.is_streaming_call() { self.deadline + TUNNEL_IDLE } else { self.deadline }
+    }
+}
+
 impl Proxy {
     pub(super) fn set_deadline(&mut self, conn: ConnId, deadline: Instant, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.deadline = deadline;
+        let deadline = client.expires_at();
         let due = client.probe_at.map_or(deadline, |at| at.min(deadline));
         if client.timer_at.is_none_or(|at| at > due) {
             client.timer_at = Some(due);
@@ -45,10 +53,11 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(conn) else { return self.stop_awaiting_chunk(conn, cx) };
         client.timer_at = None;
         let deadline = client.deadline;
+        let expires_at = client.expires_at();
         if client.probe_at.is_some_and(|at| at <= cx.now()) {
             self.probe_client(conn, cx);
         }
-        if deadline > cx.now() {
+        if expires_at > cx.now() {
             return self.set_deadline(conn, deadline, cx);
         }
         match self.slow_reader(conn, cx) {

@@ -4,6 +4,7 @@ use super::Proxy;
 use super::client::Phase;
 use crate::balancing::Rotation;
 use crate::config::response_limits;
+use crate::http2::is_stream;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use machine::{ConnId, DisconnectReason, Instant};
@@ -181,12 +182,13 @@ impl Proxy {
         pool: PoolId,
         index: ReplicaIndex,
         can_repeat: bool,
+        is_http2: bool,
         cx: &mut impl Context,
     ) -> Option<ConnId> {
         let conn = self.pools[pool].view.replica_mut(index)?.idle.pop()?;
         let upstream = self.upstreams.get(conn)?;
         let idle = cx.now().since(upstream.idle_since);
-        if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) {
+        if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) && is_stream(conn) == is_http2 {
             return Some(conn);
         }
         // Close the unusable connection. The caller opens a new one in its place, so the pool does not grow.

@@ -4,7 +4,7 @@
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry, taken_names};
 use crate::control::{self, ControlError, ReplicaSelection, Requester};
-use crate::message::ReplicaChange;
+use crate::message::{HTTP2_PREFIX, ReplicaChange};
 use machine::{Address, Instant, Now};
 use std::time::Duration;
 
@@ -112,6 +112,9 @@ impl ReplicaRegistry {
         let mut address = replica.reached_at().map(|address| address.to_string()).unwrap_or_default();
         if let Some(tls) = self.tls_of(replica.instance) {
             address = format!("{address}\0{}", tls.server_name);
+        }
+        if self.has_http2 {
+            address.insert_str(0, HTTP2_PREFIX);
         }
         let change = ReplicaChange::Join { name: replica.name.to_string(), address, is_warm };
         self.actions.push(Action::SendChange(replica.instance, change));

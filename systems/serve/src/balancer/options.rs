@@ -120,6 +120,9 @@ pub(super) struct Serve {
     /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this
     #[arg(long, env = "RINGWISE_REPLICA_TLS")]
     pub(super) replica_tls: bool,
+    /// Protocol of requests and HTTP health checks to replicas. gRPC needs http2
+    #[arg(long, env = "RINGWISE_REPLICA_PROTOCOL", default_value = "http1", value_name = "PROTOCOL", value_parser = one_of(PROTOCOLS))]
+    pub(super) replica_protocol: Protocol,
     #[command(flatten)]
     pub(super) dial: DialOptions,
     /// Trusted proxies in front of the balancer, each given as an address, a host name or a network (10.0.0.0/8). Forwarding
@@ -347,6 +350,15 @@ const LOG_FORMATS: &[(&str, &str, AccessLogFormat)] = &[
 ];
 
 const SWITCH: &[(&str, &str, bool)] = &[("on", "", true), ("off", "", false)];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Http1,
+    Http2,
+}
+
+const PROTOCOLS: &[(&str, &str, Protocol)] =
+    &[("http1", "", Protocol::Http1), ("http2", "", Protocol::Http2)];
 
 /// The values of `--ring`. The hash functions of `slots512` are selected separately, with `--slots512-pair`.
 const RINGS: &[(&str, &str, Algorithm)] = &[

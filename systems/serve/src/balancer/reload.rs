@@ -103,6 +103,10 @@ impl Reloader {
             }
             config.driver = self.driver.clone();
         }
+        if args.sections.is_none() && args.replica_protocol != first.replica_protocol {
+            held_back
+                .push("the changed replica-protocol takes effect only after a restart or SIGUSR2".into());
+        }
         config.needs_restart = held_back;
         let tls_config = args.tls_config()?;
         tls_options::load(tls_config.clone())?;

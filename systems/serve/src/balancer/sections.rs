@@ -37,6 +37,7 @@ fn section_keys() -> BTreeSet<String> {
         "key",
         "load-factor",
         "replica-max",
+        "replica-protocol",
         "replica-tls",
         "replicas",
         "ring",

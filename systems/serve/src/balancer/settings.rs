@@ -3,7 +3,7 @@
 use super::access_log;
 use super::container_cleanup::LABEL;
 use super::option_values::{NEVER, words};
-use super::options::{DriverName, Serve};
+use super::options::{DriverName, Protocol, Serve};
 use super::state::State;
 use super::tls::replica_address;
 use crate::logs::{self, Level};
@@ -259,8 +259,12 @@ impl Serve {
     ) -> Result<Settings, ExitError> {
         let mut settings = Settings::from(self.config(traffic, admin, cores)?);
         settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
+        settings.replica_http2 = self.replica_protocol == Protocol::Http2;
         settings.replica_tls = self.has_replica_tls()?;
         if self.has_own_replicas(&settings.config.driver) {
+            if settings.replica_http2 {
+                return Err(misuse("--replica-protocol", "the built-in demo replicas speak only HTTP/1"));
+            }
             if settings.replica_tls {
                 return Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"));
             }
