@@ -16,6 +16,7 @@ use crate::message::Context;
 use crate::metrics::Totals;
 use crate::proxy::Proxy;
 use crate::replica_id::PoolId;
+use crate::routing;
 use algorithm_shares::AlgorithmShares;
 use machine::{ConnId, Metrics, Rng, Seed, Ticket};
 use serde_json::json;
@@ -165,7 +166,7 @@ impl AdminPort {
             }
             Route::Explain(key) => {
                 let (id, pool) = controller.active_pool(app)?;
-                let text = explain::explain(&pool.settings.config, view_of(proxy, id)?, &key, &mut self.rng);
+                let text = explain::explain(&pool.settings, view_of(proxy, id)?, &key, &mut self.rng);
                 proxy.respond(conn, 200, JSON, text.as_bytes(), cx);
             }
             Route::Kill(name) => {
@@ -250,6 +251,16 @@ fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
 
 /// Returns why `/healthz` fails. One broken application must not make a monitor restart the balancer for all of them.
 fn health_problem(controller: &mut Controller, app: Option<&str>) -> Result<Option<String>, Refusal> {
+    let only_redirects = match app {
+        _ if controller.settings.applications.is_none() => {
+            controller.settings.rules.redirect_all_of(&routing::Route::default())
+        }
+        Some(name) => controller.app(name)?.configured.only_redirects(),
+        None => controller.apps.values().all(|app| app.configured.only_redirects()),
+    };
+    if only_redirects {
+        return Ok(None);
+    }
     if app.is_some() || controller.settings.applications.is_none() {
         return Ok(controller.active_pool(app)?.1.registry.why_none_is_healthy());
     }

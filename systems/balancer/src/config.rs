@@ -10,6 +10,7 @@ pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
 
 use crate::access_log::{AccessLogConfig, LogSink};
 use crate::balancing::Algorithm;
+use crate::rules::Rules;
 use machine::{Address, Signal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -342,6 +343,8 @@ pub struct Settings {
     pub host: Option<Arc<dyn Host>>,
     /// Whether [`Http2`](crate::Http2) accepts HTTP/2 on plain connections. The default is true.
     pub http2: bool,
+    /// Cookie affinity, redirects, header rules, the rate limit, the maintenance mode and error pages.
+    pub rules: Rules,
 }
 
 impl Settings {
@@ -369,6 +372,7 @@ impl From<Config> for Settings {
             applications: None,
             host: None,
             http2: true,
+            rules: Rules::default(),
             config,
         }
     }

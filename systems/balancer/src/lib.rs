@@ -23,6 +23,7 @@
 //! | start, replacement, removal and hot upgrade of replicas | [`replicas`] |
 //! | health checks and ejection | [`health`] |
 //! | HTTP/2 to clients and replicas | `http2` |
+//! | cookie affinity, redirects, header rules, rate limits, error pages | [`rules`] |
 //! | the access log | [`access_log`] |
 //! | containers | [`docker`] |
 //! | `/rep`, `/add`, `/rm` | [`control`] |
@@ -48,6 +49,7 @@ mod proxy;
 pub mod replica_id;
 pub mod replicas;
 mod routing;
+pub mod rules;
 pub mod service;
 
 pub use config::{Config, Settings};

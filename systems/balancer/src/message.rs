@@ -26,6 +26,10 @@ pub enum Message {
     ControlResponse { conn: u64, status: u16, body: String },
     /// To core 0: the sending core is shutting down and has no clients left.
     ClientsGone,
+    /// To the core that owns a client's rate limit bucket: take a token for one request.
+    TokenRequest { ticket: u64, bucket: u64, interval_ns: u64, burst: u32 },
+    /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until there is one.
+    TokenResponse { ticket: u64, wait_ns: u64 },
 }
 
 /// The runtime's context, specialized to the balancer's messages.

@@ -22,6 +22,7 @@ mod queue;
 mod requests;
 mod responses;
 mod retries;
+mod site_rules;
 mod timeouts;
 mod upstream;
 
@@ -31,11 +32,12 @@ use crate::connection_table::ConnectionTable;
 use crate::message::Context;
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
+use crate::rules::Buckets;
 use applications::{Apps, Pools};
 use client::{Client, Phase};
 pub(crate) use client::{ClientPort, OwnRequest};
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use upstream::Upstream;
 use web::{Logins, Tokens};
@@ -73,6 +75,10 @@ pub(crate) struct Proxy {
     /// Replicas that have gained capacity, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,
     next_ticket: u64,
+    /// The rate limit buckets that this core owns.
+    buckets: Buckets,
+    /// The requests that wait for a token from another core, by ticket. A client has one such request at a time.
+    awaiting_tokens: BTreeMap<u64, ConnId>,
     /// A buffer for a request target whose prefix is removed.
     stripped_target: String,
     rng: Rng,
@@ -103,6 +109,8 @@ impl Proxy {
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             next_ticket: 0,
+            buckets: Buckets::default(),
+            awaiting_tokens: BTreeMap::new(),
             stripped_target: String::new(),
             rng: seed.stream("keys"),
             scratch: Vec::new(),
@@ -169,6 +177,7 @@ impl Proxy {
     /// safe, because the response announces the close to the client.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
         self.is_shutting_down = true;
+        self.stop_awaiting_tokens(cx);
         let is_idle = |client: &Client| client.phase == Phase::Idle && !client.reader.has_begun();
         let idle: Vec<ConnId> =
             self.clients.iter().filter(|(_, client)| is_idle(client)).map(|(conn, _)| conn).collect();

@@ -12,6 +12,7 @@ use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, p
 use crate::proxy::{ClientPort, OwnRequest, Proxy, ReceivedRequest};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
+use crate::rules::Bucket;
 use machine::{
     ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
     Opened, Parcel, Peer, Service, Ticket, TimerId,
@@ -181,6 +182,14 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             ArchivedMessage::ControlResponse { conn, status, body } => {
                 let conn = ConnId::from_bits(conn.to_native());
                 self.proxy.respond(conn, status.to_native(), JSON, body.as_bytes(), cx);
+            }
+            ArchivedMessage::TokenRequest { ticket, bucket, interval_ns, burst } => {
+                let bucket =
+                    Bucket { id: bucket.into(), interval_ns: interval_ns.into(), burst: burst.into() };
+                self.proxy.on_token_request(core, ticket.into(), bucket, cx);
+            }
+            ArchivedMessage::TokenResponse { ticket, wait_ns } => {
+                self.proxy.on_token_response(ticket.into(), wait_ns.into(), cx);
             }
             ArchivedMessage::ReplicaIdle { .. }
             | ArchivedMessage::ReplicaFailing { .. }

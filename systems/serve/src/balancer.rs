@@ -10,6 +10,7 @@ mod env_file;
 mod option_values;
 mod options;
 mod reload;
+mod rule_options;
 mod sections;
 mod settings;
 mod state;

@@ -6,7 +6,7 @@
 //! unknown key is an error.
 
 mod config_file;
-mod config_text;
+pub(crate) mod config_text;
 mod redis_conf;
 #[cfg(feature = "balancer")]
 pub(crate) mod sections;

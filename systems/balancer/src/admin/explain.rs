@@ -2,8 +2,9 @@
 
 use super::reports::line;
 use crate::balancing::{ChoiceReason, CoreView, Key};
-use crate::config::{Config, KeyFrom};
+use crate::config::{KeyFrom, Settings};
 use crate::replica_id::ReplicaIndex;
+use crate::rules::Affinity;
 use machine::Rng;
 use serde::Serialize;
 
@@ -24,12 +25,15 @@ struct Candidate {
 }
 
 /// `{"key":…,"candidates":[{"hostname":…,"in_flight":n,"bound":n}],"chosen":…,"why":…}`
-pub(super) fn explain(config: &Config, view: &mut CoreView, text: &str, rng: &mut Rng) -> String {
-    let key = match config.key {
+pub(super) fn explain(settings: &Settings, view: &mut CoreView, text: &str, rng: &mut Rng) -> String {
+    let affinity = Affinity::parse(text).filter(|_| settings.rules.cookie.is_some());
+    let pinned = affinity.and_then(|affinity| affinity.replica_in(view));
+    let key = match settings.config.key {
         KeyFrom::RequestId => Key::of_typed(text),
         KeyFrom::Path => Key::of_path(text),
         KeyFrom::Header(_) | KeyFrom::ClientIp => Key::of_text(text.as_bytes()),
     };
+    let key = affinity.map_or(key, Affinity::key);
     let order = view.candidates(key);
     let choice = view.choose(key, &[], rng);
     let name =
@@ -40,6 +44,7 @@ pub(super) fn explain(config: &Config, view: &mut CoreView, text: &str, rng: &mu
         bound: view.bound(*index),
     };
     let why = match choice.map(|choice| choice.reason) {
+        _ if pinned.is_some() => "the cookie names it".to_owned(),
         Some(ChoiceReason::Owner) => "it owns the key and is below its load limit".to_owned(),
         Some(ChoiceReason::Jumped(jumps)) => {
             format!("the key's owner is at its load limit, so the key was rehashed {jumps} times")
@@ -53,7 +58,7 @@ pub(super) fn explain(config: &Config, view: &mut CoreView, text: &str, rng: &mu
     line(&Explanation {
         key: text,
         candidates: order.iter().map(candidate).collect(),
-        chosen: choice.map(|choice| name(choice.replica)),
+        chosen: pinned.or(choice.map(|choice| choice.replica)).map(name),
         why,
     })
 }

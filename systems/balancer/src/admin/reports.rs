@@ -85,6 +85,7 @@ pub(super) fn replicas(
         "static": matches!(config.driver, Driver::Static(_)),
         "ring": algorithm_shares::name(config.algorithm, entries.len()),
         "key": match &config.key {
+            _ if pool.settings.rules.cookie.is_some() => "a cookie".to_owned(),
             KeyFrom::RequestId => "a random request id".to_owned(),
             KeyFrom::Path => "the path".to_owned(),
             KeyFrom::Header(name) => format!("the header {name}"),

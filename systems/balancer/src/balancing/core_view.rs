@@ -37,6 +37,8 @@ pub struct ReplicaView {
     /// The replica's name.
     pub name: Box<str>,
     pub(crate) address: Address,
+    /// The address as text, which identifies a static replica in cookies.
+    pub(crate) address_text: Box<str>,
     pub(crate) tls: Option<Tls>,
     pub(crate) is_http2: bool,
     pub(crate) rotation: Rotation,
@@ -154,6 +156,7 @@ impl CoreView {
         self.replicas[index] = Some(ReplicaView {
             instance,
             name: name.into(),
+            address_text: address.to_string().into(),
             address,
             tls,
             is_http2,
@@ -215,9 +218,19 @@ impl CoreView {
         self.load(index).bound(mean_bound(self.total, self.owners.len(), self.factor))
     }
 
-    /// Chooses a replica that is not in `tried`, and counts the request as in flight to that replica or queued for it.
-    pub(crate) fn place(&mut self, key: Key, tried: &[ReplicaIndex], rng: &mut Rng) -> Option<Placement> {
-        let index = self.choose(key, tried, rng)?.replica;
+    /// Chooses a replica that is not in `tried`, and counts the request as in flight to that replica or queued for it. The
+    /// replica `pinned` is preferred, regardless of its load.
+    pub(crate) fn place(
+        &mut self,
+        key: Key,
+        pinned: Option<ReplicaIndex>,
+        tried: &[ReplicaIndex],
+        rng: &mut Rng,
+    ) -> Option<Placement> {
+        let index = match pinned {
+            Some(index) if !tried.contains(&index) => index,
+            _ => self.choose(key, tried, rng)?.replica,
+        };
         let load = &mut self.loads[index.as_usize()];
         self.total += 1;
         // A new request must not overtake the requests that are already queued.

@@ -37,6 +37,10 @@ impl Application {
             saved: None,
         }
     }
+
+    pub(crate) fn only_redirects(&self) -> bool {
+        self.settings.rules.redirect_all_of(&self.route)
+    }
 }
 
 /// The file operations that applications need. The methods may block, because they run on the thread pool.

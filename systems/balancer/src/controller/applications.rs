@@ -75,6 +75,7 @@ impl Controller {
         for configured in applications.iter() {
             let name = &configured.name;
             removed.remove(name);
+            self.discard_unused_version(configured, cx);
             let new = || App::new(configured, History::at_start(configured, cx.clocks().wall));
             let app = self.apps.entry(name.clone()).or_insert_with(new);
             app.configured = configured.clone();
@@ -101,6 +102,20 @@ impl Controller {
                 self.retire(id, cx.now());
             }
             self.save(Save { app: name, history: None, requester: None }, cx);
+        }
+    }
+
+    /// Lets an application that has only redirected so far start with the command that it is now configured with.
+    fn discard_unused_version(&mut self, configured: &Application, cx: &mut impl Context) {
+        if let Some(app) = self.apps.get_mut(&configured.name)
+            && app.configured.only_redirects()
+            && !configured.only_redirects()
+            && !app.history.has_deploys()
+            && configured.problem.is_none()
+        {
+            app.history = History::at_start(configured, cx.clocks().wall);
+            let unused = app.active;
+            self.retire(unused, cx.now());
         }
     }
 

@@ -7,6 +7,7 @@ use crate::balancing::Key;
 use crate::http2::is_stream;
 use crate::message::{Context, ControlAction};
 use crate::replica_id::{PoolId, ReplicaIndex};
+use crate::rules::Affinity;
 use machine::{ConnId, Instant, Reader};
 use wire::http::{Asked, Body, Framing, Limits, RequestReader, Version};
 
@@ -30,7 +31,7 @@ pub(crate) enum ClientPort {
 pub(super) enum Phase {
     /// There is no request, or its head is incomplete.
     Idle,
-    /// The request is waiting for a replica.
+    /// The request is waiting for a replica, or for a token of the rate limit.
     Queued,
     /// The request's head was sent to a replica, but part of the body may still have to be sent. No response has arrived yet.
     Sent,
@@ -73,6 +74,12 @@ pub(super) struct Client {
     /// The pool to which `tried` and `queued_for` refer.
     pub(super) pool: PoolId,
     pub(super) key: Key,
+    /// The client's cookie or a new one, if the application uses cookie affinity.
+    pub(super) affinity: Option<Affinity>,
+    /// Whether the visitor uses HTTPS. This is determined only if a rule needs it.
+    pub(super) is_https: bool,
+    /// Whether errors are sent as HTML pages instead of JSON.
+    pub(super) prefers_html: bool,
     /// How the request's method affects the framing of the response.
     pub(super) asked: Asked,
     pub(super) version: Version,
@@ -132,6 +139,9 @@ impl Client {
             app: AppIndex::DEFAULT,
             pool: PoolId::DEFAULT,
             key: Key::of_id(0),
+            affinity: None,
+            is_https: false,
+            prefers_html: false,
             asked: Asked::Plain,
             version: Version::Http11,
             keep_alive: true,

@@ -1,17 +1,41 @@
-//! Responses that the balancer generates: gateway errors (502, 503, 504), errors for invalid requests (4xx), and
-//! responses to requests for the balancer itself.
+//! Responses that the balancer generates: gateway errors (502, 503, 504), errors for invalid requests (4xx), responses
+//! that rules require, and responses to requests for the balancer itself.
 
 use super::Proxy;
 use super::client::Phase;
 use crate::control::{self, JSON};
 use crate::message::Context;
+use crate::rules::HeadEditor;
 use machine::ConnId;
+use std::borrow::Cow;
+use std::time::Duration;
 use web::{BASIC, Login, page_headers};
 use wire::http::{Asked, Framing, HeadWriter, Version};
 
+const HTML: &str = "text/html; charset=utf-8";
+
+/// A response that does not come from a replica.
+#[derive(Debug)]
+pub(super) struct OwnResponse<'a> {
+    status: u16,
+    content_type: &'static str,
+    body: Cow<'a, [u8]>,
+    /// Replaces the header that the status has by default.
+    header: Option<(&'static str, &'a str)>,
+}
+
+impl<'a> OwnResponse<'a> {
+    pub(super) fn new(status: u16, content_type: &'static str, body: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self { status, content_type, body: body.into(), header: None }
+    }
+
+    fn with_header(self, name: &'static str, value: &'a str) -> Self {
+        Self { header: Some((name, value)), ..self }
+    }
+}
+
 impl Proxy {
-    /// Sends an error in place of a replica's response. The connection stays open if the request was received
-    /// completely.
+    /// Sends an error in place of a replica's response.
     pub(super) fn send_error_response(
         &mut self,
         conn: ConnId,
@@ -19,34 +43,40 @@ impl Proxy {
         message: &str,
         cx: &mut impl Context,
     ) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        if !client.body.is_done() || !client.keep_alive || self.is_shutting_down {
-            return self.reject(conn, status, message, cx);
-        }
-        let pool = client.pool;
-        let (upstream, queued_for) = (client.upstream.take(), client.queued_for.take());
         self.metrics.count_error(status);
-        self.write_response(conn, status, JSON, control::error_body(message).as_bytes(), true, cx);
-        if let Some(to) = upstream {
-            self.end_upstream(to, cx);
-        }
-        if let Some(index) = queued_for {
-            self.pools[pool].view.cancel_wait(index);
-        }
-        self.await_request(conn, cx);
+        self.send_own(conn, self.error_response(conn, status, message), cx);
+    }
+
+    /// Refuses a request because of a rule. The metrics count this neither as a failure nor as an invalid request.
+    pub(super) fn send_retry_later(
+        &mut self,
+        conn: ConnId,
+        status: u16,
+        message: &str,
+        wait: Duration,
+        cx: &mut impl Context,
+    ) {
+        let seconds = wait.as_secs_f64().ceil().to_string();
+        let response = self.error_response(conn, status, message).with_header("Retry-After", &seconds);
+        self.send_own(conn, response, cx);
+    }
+
+    pub(super) fn send_redirect(&mut self, conn: ConnId, status: u16, location: &str, cx: &mut impl Context) {
+        self.send_own(
+            conn,
+            OwnResponse::new(status, "text/plain", b"").with_header("Location", location),
+            cx,
+        );
     }
 
     /// Sends an error and closes the connection, because the proxy cannot tell where in the input the next request would begin.
     pub(super) fn reject(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
-        let Some(client) = self.clients.get(conn) else { return };
+        let Some(client) = self.clients.get_mut(conn) else { return };
         if client.is_traffic {
             self.metrics.count_error(status);
         }
-        if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
-            return self.abort_client(conn, cx);
-        }
-        self.write_response(conn, status, JSON, control::error_body(message).as_bytes(), false, cx);
-        self.close_client(conn, cx);
+        client.keep_alive = false;
+        self.send_own(conn, self.error_response(conn, status, message), cx);
     }
 
     /// Answers a request to the balancer itself.
@@ -58,52 +88,90 @@ impl Proxy {
         body: &[u8],
         cx: &mut impl Context,
     ) {
-        let Some(client) = self.clients.get(conn) else { return };
-        if client.phase != Phase::AwaitingOwn {
-            return;
+        if self.clients.get(conn).is_some_and(|client| client.phase == Phase::AwaitingOwn) {
+            self.send_own(conn, OwnResponse::new(status, content_type, body), cx);
         }
-        let keep_alive = client.keep_alive && !self.is_shutting_down;
-        self.write_response(conn, status, content_type, body, keep_alive, cx);
-        if keep_alive { self.await_request(conn, cx) } else { self.close_client(conn, cx) }
+    }
+
+    fn error_response(&self, conn: ConnId, status: u16, message: &str) -> OwnResponse<'static> {
+        if self.clients.get(conn).is_some_and(|client| client.prefers_html) {
+            OwnResponse::new(
+                status,
+                HTML,
+                self.settings_of(conn).rules.error_page(status, message).into_bytes(),
+            )
+        } else {
+            OwnResponse::new(status, JSON, control::error_body(message).into_bytes())
+        }
+    }
+
+    /// Ends the current request with `response`. The connection stays open if the request was received completely.
+    pub(super) fn send_own(&mut self, conn: ConnId, response: OwnResponse<'_>, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
+            return self.abort_client(conn, cx);
+        }
+        // A client that pipelines requests without reading would otherwise fill the memory with responses.
+        let is_backlogged = client.is_traffic && cx.writable_bytes(conn) == 0;
+        if !client.keep_alive || !client.body.is_done() || self.is_shutting_down || is_backlogged {
+            self.write_response(conn, response, false, cx);
+            return self.close_client(conn, cx);
+        }
+        if let Some(index) = client.queued_for.take() {
+            self.pools[client.pool].view.cancel_wait(index);
+        }
+        if let Some(to) = client.upstream.take() {
+            self.end_upstream(to, cx);
+        }
+        self.write_response(conn, response, true, cx);
+        self.await_request(conn, cx);
     }
 
     fn write_response(
         &mut self,
         conn: ConnId,
-        status: u16,
-        content_type: &'static str,
-        body: &[u8],
+        response: OwnResponse<'_>,
         keep_alive: bool,
         cx: &mut impl Context,
     ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        self.apps[client.app].metrics.count_status(status);
+        let OwnResponse { status, content_type, body, header } = response;
         self.scratch.clear();
         let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
         writer.known("Content-Type", content_type);
-        for &(name, value) in page_headers(content_type) {
-            writer.known(name, value);
+        // The admin page's security policy would block the inline styles of error pages.
+        if !client.is_traffic {
+            page_headers(content_type).iter().for_each(|&(name, value)| writer.known(name, value));
         }
-        match status {
-            307 => writer.known("Location", client.control_path),
-            401 => writer.known("WWW-Authenticate", BASIC.1),
-            405 => writer.known("Allow", client.allowed_methods),
-            429 => writer.known("Retry-After", Login::RETRY_AFTER),
-            503 => writer.known("Retry-After", "1"),
-            _ => {}
+        match (header, status) {
+            (Some((name, value)), _) => writer.known(name, value),
+            (None, 307) => writer.known("Location", client.control_path),
+            (None, 401) => writer.known("WWW-Authenticate", BASIC.1),
+            (None, 405) => writer.known("Allow", client.allowed_methods),
+            (None, 429) => writer.known("Retry-After", Login::RETRY_AFTER),
+            (None, 503) => writer.known("Retry-After", "1"),
+            (None, _) => {}
         }
         writer.framing(Framing::Length(body.len() as u64));
         writer.persistence(client.version, keep_alive);
         writer.end();
-        // In the idle phase, `asked` still describes the previous request.
-        let is_head = client.asked == Asked::Head && client.phase != Phase::Idle;
-        if !is_head {
-            self.scratch.extend_from_slice(body);
+        if client.is_traffic {
+            let app = &mut self.apps[client.app];
+            app.metrics.count_status(status);
+            let rules = &app.settings.rules.response_headers;
+            let mut head = HeadEditor::new(&mut self.scratch);
+            head.apply(rules, None);
+            // A cache must not serve a page to other clients, or keep an error because a rule sets `Cache-Control`.
+            if status >= 400 && (client.prefers_html || !rules.is_empty()) {
+                head.set("Cache-Control", "no-store");
+            }
         }
+        let sent: &[u8] = if client.asked == Asked::Head { &[] } else { &body };
+        self.scratch.extend_from_slice(sent);
         cx.write(conn, &self.scratch);
         if let Some(mut entry) = client.log.take() {
             entry.status = status;
-            entry.bytes = if is_head { 0 } else { body.len() as u64 };
+            entry.bytes = sent.len() as u64;
             self.access_log.write(entry, cx.clocks());
         }
     }

@@ -49,6 +49,20 @@ impl ClientAddress {
         let address = if self.is_trusted { Origin::find(fields, trusted).address } else { None };
         address.unwrap_or(&self.text)
     }
+
+    /// Returns [`Self::origin`] as an IP address.
+    pub(super) fn origin_ip(&self, fields: &Fields<'_>, trusted: &[Network]) -> Option<IpAddr> {
+        if !self.is_trusted {
+            return self.ip;
+        }
+        self.origin(fields, trusted).parse().ok().map(|ip: IpAddr| ip.to_canonical())
+    }
+
+    /// Whether the original client uses HTTPS.
+    pub(super) fn is_https(&self, fields: &Fields<'_>) -> bool {
+        let reported = if self.is_trusted { reported_scheme(fields) } else { None };
+        reported.map_or(self.is_tls, |scheme| scheme.eq_ignore_ascii_case(b"https"))
+    }
 }
 
 /// Where a request came from before it reached the first trusted proxy.
@@ -94,7 +108,13 @@ impl<'a> Origin<'a> {
     }
 }
 
-fn is_one_of(networks: &[Network], ip: IpAddr) -> bool {
+/// Returns the visitor's scheme as the first proxy has reported it.
+pub(super) fn reported_scheme<'a>(fields: &Fields<'a>) -> Option<&'a [u8]> {
+    let first = |name| tokens(fields.get(name)?).next();
+    first("x-forwarded-proto").or_else(|| parameter(first("forwarded")?, "proto"))
+}
+
+pub(super) fn is_one_of(networks: &[Network], ip: IpAddr) -> bool {
     networks.iter().any(|network| network.contains(ip))
 }
 

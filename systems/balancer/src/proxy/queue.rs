@@ -23,7 +23,9 @@ impl Proxy {
         if core::mem::replace(&mut client.pool, pool) != pool {
             client.attempts_forgiven = client.attempts;
         }
-        match self.pools[pool].view.place(client.key, client.tried(), &mut self.rng) {
+        let view = &mut self.pools[pool].view;
+        let pinned = client.affinity.and_then(|affinity| affinity.replica_in(view));
+        match view.place(client.key, pinned, client.tried(), &mut self.rng) {
             Some(Placement::Send(index)) => self.send_request(conn, index, cx),
             Some(Placement::Wait(index)) => {
                 let ticket = self.begin_wait(conn, Some(index), cx);
@@ -44,7 +46,12 @@ impl Proxy {
         }
     }
 
-    fn begin_wait(&mut self, conn: ConnId, queued_for: Option<ReplicaIndex>, cx: &mut impl Context) -> u64 {
+    pub(super) fn begin_wait(
+        &mut self,
+        conn: ConnId,
+        queued_for: Option<ReplicaIndex>,
+        cx: &mut impl Context,
+    ) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         let Some(client) = self.clients.get_mut(conn) else { return ticket };

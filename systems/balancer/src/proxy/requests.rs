@@ -13,6 +13,7 @@ use crate::config::KeyFrom;
 use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
+use crate::rules::{Affinity, prefers_html, values_in};
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
 use wire::http::{Asked, Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
@@ -84,6 +85,8 @@ impl Proxy {
             client.reader = RequestReader::new(self.config.limits);
             client.is_traffic = client.port == ClientPort::Traffic;
             client.app = AppIndex::DEFAULT;
+            client.asked = Asked::Plain;
+            client.prefers_html = false;
         }
         match client.reader.next(input.bytes()) {
             Outcome::Done { value: head, used } => {
@@ -102,6 +105,9 @@ impl Proxy {
                 false
             }
             Outcome::Fault(fault) => {
+                // A browser with too many cookies ends up here.
+                client.prefers_html =
+                    client.is_traffic && values_in(input.bytes(), "accept").next().is_some_and(prefers_html);
                 input.consume(input.bytes().len());
                 self.reject_unparsed(conn, fault.status(), &fault.to_string(), cx);
                 false
@@ -129,6 +135,7 @@ impl Proxy {
             return self.begin_own_request(conn, head, cx);
         }
         self.metrics.requests += 1;
+        client.prefers_html = head.fields.get("accept").is_some_and(prefers_html);
         if matches!(head.form(), Target::Authority(_)) {
             return self.reject(conn, 405, "The CONNECT method is not supported", cx);
         }
@@ -137,14 +144,18 @@ impl Proxy {
         }
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &mut self.apps[client.app];
-        client.key = match &app.settings.config.key {
-            KeyFrom::RequestId => Key::random(&mut self.rng),
-            KeyFrom::Path => Key::of_path(head.path()),
-            KeyFrom::Header(name) => match head.fields.get(name) {
+        client.affinity = app.settings.rules.cookie.as_ref().map(|cookie| {
+            cookie.read(&app.name, &head.fields).unwrap_or_else(|| Affinity::random(&mut self.rng))
+        });
+        client.key = match (client.affinity, &app.settings.config.key) {
+            (Some(affinity), _) => affinity.key(),
+            (None, KeyFrom::RequestId) => Key::random(&mut self.rng),
+            (None, KeyFrom::Path) => Key::of_path(head.path()),
+            (None, KeyFrom::Header(name)) => match head.fields.get(name) {
                 Some(value) => Key::of_text(value),
                 None => Key::random(&mut self.rng),
             },
-            KeyFrom::ClientIp => {
+            (None, KeyFrom::ClientIp) => {
                 let origin = client.address.origin(&head.fields, &self.config.trusted_proxies);
                 Key::of_text(origin.as_bytes())
             }
@@ -156,7 +167,7 @@ impl Proxy {
             return self.reject(conn, 400, "the request cannot be forwarded", cx);
         }
         app.retry_budget.earn();
-        self.place(conn, cx);
+        self.apply_request_rules(conn, head, cx);
     }
 
     /// Sends the request to the replica, on a pooled or new connection.

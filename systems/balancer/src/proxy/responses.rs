@@ -2,6 +2,7 @@
 
 use super::applications::AppIndex;
 use super::client::{Phase, redeliver_input};
+use super::site_rules;
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::write_body_piece;
 use super::{Proxy, forwarded, headers};
@@ -102,6 +103,13 @@ impl Proxy {
         let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
+        site_rules::edit_response(
+            &mut self.scratch,
+            client,
+            &self.apps[client.app],
+            &self.pools[pool].view,
+            index,
+        );
         cx.write(to, &self.scratch);
         input.consume(used);
         if is_complete {

@@ -50,7 +50,9 @@ impl Proxy {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let (to, was_connected) = (upstream.client, upstream.is_connected);
         let app = self.pools[upstream.pool].app;
-        let keeps_replica = upstream.is_reused && self.apps[app].settings.config.key.identifies_client();
+        let settings = &self.apps[app].settings;
+        let has_sessions = settings.config.key.identifies_client() || settings.rules.cookie.is_some();
+        let keeps_replica = upstream.is_reused && has_sessions;
         self.end_upstream(conn, cx);
         let Some(to) = to else { return };
         let Some(client) = self.clients.get_mut(to) else { return };

@@ -6,6 +6,7 @@ mod hang_up;
 mod health;
 mod http2;
 mod requests;
+mod rules;
 mod slow_connections;
 mod smuggling_oracle;
 mod static_replicas;

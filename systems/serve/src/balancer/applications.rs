@@ -34,6 +34,9 @@ impl Serve {
             let mut own = args.settings(traffic, admin, cores).map_err(|error| place.locate(error))?;
             // Replicas inherit the environment from the top-level settings, so a copy would only waste memory.
             own.config.replica_env = Vec::new();
+            if own.rules.redirect_all_of(route) {
+                own.config.replicas = 0;
+            }
             let is_running = running.contains(&*place.name);
             let saved = if is_running { None } else { state.load(&place.name)? };
             let problem =

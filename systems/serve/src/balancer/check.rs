@@ -167,6 +167,7 @@ fn describe_replicas(args: &Serve, config: &Config) -> String {
         (Driver::Process { .. }, Some(command)) => {
             format!("{} running `{command}`", counted(config.replicas))
         }
+        (Driver::Process { .. }, None) if config.replicas == 0 => "no replicas".to_owned(),
         (Driver::Process { .. }, None) => format!("{} running the built-in demo", counted(config.replicas)),
         (Driver::Docker(docker), _) => {
             format!("{} in containers of {}", counted(config.replicas), docker.image)

@@ -54,14 +54,24 @@ fn is_header_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
 }
 
-pub(super) fn key(text: &str) -> Result<KeyFrom, String> {
-    match text.split_once(':') {
-        None if text == "request-id" => Ok(KeyFrom::RequestId),
-        None if text == "path" => Ok(KeyFrom::Path),
-        None if text == "client-ip" => Ok(KeyFrom::ClientIp),
-        Some(("header", name)) if is_header_name(name.trim()) => Ok(KeyFrom::Header(name.trim().into())),
-        _ => Err(format!("{text:?} is not one of request-id, path, client-ip, header:NAME")),
-    }
+/// The value of `--key`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum KeyOption {
+    /// A cookie that the balancer sets.
+    Cookie,
+    Request(KeyFrom),
+}
+
+pub(super) fn key(text: &str) -> Result<KeyOption, String> {
+    let from = match text.split_once(':') {
+        None if text == "cookie" => return Ok(KeyOption::Cookie),
+        None if text == "request-id" => KeyFrom::RequestId,
+        None if text == "path" => KeyFrom::Path,
+        None if text == "client-ip" => KeyFrom::ClientIp,
+        Some(("header", name)) if is_header_name(name.trim()) => KeyFrom::Header(name.trim().into()),
+        _ => return Err(format!("{text:?} is not one of request-id, path, client-ip, header:NAME, cookie")),
+    };
+    Ok(KeyOption::Request(from))
 }
 
 /// Reads a load factor and returns it in thousandths.
@@ -207,9 +217,9 @@ mod tests {
 
     #[test]
     fn valid_values_parse_and_invalid_ones_are_refused() {
-        assert_eq!(key("header:X-User"), Ok(KeyFrom::Header("X-User".into())));
-        assert_eq!(key("path"), Ok(KeyFrom::Path));
-        assert!(key("header:").is_err() && key("cookie").is_err());
+        assert_eq!(key("header:X-User"), Ok(KeyOption::Request(KeyFrom::Header("X-User".into()))));
+        assert_eq!(key("path"), Ok(KeyOption::Request(KeyFrom::Path)));
+        assert!(key("header:").is_err() && key("session").is_err());
         assert_eq!((factor("1.25"), factor("0")), (Ok(1250), Ok(0)));
         assert!(factor("0.5").is_err() && factor("NaN").is_err() && factor("x").is_err());
         assert_eq!(ports("20000-29999"), Ok((20_000, 29_999)));

@@ -3,9 +3,10 @@
 use super::command_options::AppCommand;
 use super::container_cleanup::Sweep;
 use super::option_values::{
-    Statuses, delay, factor, head_size, header_count, health_host, interval, key, network, path, ports,
-    signal, statuses, timeout,
+    KeyOption, Statuses, delay, factor, head_size, header_count, health_host, interval, key, network, path,
+    ports, signal, statuses, timeout,
 };
+use super::rule_options::RuleOptions;
 use crate::login_options::LoginOptions;
 use crate::options::sections::Place;
 use crate::options::{self, Common};
@@ -15,7 +16,7 @@ use crate::values::{self, one_of};
 use balancer::access_log::{AccessLogFormat, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
-use balancer::config::{KeyFrom, Network, Route};
+use balancer::config::{Network, Route};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use machine::{Command, Signal};
 use reactor::ExitError;
@@ -135,9 +136,10 @@ pub(super) struct Serve {
     #[arg(long, alias = "classic", env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
           action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) control_on_traffic_port: bool,
-    /// The part of a request that selects its replica: request-id, path, client-ip, header:NAME
+    /// The part of a request that selects its replica: request-id, path, client-ip, header:NAME, or cookie for a cookie that the
+    /// balancer sets
     #[arg(long, env = "RINGWISE_KEY", default_value = "request-id", value_parser = key)]
-    pub(super) key: KeyFrom,
+    pub(super) key: KeyOption,
     /// Balancing algorithm [default: rendezvous for up to 64 replicas, maglev for more]
     #[arg(long, env = "RINGWISE_RING", value_parser = one_of(RINGS))]
     pub(super) ring: Option<Algorithm>,
@@ -167,6 +169,8 @@ pub(super) struct Serve {
     pub(super) timeouts: TimeoutOptions,
     #[command(flatten)]
     pub(super) headers: HeaderOptions,
+    #[command(flatten)]
+    pub(super) rules: RuleOptions,
     #[command(flatten)]
     pub(super) log: AccessLogOptions,
     /// Directory for the versions and output of applications, and for certificates [default: a subdirectory for this

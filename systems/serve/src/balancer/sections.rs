@@ -4,6 +4,7 @@ use super::option_values::{route_host, route_path};
 use super::options::{
     DriverName, HeaderOptions, HealthOptions, ReplicaOptions, Section, Serve, TimeoutOptions,
 };
+use super::rule_options::RuleOptions;
 use crate::options::sections::{self, Place};
 use balancer::config::Route;
 use balancer::control::replica_names::is_hostname;
@@ -31,6 +32,7 @@ fn section_keys() -> BTreeSet<String> {
         HealthOptions::augment_args,
         TimeoutOptions::augment_args,
         HeaderOptions::augment_args,
+        RuleOptions::augment_args,
     ];
     let others = [
         "drain-timeout",

@@ -2,7 +2,7 @@
 
 use super::access_log;
 use super::container_cleanup::LABEL;
-use super::option_values::{NEVER, words};
+use super::option_values::{KeyOption, NEVER, words};
 use super::options::{DriverName, Protocol, Serve};
 use super::state::State;
 use super::tls::replica_address;
@@ -13,7 +13,9 @@ use crate::{auth, options};
 use balancer::access_log::{AccessLogConfig, LogSink};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::{self, HashPair};
-use balancer::config::{Docker, Driver, ForwardedHeaders, HealthCheck, HealthConfig, KeyFrom, Timeouts};
+use balancer::config::{
+    Docker, Driver, ForwardedHeaders, HealthCheck, HealthConfig, KeyFrom, Route, Timeouts,
+};
 use balancer::control::REPLICAS_MAX;
 use balancer::{Config, Settings};
 use machine::Address;
@@ -260,6 +262,7 @@ impl Serve {
         let mut settings = Settings::from(self.config(traffic, admin, cores)?);
         settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
         settings.replica_http2 = self.replica_protocol == Protocol::Http2;
+        settings.rules = self.rules.load(self.key == KeyOption::Cookie)?;
         settings.replica_tls = self.has_replica_tls()?;
         if self.has_own_replicas(&settings.config.driver) {
             if settings.replica_http2 {
@@ -269,6 +272,9 @@ impl Serve {
                 return Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"));
             }
             settings.restart_after = Some(DEMO_RESTART_AFTER);
+            if settings.rules.redirect_all_of(&Route::default()) {
+                settings.config.replicas = 0;
+            }
         } else {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
@@ -289,7 +295,11 @@ impl Serve {
                 self.replica_max
             )));
         }
-        if self.key != KeyFrom::RequestId && self.algorithm() == Algorithm::TwoChoices {
+        let key = match &self.key {
+            KeyOption::Request(from) => from.clone(),
+            KeyOption::Cookie => KeyFrom::RequestId,
+        };
+        if key != KeyFrom::RequestId && self.algorithm() == Algorithm::TwoChoices {
             logs::say(
                 Level::Warn,
                 "--ring p2c ignores --key, so requests with the same key go to different replicas",
@@ -303,11 +313,11 @@ impl Serve {
         config.tokens = auth::tokens(self.auth_file.as_deref())?;
         config.trusted_proxies = self.trusted_proxy.clone();
         config.host_names = self.common.host_names();
-        config.key = self.key.clone();
+        config.key = key;
         config.algorithm = self.algorithm();
         // If the key identifies a client, a load limit could send some of that client's concurrent requests to a replica that
         // does not hold the client's session. The default is therefore no limit.
-        let default_factor = if self.key.identifies_client() { 0 } else { config.load_factor };
+        let default_factor = if config.key.identifies_client() { 0 } else { config.load_factor };
         config.load_factor = self.load_factor.unwrap_or(default_factor);
         config.replicas = self.replicas;
         config.replica_max = self.replica_max;

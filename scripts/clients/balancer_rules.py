@@ -1,0 +1,206 @@
+"""Tests cookie affinity, redirects, header rules, rate limits, maintenance and error pages with real clients."""
+
+import concurrent.futures
+import contextlib
+import http.server
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+import threading
+
+import requests
+from _applications import NODE_MODULES
+from _balancer import Balancer, until
+from _certificates import Authority
+from _server import run
+
+SOCKET_IO = pathlib.Path(__file__).resolve().with_name("_socket_io.js")
+HTML = "text/html,application/xhtml+xml,*/*;q=0.8"
+
+
+class Mirror(http.server.BaseHTTPRequestHandler):
+    """Responds with the request's headers."""
+
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(dict(self.headers)).encode())
+
+    def log_message(self, *_):
+        pass
+
+
+@contextlib.contextmanager
+def mirror():
+    """Runs a replica, and yields the line that configures it."""
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as server:
+        server.socket.listen(128)
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
+        yield f'replica-address = "127.0.0.1:{server.server_port}"\n'
+        server.shutdown()
+
+
+@contextlib.contextmanager
+def configured(text, *options):
+    with tempfile.TemporaryDirectory() as name:
+        folder = pathlib.Path(name)
+        (folder / "balancer.toml").write_text(text)
+        with Balancer("--config", "balancer.toml", "--state-directory", "state", *options, folder=folder) as balancer:
+            yield balancer
+
+
+def reload(balancer, text):
+    (balancer.folder / "balancer.toml").write_text(text)
+    return balancer.ask("POST", "/reload", port=balancer.admin)[0]
+
+
+def get(balancer, path="/", **headers):
+    return requests.get(balancer.site + path, headers=headers, allow_redirects=False, timeout=60)
+
+
+def application(balancer, name):
+    return balancer.json("GET", f"/apps/{name}", port=balancer.admin)[1]
+
+
+def test_all_socket_io_sessions_complete_only_with_the_cookie():
+    def sessions(count):
+        return json.loads(subprocess.check_output(["node", SOCKET_IO, balancer.site, str(count)], timeout=120))
+
+    os.environ["NODE_PATH"] = str(NODE_MODULES)
+    text = f"[app.chat]\nreplica-command = \"node '{SOCKET_IO}'\"\n"
+    with configured(text + 'key = "cookie"') as balancer:
+        until(lambda: application(balancer, "chat")["healthy"] == 3, "three healthy replicas")
+        ports = sessions(100)
+        assert len(ports) == 100 and None not in ports and len(set(ports)) == 3, ports
+        assert reload(balancer, text) == 200
+        assert None in sessions(20)
+
+
+def test_a_canary_is_sticky_by_cookie():
+    def greetings():
+        return [get(balancer, "/home", Cookie=cookie).text for cookie in cookies]
+
+    command = f"'{os.path.abspath(sys.argv[1])}' replica --port {{port}} --id {{id}}"
+    with configured(f'[app.shop]\nreplica-command = "{command}"\nreplicas = 1\nkey = "cookie"') as balancer:
+        cookies = [get(balancer, "/home").headers["Set-Cookie"].split(";")[0] for _ in range(40)]
+        assert balancer.ask("POST", "/apps/shop/deploy?canary=50", port=balancer.admin)[0] == 200
+        until(lambda: len(set(greetings())) == 2, "both versions get requests")
+        assert greetings() == greetings()
+
+
+def test_applications_inherit_override_and_cancel_rules():
+    text = """
+        key = "cookie"
+        rate-limit = "10/d"
+        response-header = ["-Server", "X-Site: a, b"]
+        [app.shop]
+        host = ["shop.example", "www.shop.example"]
+        redirect = "www.shop.example shop.example"
+        request-header = "X-Real-IP: {client-ip}"
+        [app.blog]
+        host = "blog.example"
+        [app.api]
+        host = "api.example"
+        rate-limit = "off"
+        response-header = []
+    """
+    with mirror() as replica, configured(replica + text) as balancer:
+        moved = get(balancer, "/a?b", Host="www.shop.example")
+        assert (moved.status_code, moved.headers["Location"]) == (308, "http://shop.example/a?b")
+        shop = get(balancer, Host="shop.example")
+        assert shop.json()["X-Real-IP"] == "127.0.0.1" and shop.cookies.keys() == ["ringwise-shop"]
+        assert shop.headers["X-Site"] == "a, b" and "Server" not in shop.headers
+        api = get(balancer, Host="api.example")
+        assert "Server" in api.headers and api.cookies.keys() == ["ringwise-api"]
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            for name, admitted in [("shop", 9), ("blog", 10), ("api", 30)]:
+                statuses = pool.map(lambda host: get(balancer, Host=host).status_code, [f"{name}.example"] * 30)
+                assert sorted(statuses) == [200] * admitted + [429] * (30 - admitted), name
+
+
+def test_an_application_that_only_redirects_has_no_replicas():
+    redirect = 'redirect = "https://new.example 301"'
+    by_host = '[app.old]\nhost = "old.example"\nredirect = "old.example https://new.example 301"'
+    for text in [redirect, f"[app.old]\n{redirect}", f'replica-command = "sleep 60"\n[app.old]\n{redirect}', by_host]:
+        with configured(text) as balancer:
+            moved = get(balancer, "/a?b", Host="old.example")
+            assert (moved.status_code, moved.headers["Location"]) == (301, "https://new.example/a?b")
+            assert not balancer.replicas(), text
+            assert balancer.ask("GET", "/healthz", port=balancer.admin)[0] == 200, text
+
+
+def test_a_reload_turns_a_redirect_into_an_application():
+    with mirror() as replica, configured('[app.old]\nredirect = "https://new.example"') as balancer:
+        assert reload(balancer, f"[app.old]\n{replica}") == 200
+        until(lambda: "X-Forwarded-For" in get(balancer).text, "the replica responds")
+
+
+def test_rules_apply_to_http2_over_tls():
+    def curl(path, *options):
+        url = f"https://{balancer.keys['tls']}{path}"
+        return subprocess.check_output(["curl", "-si", "--cacert", authority.cert, *options, url], text=True)
+
+    authority = Authority()
+    text = 'key = "cookie"\ncookie-same-site = "none"\nrate-limit = "2/d"\nredirect = "/old new.example:1"'
+    with mirror() as replica, configured(replica + text, *authority.issue("server").server_options()) as balancer:
+        first = curl("/")
+        assert first.startswith("HTTP/2 200") and "; HttpOnly; SameSite=None; Secure\n" in first, first
+        cookie = first.split("set-cookie: ")[1].split(";")[0]
+        assert "set-cookie" not in curl("/", "-H", "Cookie: a=b", "-H", f"Cookie: {cookie}")
+        assert "location: https://new.example:1/a\n" in curl("/old/a")
+        assert curl("/", "-I").startswith("HTTP/2 429")
+
+
+def test_a_reload_switches_maintenance_and_reads_pages_in_any_encoding():
+    def shows(text):
+        until(lambda: text in get(balancer, Accept=HTML).text, text)
+
+    with mirror() as replica, configured(replica) as balancer:
+        closed = replica + "maintenance = true\n"
+        for encoding in ["utf-8", "utf-8-sig", "utf-16", "latin-1"]:
+            (balancer.folder / "page.html").write_text(f"<p>Fermé {{{{status}}}} {encoding}.\r\n", encoding)
+            assert reload(balancer, closed + 'maintenance-page = "page.html"') == 200
+            shows(f"<p>Fermé 503 {encoding}.")
+        assert reload(balancer, replica + 'error-page = "missing.html"') == 400
+        refused = get(balancer)
+        assert (refused.status_code, refused.headers["Retry-After"], refused.json()["status"]) == (503, "60", "failure")
+        (balancer.folder / "503.html").write_text("narrowest")
+        assert reload(balancer, closed + 'error-page = ["page.html", "503=503.html", "5xx=page.html"]') == 200
+        shows("narrowest")
+        assert reload(balancer, closed + 'maintenance-allow = "127.0.0.0/8"') == 200
+        shows("X-Forwarded-For")
+
+
+def test_check_reports_invalid_rules_with_their_line():
+    cases = {
+        'rate-limit = "100"': "such as 10/s",
+        'rate-limit = "0/s"': "such as 10/s",
+        'rate-limit = "1/0s"': "such as 10/s",
+        'redirect = "/a /b 200"': "301, 302",
+        'redirect = "/a /a/b"': "redirected again",
+        'redirect = "/a //other.example"': "not an HTTP URL",
+        'redirect = "/a ftp://other.example"': "not an HTTP URL",
+        'redirect = "/a/* /b"': "no wildcards",
+        'request-header = "Content-Length: 0"': "framing",
+        'request-header = "-Host"': "exactly one valid host",
+        'response-header = "-connection"': "hop-by-hop",
+        'response-header = "A: b\\r\\nC: d"': "control bytes",
+        'cookie-prefix = "a;b"': "cookie name",
+        'error-page = "200=a.html"': "from 400 to 599",
+        'error-page = "."': "regular file",
+        'maintenance-page = "missing.html"': "No such file",
+    }
+    with tempfile.TemporaryDirectory() as name:
+        file = pathlib.Path(name, "balancer.toml")
+        for line, expected in cases.items():
+            for section in ["", "[app.shop]"]:
+                file.write_text(f'{section}\nreplica-command = "sleep 60"\n{line}\n')
+                done = subprocess.run([sys.argv[1], "check", file], capture_output=True, text=True, check=False)
+                assert done.returncode == 2 and expected in done.stderr and "line 3" in done.stderr, (line, done)
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

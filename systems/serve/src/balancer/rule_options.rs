@@ -1,0 +1,157 @@
+//! The options for an application's rules: the affinity cookie, redirects, headers, rate limits, maintenance and error
+//! pages. An empty value stands for no value, so that an application can cancel a top-level default.
+
+use super::option_values::{delay, network};
+use crate::options::config_text;
+use crate::values::{self, one_of};
+use balancer::config::Network;
+use balancer::rules::{
+    AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, Rules, SameSite,
+};
+use clap::Args;
+use reactor::ExitError;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+/// The maximum size of a page's file, in KiB. Each response holds a copy of the page.
+const PAGE_KIB_MAX: u64 = 256;
+
+const SAME_SITE: &[(&str, &str, SameSite)] =
+    &[("lax", "", SameSite::Lax), ("strict", "", SameSite::Strict), ("none", "", SameSite::None)];
+
+/// A value that may be empty. The alias hides the `Option` from clap, which would treat it as an omitted option.
+type OrEmpty<T> = Option<T>;
+
+#[derive(Args, Clone)]
+pub(super) struct RuleOptions {
+    /// Name of the cookie for --key cookie. A hyphen and the application's name are appended, if there is one
+    #[arg(long, env = "RINGWISE_COOKIE_PREFIX", default_value = "ringwise", value_name = "NAME")]
+    cookie_prefix: String,
+    /// SameSite attribute of the cookie for --key cookie. Use none if pages of other sites call the application over HTTPS
+    #[arg(long, env = "RINGWISE_COOKIE_SAME_SITE", default_value = "lax", value_parser = one_of(SAME_SITE))]
+    cookie_same_site: SameSite,
+    /// Redirect a host or a path prefix, keeping the rest of the path and the query: `www.example.com example.com`, or
+    /// `/old /new 302`. A target alone redirects all requests. The default status is 308. Repeatable
+    #[arg(long, env = "RINGWISE_REDIRECT", value_name = "RULE", value_parser = or_empty(str::parse::<Redirect>))]
+    redirect: Vec<OrEmpty<Redirect>>,
+    /// Set (`Name: value`), add (`+Name: value`) or remove (`-Name`) a header of requests. {client-ip} is substituted.
+    /// Repeatable
+    #[arg(long, env = "RINGWISE_REQUEST_HEADER", value_name = "RULE", allow_hyphen_values = true,
+          value_parser = or_empty(str::parse::<HeaderRule>))]
+    request_header: Vec<OrEmpty<HeaderRule>>,
+    /// Set (`Name: value`), add (`+Name: value`) or remove (`-Name`) a header of responses. Repeatable
+    #[arg(long, env = "RINGWISE_RESPONSE_HEADER", value_name = "RULE", allow_hyphen_values = true,
+          value_parser = or_empty(str::parse::<HeaderRule>))]
+    response_header: Vec<OrEmpty<HeaderRule>>,
+    /// Average rate of requests that one client address may send, such as 10/s, 100/m or 20/5m. Further requests get
+    /// status 429
+    #[arg(long, env = "RINGWISE_RATE_LIMIT", default_value = "off", value_name = "COUNT/PERIOD", value_parser = rate)]
+    rate_limit: OrEmpty<(NonZeroU32, Duration)>,
+    /// Number of requests that a client may send at once [default: the count in --rate-limit]
+    #[arg(long, env = "RINGWISE_RATE_LIMIT_BURST", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    rate_limit_burst: Option<u32>,
+    /// Addresses or networks of clients to which --rate-limit does not apply
+    #[arg(long, env = "RINGWISE_RATE_LIMIT_EXEMPT", value_name = "CIDR", value_delimiter = ',', value_parser = or_empty(network))]
+    rate_limit_exempt: Vec<OrEmpty<Network>>,
+    /// Answer requests with status 503, while the replicas keep running
+    #[arg(long, env = "RINGWISE_MAINTENANCE")]
+    maintenance: bool,
+    /// Addresses or networks of clients that still reach the application during --maintenance
+    #[arg(long, env = "RINGWISE_MAINTENANCE_ALLOW", value_name = "CIDR", value_delimiter = ',', value_parser = or_empty(network))]
+    maintenance_allow: Vec<OrEmpty<Network>>,
+    /// HTML file that browsers get during --maintenance [default: the error page for status 503]
+    #[arg(long, env = "RINGWISE_MAINTENANCE_PAGE", value_name = "FILE")]
+    maintenance_page: Option<String>,
+    /// Value of the Retry-After header during --maintenance
+    #[arg(long, env = "RINGWISE_MAINTENANCE_RETRY_AFTER", default_value = "60s", value_parser = delay)]
+    maintenance_retry_after: Duration,
+    /// HTML file that browsers get for the balancer's own errors: for all of them (FILE), for a class (5xx=FILE), or for
+    /// one status (502=FILE). Repeatable
+    #[arg(long, env = "RINGWISE_ERROR_PAGE", value_name = "FILE")]
+    error_page: Vec<String>,
+}
+
+impl RuleOptions {
+    /// Returns the rules. Pages are read even if they are not in use, so that `balancer check` finds their errors.
+    pub(super) fn load(&self, has_cookie: bool) -> Result<Rules, ExitError> {
+        let cookie = AffinityCookie::new(&self.cookie_prefix, self.cookie_same_site).ok_or_else(|| {
+            ExitError::misuse(format!("--cookie-prefix {:?} is not a valid cookie name", self.cookie_prefix))
+        })?;
+        let burst = self.rate_limit_burst.and_then(NonZeroU32::new);
+        let page = self.maintenance_page.as_deref().filter(|file| !file.is_empty());
+
+        let mut maintenance = Maintenance::default();
+        maintenance.allowed = given(&self.maintenance_allow);
+        maintenance.retry_after = self.maintenance_retry_after;
+        maintenance.page = page.map(|file| read_page("--maintenance-page", file)).transpose()?;
+
+        let mut rules = Rules::default();
+        rules.cookie = has_cookie.then_some(cookie);
+        rules.redirects = given(&self.redirect);
+        rules.request_headers = given(&self.request_header);
+        rules.response_headers = given(&self.response_header);
+        rules.rate_limit =
+            self.rate_limit.map(|(count, period)| RateLimit::new(count, period, burst.unwrap_or(count)));
+        rules.rate_limit_exempt = given(&self.rate_limit_exempt);
+        rules.maintenance = self.maintenance.then_some(maintenance);
+        for text in self.error_page.iter().filter(|text| !text.is_empty()) {
+            rules.error_pages.push(error_page(text)?);
+        }
+        Ok(rules)
+    }
+}
+
+fn or_empty<T>(parse: fn(&str) -> Result<T, String>) -> impl Fn(&str) -> Result<OrEmpty<T>, String> + Clone {
+    move |text| (!text.is_empty()).then(|| parse(text.trim())).transpose()
+}
+
+fn given<T: Clone>(values: &[OrEmpty<T>]) -> Vec<T> {
+    values.iter().flatten().cloned().collect()
+}
+
+/// Reads a rate such as `100/m` or `20/5m`.
+fn rate(text: &str) -> Result<OrEmpty<(NonZeroU32, Duration)>, String> {
+    if matches!(text, "" | "off" | "false") {
+        return Ok(None);
+    }
+    let parsed = text.split_once('/').and_then(|(count, period)| {
+        let period = match period.trim() {
+            "s" | "sec" | "second" => Duration::from_secs(1),
+            "m" | "min" | "minute" => Duration::from_secs(60),
+            "h" | "hour" => Duration::from_secs(3600),
+            "d" | "day" => Duration::from_secs(24 * 3600),
+            span => values::span(span).ok().filter(|span| !span.is_zero())?,
+        };
+        Some((count.trim().parse().ok()?, period))
+    });
+    parsed.map(Some).ok_or_else(|| "it must be off or a rate such as 10/s, 100/m, 1000/h or 20/5m".to_owned())
+}
+
+/// Reads the page for `FILE`, `5xx=FILE` or `502=FILE`.
+fn error_page(text: &str) -> Result<ErrorPage, ExitError> {
+    let (statuses, file) = match text.split_once('=').map(|(status, file)| (status.trim(), file.trim())) {
+        Some(("4xx", file)) => (400..=499, file),
+        Some(("5xx", file)) => (500..=599, file),
+        Some((status, file)) if !status.contains('/') => match status.parse() {
+            Ok(status @ 400..=599) => (status..=status, file),
+            _ => {
+                return Err(ExitError::misuse(format!(
+                    "--error-page {text}: the status must be 4xx, 5xx or from 400 to 599"
+                )));
+            }
+        },
+        _ => (400..=599, text),
+    };
+    Ok(ErrorPage::new(statuses, read_page("--error-page", file)?))
+}
+
+fn read_page(option: &str, file: &str) -> Result<Box<str>, ExitError> {
+    let read = || -> Result<String, Box<dyn std::error::Error>> {
+        let metadata = std::fs::metadata(file)?;
+        if !metadata.is_file() || metadata.len() > PAGE_KIB_MAX * 1024 {
+            return Err(format!("a page must be a regular file of at most {PAGE_KIB_MAX} KiB").into());
+        }
+        Ok(config_text::decode(&std::fs::read(file)?)?)
+    };
+    read().map(Into::into).map_err(|why| ExitError::misuse(format!("{option} {file}: {why}")))
+}
