@@ -2,6 +2,7 @@
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
@@ -68,6 +69,17 @@ pub(crate) fn holder(certificate: &X509Certificate<'_>) -> String {
 
 fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     certificate.subject().iter_common_name().next()?.as_str().ok()
+}
+
+/// Returns the certificate's IP addresses as text.
+pub(crate) fn addresses(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let address = |name: &GeneralName<'_>| {
+        let GeneralName::IPAddress(bytes) = *name else { return None };
+        let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+        Some(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+    };
+    extension.value.general_names.iter().filter_map(address).collect()
 }
 
 /// Returns the certificate's DNS names in lower case, or its common name if it has no alternative names.

@@ -1,5 +1,6 @@
 //! The TLS settings of a process.
 
+use crate::managed::ManagedCertificates;
 use reactor::ClusterKey;
 use reactor::tls::LinkTls;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,8 @@ use std::path::{Path, PathBuf};
 pub struct TlsConfig {
     /// The certificates of listeners. A client gets the one that matches its requested host name, or else the first.
     pub certificates: Vec<CertificateFiles>,
+    /// Further certificates of listeners, which take precedence for their host names. The set may still be empty.
+    pub managed: Option<ManagedCertificates>,
     /// A file or directory of certificate authorities. If set, clients must present a certificate that one of them issued.
     pub client_ca: Option<PathBuf>,
     /// Whether clients without a certificate are accepted despite `client_ca`. They have no identity.
@@ -97,6 +100,11 @@ impl TlsConfig {
         Self { certificates: vec![CertificateFiles::new(chain, key)], ..Self::default() }
     }
 
+    /// Returns whether listeners have a source of certificates.
+    pub(crate) fn can_accept(&self) -> bool {
+        !self.certificates.is_empty() || self.managed.is_some()
+    }
+
     /// Returns every file and directory that these settings name.
     #[must_use]
     pub fn paths(&self) -> Vec<&Path> {
@@ -119,6 +127,7 @@ impl Default for TlsConfig {
     fn default() -> Self {
         Self {
             certificates: Vec::new(),
+            managed: None,
             client_ca: None,
             is_client_certificate_optional: false,
             protocols: Vec::new(),

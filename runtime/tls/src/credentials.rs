@@ -84,6 +84,12 @@ impl Credentials {
         self.loaded().expiries.clone()
     }
 
+    /// Returns each host name, wildcard and IP address in the listeners' certificate files, with its expiry.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<(String, Expiry)> {
+        self.loaded().hosts.clone()
+    }
+
     pub(crate) fn dial_config(
         &self,
         server_name: &str,

@@ -16,6 +16,9 @@ pub(crate) fn describe(error: &Error) -> String {
         Error::PeerIncompatible(detail) => {
             format!("the peer supports none of our TLS versions or ciphers ({detail:?})")
         }
+        Error::General(detail) if detail == "no server certificate chain resolved" => {
+            "there is no suitable certificate for the host name that the peer requested".into()
+        }
         other => other.to_string(),
     }
 }

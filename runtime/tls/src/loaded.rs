@@ -24,17 +24,20 @@ pub(crate) struct Loaded {
     pub(crate) dial: Option<Arc<ClientConfig>>,
     pub(crate) links: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
     pub(crate) expiries: Vec<Expiry>,
+    pub(crate) hosts: Vec<(String, Expiry)>,
 }
 
 impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
         refuse_shared_authority(&config)?;
-        let mut loader = Loader { crypto: aws_lc_rs::default_provider().into(), expiries: Vec::new() };
+        let mut loader =
+            Loader { crypto: aws_lc_rs::default_provider().into(), expiries: Vec::new(), hosts: Vec::new() };
         Ok(Self {
-            accept: (!config.certificates.is_empty()).then(|| loader.accept(&config)).transpose()?,
+            accept: config.can_accept().then(|| loader.accept(&config)).transpose()?,
             dial: config.dial.as_ref().map(|dial| loader.dial(dial, config.versions)).transpose()?,
             links: config.links.as_ref().map(|links| loader.links(links)).transpose()?,
             expiries: loader.expiries,
+            hosts: loader.hosts,
             config,
         })
     }
@@ -59,12 +62,18 @@ fn refuse_shared_authority(config: &TlsConfig) -> Result<(), String> {
 struct Loader {
     crypto: Arc<CryptoProvider>,
     expiries: Vec<Expiry>,
+    hosts: Vec<(String, Expiry)>,
 }
 
 impl Loader {
     fn accept(&mut self, config: &TlsConfig) -> Result<Arc<ServerConfig>, String> {
-        let keys =
+        let keys: Vec<_> =
             config.certificates.iter().map(|files| self.certified_key(files)).collect::<Result<_, _>>()?;
+        for (files, key) in config.certificates.iter().zip(&keys) {
+            let Ok(parsed) = certificate::parse(&key.cert[0]) else { continue };
+            let hosts = certificate::host_names(&parsed).into_iter().chain(certificate::addresses(&parsed));
+            self.hosts.extend(hosts.map(|host| (host, Expiry::of(&files.chain, &parsed))));
+        }
         let verifier: Arc<dyn ClientCertVerifier> = match &config.client_ca {
             Some(ca) => ClientVerifier::new(
                 self.authorities(ca)?,
@@ -73,7 +82,7 @@ impl Loader {
             ),
             None => Arc::new(NoClientAuth),
         };
-        let mut server = self.server(config.versions, verifier, keys);
+        let mut server = self.server(config.versions, verifier, Resolver::new(keys, config.managed.clone()));
         server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
         // All cores share these ticket keys. A reload replaces them, so the clients of a removed CA cannot resume sessions.
         server.ticketer =
@@ -120,7 +129,7 @@ impl Loader {
                 describe_certificate(&problem)
             ));
         }
-        let server = self.server(TlsVersions::Tls13, of_clients, vec![key.clone()]);
+        let server = self.server(TlsVersions::Tls13, of_clients, Resolver::new(vec![key.clone()], None));
         Ok((server.into(), self.client(TlsVersions::Tls13, of_servers, Some(key)).into()))
     }
 
@@ -129,13 +138,13 @@ impl Loader {
         &self,
         versions: TlsVersions,
         verifier: Arc<dyn ClientCertVerifier>,
-        keys: Vec<Arc<CertifiedKey>>,
+        resolver: Resolver,
     ) -> ServerConfig {
         let mut server = ServerConfig::builder_with_provider(self.crypto.clone())
             .with_protocol_versions(&protocol_versions(versions))
             .expect("AWS-LC supports both versions")
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(Resolver::new(keys)));
+            .with_cert_resolver(Arc::new(resolver));
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         server

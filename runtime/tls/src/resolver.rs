@@ -1,6 +1,7 @@
 //! Chooses a listener's certificate by the host name that the client requests (SNI).
 
 use crate::certificate;
+use crate::managed::ManagedCertificates;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::cell::Cell;
@@ -23,17 +24,18 @@ pub(crate) struct Resolver {
     all: Vec<Arc<CertifiedKey>>,
     /// The certificates for each name. The key of the wildcard `*.example.com` is `.example.com`.
     by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
+    managed: Option<ManagedCertificates>,
 }
 
 impl Resolver {
-    pub(crate) fn new(all: Vec<Arc<CertifiedKey>>) -> Self {
+    pub(crate) fn new(all: Vec<Arc<CertifiedKey>>, managed: Option<ManagedCertificates>) -> Self {
         let mut by_name = HashMap::<String, Vec<_>>::new();
         for key in &all {
             for name in certificate::parse(&key.cert[0]).iter().flat_map(certificate::host_names) {
                 by_name.entry(name.trim_start_matches('*').into()).or_default().push(key.clone());
             }
         }
-        Self { all, by_name }
+        Self { all, by_name, managed }
     }
 }
 
@@ -44,7 +46,10 @@ impl ResolvesServerCert for Resolver {
         REQUESTED_NAME.set(exact.map(Into::into));
         let wildcard = exact.and_then(|name| Some(&name[name.find('.')?..]));
         let matching = [exact, wildcard].into_iter().filter_map(|name| self.by_name.get(name?)).flatten();
-        matching
+        let managed = self.managed.as_ref().and_then(|managed| managed.get(exact?));
+        managed
+            .iter()
+            .chain(matching)
             .chain(&self.all)
             .find(|key| key.key.choose_scheme(hello.signature_schemes()).is_some())
             .cloned()

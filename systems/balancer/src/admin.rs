@@ -30,7 +30,7 @@ const PAGE: &str = include_str!("admin/page/page.html");
 const STYLE: &str = include_str!("admin/page/page.css");
 const SCRIPT: &str = include_str!("admin/page/page.js");
 
-const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /metrics, /healthz, POST /kill, POST /reload, \
+const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /certificates, /metrics, /healthz, POST /kill, POST /reload, \
                      /apps, /rep, /add and /rm";
 
 enum Route {
@@ -45,6 +45,7 @@ enum Route {
     /// `POST /kill?hostname=NAME`
     Kill(String),
     Reload,
+    Certificates,
     /// `POST /apps/NAME/deploy` and the other operations.
     Order(String, Order),
     /// `/apps/NAME/logs`
@@ -76,6 +77,7 @@ impl Route {
             "/kit.js" => Self::asset(&web::SCRIPT),
             "/icon.svg" => Self::asset(&web::ICON),
             "/healthz" => Self::Health,
+            "/certificates" => Self::Certificates,
             "/metrics" => Self::Report(Report::Metrics),
             "/distribution" => Self::Report(Report::Distribution(parameter(query, "app"))),
             "/replicas" => Self::Report(Report::Replicas(parameter(query, "app"))),
@@ -175,6 +177,10 @@ impl AdminPort {
                     return Err((404, "There is no replica of that name".to_owned()));
                 }
                 proxy.respond(conn, 200, JSON, reports::line(&json!({ "killed": name })).as_bytes(), cx);
+            }
+            Route::Certificates => {
+                let report = proxy.https.report(cx.wall_time());
+                proxy.respond(conn, 200, JSON, report.as_bytes(), cx);
             }
             Route::Reload => {
                 self.reloading.push(conn);

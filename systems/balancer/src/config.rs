@@ -10,6 +10,7 @@ pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
 
 use crate::access_log::{AccessLogConfig, LogSink};
 use crate::balancing::Algorithm;
+use crate::https::Https;
 use crate::rules::Rules;
 use machine::{Address, Signal};
 use serde::{Deserialize, Serialize};
@@ -326,6 +327,10 @@ pub struct Settings {
     pub replica_http2: bool,
     /// Whether [`HealthCheck::Connect`] also waits for the replica's HTTP/2 preface.
     pub(crate) checks_http2_preface: bool,
+    /// The certificates of all applications. Only the top-level value is used.
+    pub https: Https,
+    /// Whether plain requests are redirected to HTTPS.
+    pub redirects_to_https: bool,
     /// Whether the runtime refuses plain connections to the admin port. A reload does not change this setting.
     pub admin_requires_tls: bool,
     /// The working directory of replica processes. By default, they inherit the balancer's.
@@ -364,6 +369,8 @@ impl From<Config> for Settings {
             replica_tls: false,
             replica_http2: false,
             checks_http2_preface: false,
+            https: Https::default(),
+            redirects_to_https: false,
             admin_requires_tls: false,
             replica_directory: None,
             replica_variables: Vec::new(),

@@ -24,6 +24,7 @@
 //! | health checks and ejection | [`health`] |
 //! | HTTP/2 to clients and replicas | `http2` |
 //! | cookie affinity, redirects, header rules, rate limits, error pages | [`rules`] |
+//! | the state of certificates | [`https`] |
 //! | the access log | [`access_log`] |
 //! | containers | [`docker`] |
 //! | `/rep`, `/add`, `/rm` | [`control`] |
@@ -43,6 +44,7 @@ pub mod demo_replica;
 pub mod docker;
 pub mod health;
 mod http2;
+pub mod https;
 pub mod message;
 pub mod metrics;
 mod proxy;

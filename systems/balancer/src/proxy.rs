@@ -17,6 +17,7 @@ mod error_responses;
 mod forwarded;
 mod hang_up;
 mod headers;
+mod https;
 mod log_entries;
 mod queue;
 mod requests;
@@ -29,6 +30,7 @@ mod upstream;
 use crate::access_log::AccessLog;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
+use crate::https::Https;
 use crate::message::Context;
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
@@ -65,6 +67,7 @@ pub(crate) struct Proxy {
     pub(crate) changes: u64,
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
+    pub(crate) https: Https,
     tokens: Tokens,
     logins: Logins,
     clients: ConnectionTable<Client>,
@@ -102,6 +105,7 @@ impl Proxy {
             changes: 0,
             metrics: RequestMetrics::new(),
             access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log")),
+            https: settings.https.clone(),
             tokens: settings.effective_tokens(),
             logins: Logins::default(),
             clients: ConnectionTable::default(),
@@ -123,6 +127,7 @@ impl Proxy {
 
     pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
         let config = &settings.config;
+        self.https = settings.https.clone();
         self.tokens = settings.effective_tokens();
         self.config = config.clone();
         self.apps.reload(settings);

@@ -88,10 +88,8 @@ impl<T: Copy + Default + PartialEq> Router<T> {
 
     /// Finds the route for a `Host` header and an undecoded path.
     pub(crate) fn find(&mut self, host: &str, path: &str) -> Result<T, RouteError> {
-        let host =
-            host.trim_end_matches(|each: char| each.is_ascii_digit()).strip_suffix(':').unwrap_or(host);
         self.host.clear();
-        self.host.extend_from_slice(host.strip_suffix('.').unwrap_or(host).as_bytes());
+        self.host.extend_from_slice(host_name(host).as_bytes());
         self.host.make_ascii_lowercase();
         if let Some(site) = self.exact.get(&self.host[..])
             && let Some(found) = site.find(path, &mut self.path)?
@@ -143,6 +141,12 @@ impl<T: Copy + PartialEq> Site<T> {
             .find_map(|end| self.prefixes.get(&path[..end]).copied())
             .or(self.root)
     }
+}
+
+/// Returns a `Host` header without its port and its final dot.
+pub(crate) fn host_name(host: &str) -> &str {
+    let host = host.trim_end_matches(|each: char| each.is_ascii_digit()).strip_suffix(':').unwrap_or(host);
+    host.strip_suffix('.').unwrap_or(host)
 }
 
 /// Writes the path as the most lenient application reads it: percent-decoded, with backslashes as slashes, and without

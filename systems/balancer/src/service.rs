@@ -289,6 +289,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
         self.is_shutting_down = true;
+        if let Some(certificates) = &self.proxy.https.source {
+            certificates.stop();
+        }
         self.proxy.shut_down(self.has_exported, cx);
         if let Some(controller) = self.controller_mut() {
             controller.shut_down(cx);
@@ -325,6 +328,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn metrics(&self, into: &mut Metrics) {
+        if self.controller.is_some() {
+            self.proxy.https.write_metrics(into);
+        }
         self.proxy.write_metrics(self.controller.as_ref().map(Controller::replica_counts), into);
         if let Some(controller) = &self.controller {
             controller.write_metrics(into);

@@ -1,6 +1,7 @@
 //! The `balancer` program and its subcommands.
 
 mod access_log;
+mod acme;
 mod applications;
 mod check;
 mod command_options;
@@ -21,6 +22,7 @@ use crate::doctor::{self, Start};
 use crate::logs::{self, Level};
 use crate::ports::{Guard, Ports, no_port, tls_field};
 use crate::service_manager;
+use acme::CertificateManager;
 use balancer::config::HealthCheck;
 use balancer::demo_replica::{self, DemoReplica};
 use balancer::{Balancer, Http2, Settings, metrics};
@@ -93,11 +95,16 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     if args.sections.is_some() {
         ports.allow_public();
     }
-    let port = ports.secure(&args.tls, args.tls_config()?, args.port.0)?.ok_or_else(no_port)?;
-    let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, port), guard)?;
+    let tls_config = args.tls_config()?;
+    let managed = tls_config.managed.clone().unwrap_or_default();
+    let port = ports.secure(&args.accept_options(), tls_config, args.port())?.ok_or_else(no_port)?;
+    let advise = |error| args.with_port_advice(error);
+    let traffic =
+        ports.bind("--listen", "http", SocketAddr::new(common.listen, port), guard).map_err(advise)?;
     let admin = SocketAddr::new(args.admin_listen, args.admin_port);
     let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
-    let tls = tls_field(ports.bind_tls(traffic, guard)?);
+    let secure = ports.bind_tls(traffic, guard).map_err(advise)?;
+    let tls = tls_field(secure);
     let state = State::new(args);
     let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
     commands::publish_admin_url(args, admin, &state);
@@ -106,7 +113,12 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     settings.container_output = args.container_output(&state)?;
     let uses_connect_check = args.sections.is_none() && settings.config.health.check == HealthCheck::Connect;
     let has_own_paths = settings.config.control_on_traffic_port;
-    let mut reloader = Reloader::new(args, &settings, &ports, &state, traffic, admin, count);
+    let credentials = ports.credentials().expect("`secure` has loaded the credentials");
+    let certificate_plan = args.certificate_plan(&credentials)?;
+    certificate_plan.create_store()?;
+    let certificates = CertificateManager::new(managed, credentials, secure.unwrap_or(traffic).port())?;
+    settings.https = certificates.apply(certificate_plan);
+    let mut reloader = Reloader::new(args, &settings, certificates.clone(), &state, traffic, admin, count);
     let mut plan = common.runtime("balancer", settings, ports.into_addresses());
     plan.shutdown_timeout = args.shutdown_timeout();
     plan.handover = handover;
@@ -131,6 +143,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         // process now. An error can be ignored here, because the READY notification then fails too, and that failure is logged.
         let _ = service_manager::notify_main_process();
         access_log::start();
+        certificates.start();
         if let Some(network) = &network {
             state.follow_containers(network);
         }

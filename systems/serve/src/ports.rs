@@ -90,7 +90,7 @@ impl Ports {
         self.tls_port =
             options.tls_port.filter(|tls_port| port.is_some_and(|port| port == 0 || port != *tls_port));
         self.policy.address_limit = AddressLimit::new(options.max_connections_per_address);
-        self.policy.tls = match (options.has_tls(), self.tls_port) {
+        self.policy.tls = match (options.has_tls() || config.managed.is_some(), self.tls_port) {
             (false, _) => TlsMode::Off,
             (true, Some(_)) => TlsMode::Optional,
             (true, None) => TlsMode::Required,

@@ -5,7 +5,7 @@ use clap::{Args, Command, ValueEnum, value_parser};
 use reactor::ExitError;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tls::{CertificateFiles, Credentials, DialConfig, TlsConfig, TlsVersions};
+use tls::{CertificateFiles, Credentials, DialConfig, ManagedCertificates, TlsConfig, TlsVersions};
 
 /// The options for the connections of clients: TLS, and the limits that apply before a client has authenticated.
 #[derive(Args, Clone, Debug, PartialEq)]
@@ -83,8 +83,14 @@ impl AcceptOptions {
     /// # Errors
     /// Fails with exit status 2 if the options contradict each other.
     pub fn config(&self) -> Result<TlsConfig, ExitError> {
-        self.check().map_err(ExitError::misuse)?;
+        self.config_with(None)
+    }
+
+    /// Like [`config`](Self::config), for a program that may also obtain certificates itself.
+    pub(crate) fn config_with(&self, managed: Option<ManagedCertificates>) -> Result<TlsConfig, ExitError> {
+        self.check(self.has_tls() || managed.is_some()).map_err(ExitError::misuse)?;
         let mut config = TlsConfig::default();
+        config.managed = managed;
         config.certificates = certificate_files(&self.tls_cert, &self.tls_key);
         config.client_ca =
             self.tls_client_ca.clone().filter(|_| self.tls_auth_clients != Some(ClientAuth::No));
@@ -116,13 +122,13 @@ impl AcceptOptions {
         words
     }
 
-    fn check(&self) -> Result<(), &'static str> {
+    fn check(&self, has_certificates: bool) -> Result<(), &'static str> {
         let verifies_clients = matches!(self.tls_auth_clients, Some(ClientAuth::Yes | ClientAuth::Optional));
         if !self.tls_key.is_empty() && self.tls_key.len() != self.tls_cert.len() {
             Err("--tls-key must be given once for each --tls-cert")
-        } else if self.tls_port.is_some() && !self.has_tls() {
+        } else if self.tls_port.is_some() && !has_certificates {
             Err("--tls-port needs a certificate: add --tls-cert and --tls-key")
-        } else if self.tls_client_ca.is_some() && !self.has_tls() {
+        } else if self.tls_client_ca.is_some() && !has_certificates {
             Err("--tls-client-ca needs a server certificate: add --tls-cert and --tls-key")
         } else if verifies_clients && self.tls_client_ca.is_none() {
             Err(

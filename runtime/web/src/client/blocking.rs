@@ -45,6 +45,11 @@ impl<S: Read> BlockingResponse<S> {
         self.decoder.response.status
     }
 
+    /// Returns the value of the first header with this name, ignoring case.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.decoder.response.header(name)
+    }
+
     /// Returns the stream, for changing its timeouts.
     pub fn stream(&self) -> &S {
         &self.stream

@@ -3,11 +3,12 @@
 use super::applications::AppIndex;
 use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
+use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
-use super::headers;
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::{Upstream, write_body_piece};
 use super::{LINGER, Proxy};
+use super::{headers, https};
 use crate::balancing::Key;
 use crate::config::KeyFrom;
 use crate::http2;
@@ -139,11 +140,19 @@ impl Proxy {
         if matches!(head.form(), Target::Authority(_)) {
             return self.reject(conn, 405, "The CONNECT method is not supported", cx);
         }
+        if let Some(body) = https::challenge_response(&self.https, head) {
+            return self.send_own(conn, OwnResponse::new(200, "text/plain", body.as_bytes()), cx);
+        }
         if !self.route(conn, head, cx) {
             return;
         }
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &mut self.apps[client.app];
+        if app.settings.redirects_to_https
+            && let Some(url) = https::secure_url(&self.https, head, &client.address)
+        {
+            return self.send_redirect(conn, 308, &url, cx);
+        }
         client.affinity = app.settings.rules.cookie.as_ref().map(|cookie| {
             cookie.read(&app.name, &head.fields).unwrap_or_else(|| Affinity::random(&mut self.rng))
         });

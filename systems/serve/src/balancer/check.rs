@@ -4,8 +4,8 @@
 use super::options::{Action, Cli, Serve};
 use super::state::State;
 use crate::logs::{self, Level};
-use crate::ports::{Ports, no_port};
-use crate::{options, values};
+use crate::ports::no_port;
+use crate::{options, tls_options, values};
 use balancer::config::Driver;
 use balancer::{Config, Settings};
 use machine::Address;
@@ -25,7 +25,9 @@ use std::path::{Path, PathBuf};
 pub(super) fn run(file: &Path) -> Result<(), ExitError> {
     let summary = read(Some(file)).and_then(Serve::with_sections).and_then(|args| {
         logs::want(args.common.log_level, args.common.log_format);
-        Ok(summary(&args, &check(&args)?))
+        let plan = args.certificate_plan(&*tls_options::load(args.tls_config()?)?)?;
+        let certificates = plan.summary().map_or_else(String::new, |line| format!("\n{line}"));
+        Ok(summary(&args, &check(&args)?) + &certificates)
     });
     summary.map(|summary| logs::print(&format!("{summary}\n"))).map_err(|why| options::placed(file, why))
 }
@@ -45,10 +47,10 @@ pub(super) fn read(file: Option<&Path>) -> Result<Serve, ExitError> {
 fn check(args: &Serve) -> Result<Settings, ExitError> {
     let common = &args.common;
     args.check_guard()?;
-    let port = Ports::new(common).secure(&args.tls, args.tls_config()?, args.port.0)?.ok_or_else(no_port)?;
+    let port = args.port().or(args.tls_port()).ok_or_else(no_port)?;
     let traffic = SocketAddr::new(common.listen, port);
     let admin = SocketAddr::new(args.admin_listen, args.admin_port);
-    if args.tls.tls_port == Some(args.admin_port) && args.admin_port > 0 {
+    if args.tls_port() == Some(args.admin_port) && args.admin_port > 0 {
         return Err(ExitError::misuse(format!("--tls-port and --admin-port are both {}", args.admin_port)));
     }
     if traffic == admin && port > 0 {

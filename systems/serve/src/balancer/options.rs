@@ -1,5 +1,6 @@
 //! The subcommands and options of `balancer`. `settings.rs` turns the options of `serve` into a configuration.
 
+use super::acme::AcmeOptions;
 use super::command_options::AppCommand;
 use super::container_cleanup::Sweep;
 use super::option_values::{
@@ -98,8 +99,9 @@ pub(super) struct Serve {
     #[command(flatten)]
     pub(super) common: Common,
     /// Port for client traffic; 0 picks a free port, shown in the READY line, and `none` leaves only --tls-port
-    #[arg(long, env = "RINGWISE_PORT", default_value = "5000")]
-    pub(super) port: MainPort,
+    /// [default: 5000, or 80 with --acme-email]
+    #[arg(long, env = "RINGWISE_PORT")]
+    pub(super) port: Option<MainPort>,
     /// Port for the status page, /explain, /distribution, /metrics and /healthz
     #[arg(long, env = "RINGWISE_ADMIN_PORT", default_value_t = 5001)]
     pub(super) admin_port: u16,
@@ -118,6 +120,12 @@ pub(super) struct Serve {
     pub(super) logins: LoginOptions,
     #[command(flatten)]
     pub(super) tls: AcceptOptions,
+    #[command(flatten)]
+    pub(super) acme: AcmeOptions,
+    /// Redirect plain requests to HTTPS with status 308, for the hosts that have a certificate [default: on with
+    /// --acme-email, otherwise off]
+    #[arg(long, env = "RINGWISE_HTTPS_REDIRECT", value_name = "on|off", value_parser = one_of(SWITCH))]
+    pub(super) https_redirect: Option<bool>,
     /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this
     #[arg(long, env = "RINGWISE_REPLICA_TLS")]
     pub(super) replica_tls: bool,

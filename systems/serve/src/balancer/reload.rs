@@ -4,11 +4,11 @@
 //! Most settings change immediately. The exceptions are the settings for sockets, for threads and for starting replicas, which
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
+use super::acme::CertificateManager;
 use super::commands::publish_admin_url;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
 use crate::options::{self, Common};
-use crate::ports::Ports;
 use crate::{logs, tls_options};
 use balancer::Settings;
 use balancer::config::Driver;
@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tls::Credentials;
 
 /// Reloads the configuration. It holds the values with which the program started, to compare them with the new ones.
 pub(super) struct Reloader {
@@ -26,7 +25,7 @@ pub(super) struct Reloader {
     state: Arc<State>,
     /// The names of the applications, or `None` if the file has never had a section.
     running: Option<BTreeSet<Box<str>>>,
-    credentials: Option<Arc<Credentials>>,
+    certificates: Arc<CertificateManager>,
     traffic: SocketAddr,
     admin: SocketAddr,
     cores: usize,
@@ -36,7 +35,7 @@ impl Reloader {
     pub(super) fn new(
         first: &Serve,
         settings: &Settings,
-        ports: &Ports,
+        certificates: Arc<CertificateManager>,
         state: &Arc<State>,
         traffic: SocketAddr,
         admin: SocketAddr,
@@ -47,7 +46,7 @@ impl Reloader {
             state: state.clone(),
             running: names(settings),
             driver: settings.config.driver.clone(),
-            credentials: ports.credentials(),
+            certificates,
             traffic,
             admin,
             cores,
@@ -109,12 +108,12 @@ impl Reloader {
         }
         config.needs_restart = held_back;
         let tls_config = args.tls_config()?;
-        tls_options::load(tls_config.clone())?;
+        let plan = args.certificate_plan(&*tls_options::load(tls_config.clone())?)?;
         // These steps come after all checks, so that a failed reload neither creates a log file nor changes certificates.
         config.access_log = args.access_log()?;
-        if let Some(credentials) = &self.credentials {
-            credentials.replace(tls_config).map_err(ExitError::misuse)?;
-        }
+        plan.create_store()?;
+        self.certificates.replace_files(tls_config)?;
+        settings.https = self.certificates.apply(plan);
         if self.running.is_none() && args.sections.is_some() {
             publish_admin_url(&args, self.admin, &self.state);
             self.state.follow_containers(&args.replica.engine.docker_network);
@@ -147,6 +146,8 @@ impl Serve {
     /// Returns a warning for each option that differs from `first` but cannot change without a restart.
     fn held_back(&self, first: &Self, drivers: [DriverName; 2]) -> Vec<Box<str>> {
         let (new, old) = (&self.common, &first.common);
+        let plain_ports = [first, self].map(Self::port);
+        let tls_ports = [first, self].map(Self::tls_port);
         let cores = [old, new].map(Common::cores);
         let engines = [&first.replica.engine, &self.replica.engine];
         let (images, drains) = ([first, self].map(Self::image), [first, self].map(Self::websocket_drain));
@@ -160,8 +161,8 @@ impl Serve {
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
         let values: [(&str, &dyn Debug, &dyn Debug); 24] = [
             ("listen", &old.listen, &new.listen),
-            ("port", or_none(&first.port.0), or_none(&self.port.0)),
-            ("tls-port", or_none(&first.tls.tls_port), or_none(&self.tls.tls_port)),
+            ("port", or_none(&plain_ports[0]), or_none(&plain_ports[1])),
+            ("tls-port", or_none(&tls_ports[0]), or_none(&tls_ports[1])),
             (
                 "max-connections-per-address",
                 &first.tls.max_connections_per_address,

@@ -36,6 +36,7 @@ fn section_keys() -> BTreeSet<String> {
     ];
     let others = [
         "drain-timeout",
+        "https-redirect",
         "key",
         "load-factor",
         "replica-max",

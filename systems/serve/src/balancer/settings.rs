@@ -263,6 +263,7 @@ impl Serve {
         settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
         settings.replica_http2 = self.replica_protocol == Protocol::Http2;
         settings.rules = self.rules.load(self.key == KeyOption::Cookie)?;
+        settings.redirects_to_https = self.redirects_to_https()?;
         settings.replica_tls = self.has_replica_tls()?;
         if self.has_own_replicas(&settings.config.driver) {
             if settings.replica_http2 {

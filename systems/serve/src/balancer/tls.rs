@@ -1,20 +1,73 @@
 //! The balancer's TLS settings, for clients and for replicas.
 
+use super::acme::Plan;
 use super::options::{DriverName, Serve};
 use crate::logs::{self, Level};
-use crate::values;
+use crate::tls_options::AcceptOptions;
+use crate::{options, values};
 use machine::Address;
 use reactor::ExitError;
-use tls::TlsConfig;
+use tls::{Credentials, ManagedCertificates, TlsConfig};
 
 const HTTPS: &str = "https://";
+const DEFAULT_PORT: u16 = 5000;
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
 
 const SOCKET_PATH_MAX: usize = 107;
 
 impl Serve {
+    /// Returns `--port` or its default, or `None` for `--port none`.
+    pub(super) fn port(&self) -> Option<u16> {
+        let default = if self.acme.is_enabled() { HTTP_PORT } else { DEFAULT_PORT };
+        self.port.map_or(Some(default), |port| port.0)
+    }
+
+    pub(super) fn tls_port(&self) -> Option<u16> {
+        self.tls.tls_port.or(self.acme.is_enabled().then_some(HTTPS_PORT))
+    }
+
     /// Returns the TLS port if there is a plain port beside it.
     pub(super) fn second_port(&self) -> Option<u16> {
-        self.tls.tls_port.filter(|port| self.port.0.is_some_and(|main| main == 0 || main != *port))
+        self.tls_port().filter(|port| self.port().is_some_and(|main| main == 0 || main != *port))
+    }
+
+    pub(super) fn accept_options(&self) -> AcceptOptions {
+        AcceptOptions { tls_port: self.tls_port(), ..self.tls.clone() }
+    }
+
+    fn has_tls(&self) -> bool {
+        self.tls.has_tls() || self.acme.is_enabled()
+    }
+
+    pub(super) fn redirects_to_https(&self) -> Result<bool, ExitError> {
+        if self.https_redirect == Some(true) && self.second_port().is_none() {
+            return Err(ExitError::misuse(
+                "--https-redirect needs a plain port and a TLS port: add --acme-email, or --tls-cert and --tls-port",
+            ));
+        }
+        Ok(self.https_redirect.unwrap_or(self.acme.is_enabled()))
+    }
+
+    /// Decides where each host's certificate comes from. `files` holds the certificates of `--tls-cert`.
+    pub(super) fn certificate_plan(&self, files: &Credentials) -> Result<Plan, ExitError> {
+        let hosts = self.sections.iter().flatten().flat_map(|section| &section.route.hosts);
+        let hosts = hosts.map(ToString::to_string).collect();
+        Plan::new(&self.acme, hosts, files, self.common.listen, || self.state_directory())
+    }
+
+    /// Replaces the runtime's advice to choose a higher port, which a certificate authority would not connect to.
+    pub(super) fn with_port_advice(&self, bound: ExitError) -> ExitError {
+        if !self.acme.is_enabled() || !bound.sentence.contains("CAP_NET_BIND_SERVICE") {
+            return bound;
+        }
+        let problem = bound.sentence.split(';').next().unwrap_or_default();
+        let program = options::own_program().unwrap_or_else(|_| "balancer".into());
+        let sentence = format!(
+            "{problem}; run `sudo setcap cap_net_bind_service=+ep {program}`, use the packaged service, or forward \
+             ports 80 and 443 to a higher --port and --tls-port"
+        );
+        ExitError { sentence, ..bound }
     }
 
     /// Returns whether connections to replicas use TLS. The setting applies to all replicas, including those from `/add`.
@@ -31,7 +84,12 @@ impl Serve {
     }
 
     pub(super) fn tls_config(&self) -> Result<TlsConfig, ExitError> {
-        let mut config = self.tls.config()?;
+        if self.acme.is_enabled() && self.second_port().is_none() {
+            return Err(ExitError::misuse(
+                "--acme-email needs a plain port for the authority's challenges: set a --port that differs from --tls-port",
+            ));
+        }
+        let mut config = self.tls.config_with(self.acme.is_enabled().then(ManagedCertificates::default))?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
         if self.http2 {
             config.protocols.insert(0, "h2".into());
@@ -51,7 +109,10 @@ impl Serve {
     /// Fails if a reload would switch TLS on or off. Applying only the other changes could send plain text where the
     /// operator expects TLS.
     pub(super) fn check_tls_is_kept(&self, first: &Self) -> Result<(), ExitError> {
-        if self.tls.has_tls() == first.tls.has_tls()
+        if self.acme.is_enabled() != first.acme.is_enabled() {
+            return Err(ExitError::misuse("adding or removing --acme-email requires a restart or SIGUSR2"));
+        }
+        if self.has_tls() == first.has_tls()
             && (self.sections.is_some() || self.has_replica_tls()? == first.has_replica_tls()?)
         {
             return Ok(());

@@ -1,0 +1,64 @@
+//! Listener certificates that the program adds and replaces while it runs, such as those from an ACME authority.
+
+use crate::config::CertificateFiles;
+use crate::{certificate, pem};
+use rustls::sign::CertifiedKey;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A set of certificates by host name. Clones share the set. A change applies to the next handshake on every core, and
+/// affects neither open connections nor session tickets.
+#[derive(Clone, Debug, Default)]
+pub struct ManagedCertificates(Arc<Mutex<BTreeMap<String, Arc<CertifiedKey>>>>);
+
+/// A certificate chain and its key, for one host name.
+#[derive(Clone, Debug)]
+pub struct HostCertificate {
+    host: String,
+    key: Arc<CertifiedKey>,
+    validity: Range<i64>,
+}
+
+impl HostCertificate {
+    /// Reads a PEM file that holds both the chain and the key. `host` must be in lower case.
+    ///
+    /// # Errors
+    /// Returns a sentence that names the file if it is unusable, or if the certificate does not list `host`.
+    pub fn read(host: &str, file: &Path) -> Result<Self, String> {
+        let key = Arc::new(pem::read_certified_key(&CertificateFiles::new(file, file))?);
+        let parsed = certificate::parse(&key.cert[0])
+            .ok()
+            .filter(|parsed| certificate::host_names(parsed).iter().any(|name| name == host))
+            .ok_or_else(|| format!("the certificate in {} is not for {host}", file.display()))?;
+        let validity = parsed.validity().not_before.timestamp()..parsed.validity().not_after.timestamp();
+        Ok(Self { host: host.into(), key, validity })
+    }
+
+    /// Returns the validity period, in seconds since 1970.
+    #[must_use]
+    pub fn validity(&self) -> Range<i64> {
+        self.validity.clone()
+    }
+}
+
+impl ManagedCertificates {
+    /// Adds a certificate, and replaces any earlier one for its host.
+    pub fn insert(&self, certificate: &HostCertificate) {
+        self.lock().insert(certificate.host.clone(), certificate.key.clone());
+    }
+
+    /// Removes the certificates of the hosts for which `keep` returns false.
+    pub fn retain(&self, keep: impl Fn(&str) -> bool) {
+        self.lock().retain(|host, _| keep(host));
+    }
+
+    pub(crate) fn get(&self, host: &str) -> Option<Arc<CertifiedKey>> {
+        self.lock().get(host).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<CertifiedKey>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,219 @@
+"""Tests automatic certificates and the redirect to HTTPS against Pebble, in a network namespace without a route out."""
+
+import contextlib
+import email.utils
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from _acme import Site, get, isolate, plain
+from _balancer import PATIENCE_SECONDS, until
+from _server import run
+
+ACME = 'acme-email = "admin@shop.example"\nreplicas = 1\n'
+SHOP = '[app.shop]\nhost = "shop.example"\n'
+BLOG = '[app.blog]\nhost = "blog.example"\n'
+UNUSUAL = '[app.unusual]\nhost = ["*.wild.example", "127.0.0.1", "own.example"]\n'
+# The number of requests with which Pebble validates a challenge.
+VALIDATIONS = 3
+
+
+def own_certificate(site):
+    pair = site.ca.issue("own", names="DNS:own.example,DNS:*.own.example")
+    return f'tls-cert = "{pair.cert}"\ntls-key = "{pair.key}"\n'
+
+
+def redirect(host, path="/home", headers=None, port=80):
+    response = get(plain(port), path, {"Host": host, **(headers or {})})
+    assert (response.status == 308) == ("Location" in response.headers), response.status
+    return response.headers["Location"]
+
+
+def listen(host, port):
+    listener = socket.create_server((host, port))
+    listener.settimeout(PATIENCE_SECONDS)
+    return listener
+
+
+def check(site):
+    command = [sys.argv[1], "check", site.file]
+    return subprocess.run(command, env=site.env, text=True, capture_output=True, check=False)
+
+
+def test_certificates_are_obtained_stored_and_repaired():
+    site = Site("")
+    config = ACME + own_certificate(site) + UNUSUAL + '[app.elsewhere]\nhost = "elsewhere.example"\n' + SHOP
+    site.configure(config)
+    with site.pebble():
+        with site.balancer() as ports:
+            assert (ports["http"], ports["tls"]) == ("127.0.0.1:80", "127.0.0.1:443")
+            site.wait_for("valid", "shop.example", "own.example")
+            site.wait_for("failed", "elsewhere.example")
+            site.wait_for("unavailable", "*.wild.example", "127.0.0.1")
+            assert "resolves to this machine" in site.certificates()["elsewhere.example"]["error"]
+            metrics = get(plain(5001), "/metrics").text.splitlines()
+            expiry = site.certificates()["shop.example"]["expires_at"]
+            assert [int(line.split()[1]) for line in metrics if 'host="shop.example"' in line] in (
+                [expiry, 0],
+                [0, expiry],
+            )
+            assert all(get(site.secure(host), "/home").status == 200 for host in ["shop.example", "own.example"])
+            assert redirect("Shop.Example:80", "//a%20b?c=d") == "https://shop.example//a%20b?c=d"
+            assert not any(map(redirect, ["unknown.example", "a.wild.example", "127.0.0.1"]))
+            first = site.serial("shop.example")
+
+            site.configure(config + BLOG + 'https-redirect = "off"\n')
+            site.reload()
+            site.wait_for("valid", "blog.example")
+            assert site.serial("blog.example") and not redirect("blog.example")
+            site.configure(ACME + SHOP)
+            site.reload()
+            assert list(site.certificates()) == ["shop.example"] and not site.serial("blog.example")
+        for path in site.stored("acme").rglob("*"):
+            assert path.stat().st_mode & 0o777 == (0o700 if path.is_dir() else 0o600), path
+
+        site.configure(ACME + SHOP + BLOG)
+        for path in map(site.stored, ["blog.example.pem", "blog.example.json", "account.json"]):
+            path.write_bytes(path.read_bytes()[:40])
+        with site.balancer():
+            assert site.serial("shop.example") == first
+            site.wait_for("valid", "blog.example")
+            assert all(name in site.log() for name in ["blog.example.pem", "blog.example.json", "account.json"])
+            assert site.serial("shop.example") == first
+            [thread] = [each for each in Path(f"/proc/{site.pid}/task").iterdir() if name_of(each) == "acme"]
+            until(lambda: is_asleep(thread), "the thread should sleep until the next renewal")
+
+
+def name_of(thread):
+    with contextlib.suppress(OSError):
+        return (thread / "comm").read_text().strip()
+    return None
+
+
+def is_asleep(thread):
+    before = (thread / "status").read_text().split("voluntary_ctxt_switches")[1:]
+    time.sleep(1.1)
+    return before == (thread / "status").read_text().split("voluntary_ctxt_switches")[1:]
+
+
+def test_renewal_survives_an_outage_and_a_forgotten_account():
+    site = Site(ACME + SHOP)
+    with site.balancer():
+        with site.pebble(lifetime_seconds=5):
+            site.reload()
+            site.wait_for("valid", "shop.example")
+        until(lambda: site.certificates()["shop.example"]["failures"], site.certificates)
+        # This client does not verify, because the old certificate may have expired on a slow machine.
+        assert ssl.get_server_certificate(("shop.example", 443)) in site.stored("shop.example.pem").read_text()
+        with site.pebble():
+            site.reload()
+            until(lambda: site.certificates()["shop.example"]["expires_at"] > time.time() + 3600, site.certificates)
+            assert site.serial("shop.example") and site.certificates()["shop.example"]["error"] is None
+            assert "no longer knows our account" in site.log()
+
+
+def test_hot_upgrade_continues_a_pending_order():
+    """The test holds Pebble's validation requests for one host, and passes them on after the upgrade."""
+    site = Site(ACME + '[app.slow]\nhost = ["slow.example", "www.shop.example"]\nmaintenance = true\n')
+    with listen("127.0.0.3", 80) as listener, site.pebble(), site.balancer():
+        held = [listener.accept()[0] for _ in range(VALIDATIONS)]
+        site.wait_for("valid", "www.shop.example")
+        site.upgrade()
+        for connection in held:
+            with connection:
+                path = connection.recv(4096).split()[1].decode()
+                # The connections are spread over all cores.
+                [answer] = {get(plain(), path, {"Host": "slow.example"}).text for _ in range(8)}
+                connection.sendall(f"HTTP/1.0 200 OK\r\n\r\n{answer}".encode())
+        assert redirect("slow.example", path + "x")
+        site.wait_for("valid", "slow.example")
+        assert site.orders() == 2
+
+
+def test_retry_after_survives_reloads_and_restarts():
+    """Pebble has no rate limits, so the test answers on its port."""
+    for header in ["7200", email.utils.formatdate(time.time() + 7200, usegmt=True)]:
+        site = Site(ACME + SHOP)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*site.pair)
+        with listen("127.0.0.1", 14000) as listener:
+            with site.balancer(), context.wrap_socket(listener.accept()[0], server_side=True) as connection:
+                connection.recv(4096)
+                connection.sendall(f"HTTP/1.1 429 \r\nRetry-After: {header}\r\nContent-Length: 0\r\n\r\n".encode())
+                site.wait_for("failed", "shop.example")
+                before = site.certificates()
+                assert before["shop.example"]["next_attempt_at"] > time.time() + 7000
+            with site.balancer():
+                site.reload()
+                assert site.certificates() == before
+
+
+def test_silent_authority_delays_no_shutdown_and_the_attempt_counts():
+    site = Site(ACME + SHOP)
+    with listen("127.0.0.1", 14000) as listener:
+        with site.balancer():
+            connection, _ = listener.accept()
+        with connection, site.balancer():
+            assert site.certificates()["shop.example"]["failures"] == 1
+
+
+def test_redirect_with_own_certificates_and_behind_a_proxy():
+    site = Site("")
+    config = own_certificate(site) + "replicas = 1\nport = 8080\ntls-port = 8443\n"
+    site.configure(config)
+    with site.balancer():
+        assert not redirect("own.example", port=8080)
+        config += 'https-redirect = "on"\n'
+        site.configure(config)
+        site.reload()
+        until(lambda: all(redirect("own.example", port=8080) for _ in range(16)), "all cores should redirect")
+        forged = {"X-Forwarded-Proto": "https"}
+        assert redirect("a.own.example:8080", "/", forged, 8080) == "https://a.own.example:8443/"
+        assert not redirect("a.b.own.example", port=8080)
+    site.configure(config + 'trusted-proxy = "127.0.0.1"\n')
+    with site.balancer():
+        for headers in [{}, {"X-Forwarded-Proto": "https"}, {"Forwarded": "for=10.0.0.1;proto=https"}]:
+            assert not redirect("own.example", "/", headers, 8080), headers
+        for headers in [{"X-Forwarded-Proto": "http"}, {"Forwarded": "for=10.0.0.1;proto=http"}]:
+            assert redirect("own.example", "/", headers, 8080) == "https://own.example/", headers
+
+
+def test_check_explains_each_host_and_creates_nothing():
+    site = Site("")
+    site.file.write_text(ACME + own_certificate(site) + SHOP + UNUSUAL + '[app.local]\nhost = "localhost"\n')
+    result = check(site)
+    assert result.returncode == 0 and "certificates for shop.example from" in result.stdout, result
+    for words in ["DNS challenge", "IP addresses", "local names", "own.example uses its", "cannot reach 127.0.0.1"]:
+        assert words in result.stderr, (words, result)
+    assert not site.state.exists()
+    mistakes = {
+        'acme-email = "admin"': "email address",
+        ACME + 'acme-directory = "http://localhost/dir"': "https://",
+        ACME + 'acme-ca = "missing.pem"': "cannot read",
+        ACME + 'port = "none"': "plain port",
+        'https-redirect = "on"': "--https-redirect",
+    }
+    for config, words in mistakes.items():
+        site.file.write_text(f"{config}\n{SHOP}")
+        result = check(site)
+        assert result.returncode == 2 and words in result.stderr, (config, result)
+
+
+def test_user_who_cannot_bind_port_80_gets_advice():
+    site = Site(ACME + SHOP)
+    shutil.chown(site.folder, "nobody")
+    program = shutil.copy(sys.argv[1], site.folder)
+    command = [program, "serve", "--config", site.file]
+    result = subprocess.run(
+        command, user="nobody", env=site.env, text=True, capture_output=True, check=False, timeout=PATIENCE_SECONDS
+    )
+    assert result.returncode == 4 and f"setcap cap_net_bind_service=+ep {program}" in result.stderr, result
+
+
+if __name__ == "__main__":
+    isolate()
+    run(sys.modules[__name__])

@@ -1,0 +1,215 @@
+"""Serves Flask, Express and nginx from one file, and visits them with Chromium over HTTPS and HTTP/2.
+
+Chromium verifies Pebble's certificates against a trust store of its own. A second argument names a directory for a
+screenshot.
+
+By default, the balancer starts with certificates that are due for renewal, and Pebble is paused until the load runs.
+With `--full`, Pebble issues the first certificates too. They last a minute, and the test waits for their renewal.
+"""
+
+import collections
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from _acme import Site, get, is_listening, isolate
+from _applications import NGINX, applications
+from _balancer import until
+from _browser import Browser
+from _certificates import EC, openssl
+from _server import run, stop
+
+CONFIG = """
+listen = "0.0.0.0"
+acme-email = "admin@shop.example"
+
+[app.shop]
+host = ["shop.example", "www.shop.example"]
+replica-command = "gunicorn --bind {host}:{port} app:app"
+replica-directory = "/srv/shop/current"
+replica-env-file = "/srv/shop/env"
+key = "cookie"
+
+[app.api]
+host = "shop.example"
+path = "/api"
+replica-command = "node server.js"
+
+[app.blog]
+host = "blog.example"
+replica-address = "127.0.0.1:2368"
+"""
+
+FLASK = """
+import os
+from flask import Flask, request
+
+app = Flask(__name__)
+
+@app.get("/")
+def home():
+    return f'''<h1>{os.environ["SHOP_NAME"]}</h1><p>Flask sees {request.url}</p><p id="api"></p>
+        <iframe src="https://blog.example/"></iframe>
+        <script>fetch("/api/url").then(async (response) => api.innerText = await response.text())</script>'''
+
+@app.get("/replica")
+def replica():
+    return os.environ["PORT"]
+"""
+
+EXPRESS = """
+const app = require("express")().set("trust proxy", true);
+app.get("/api/url", (request, response) => response.send(`Express sees ${request.protocol}://${request.hostname}`));
+const server = app.listen(process.env.PORT, process.env.HOST);
+new (require("ws").WebSocketServer)({ server }).on("connection", (ws) => ws.on("message", (text) => ws.send(`${text}`)));
+"""
+
+# Keeps a WebSocket open, and sends requests on Chromium's HTTP/2 connection until `isDone` is set.
+BROWSER_LOAD = """
+var isDone = false;
+var socket = new WebSocket("wss://shop.example/api/echo");
+var load = Promise.all(["/replica", "/replica", "/api/url"].map(async (path) => {
+    const seen = new Set();
+    do {
+        const response = await fetch(path, { cache: "no-store" });
+        seen.add(`${response.status} ${await response.text()}`);
+    } while (!isDone);
+    return [...seen];
+}));
+new Promise((resolve) => socket.onopen = () => resolve(true));
+"""
+ECHO = "new Promise((resolve) => { socket.onmessage = (event) => resolve(event.data); socket.send('still open'); })"
+
+PATHS = {"shop.example": "/api/url", "www.shop.example": "/", "blog.example": "/"}
+DAY_SECONDS = 86400
+IS_FULL = "--full" in sys.argv
+
+OPENSSL_CA = """
+[old]
+database = index
+new_certs_dir = .
+rand_serial = yes
+default_md = sha256
+copy_extensions = copy
+policy = names
+[names]
+commonName = supplied
+"""
+
+
+@contextlib.contextmanager
+def three_applications():
+    """Creates the applications' files, runs nginx, and yields the balancer's configuration."""
+    with applications() as folder, contextlib.chdir(folder):
+        (folder / "shop/current").mkdir(parents=True)
+        (folder / "shop/current/app.py").write_text(FLASK)
+        (folder / "shop/env").write_text('SHOP_NAME="The apple shop"\n')
+        (folder / "server.js").write_text(EXPRESS)
+        (folder / "blog.conf").write_text(NGINX.replace("PORT", "2368"))
+        nginx = subprocess.Popen(["nginx", "-p", ".", "-c", "blog.conf"])
+        try:
+            until(lambda: is_listening(2368), "nginx should listen")
+            yield CONFIG.replace("/srv", str(folder))
+        finally:
+            stop(nginx)
+
+
+def store_old_certificates(site):
+    """Stores certificates that have a day left, so they are due for renewal but cannot expire during the test."""
+    hosts = Path("state/acme/localhost_14000_dir/hosts")
+    hosts.mkdir(parents=True)
+    Path("index").touch()
+    Path("ca.conf").write_text(OPENSSL_CA)
+    start = time.strftime("%y%m%d%H%M%SZ", time.gmtime(time.time() - 89 * DAY_SECONDS))
+    signer = ["ca", "-batch", "-config", "ca.conf", "-name", "old", "-cert", site.ca.cert, "-keyfile", site.ca.key]
+    for host in PATHS:
+        names = ["-subj", f"/CN={host}", "-addext", f"subjectAltName=DNS:{host}"]
+        openssl("req", "-newkey", *EC, "-nodes", "-keyout", "key", *names, "-out", "request")
+        certificate = openssl(*signer, "-in", "request", "-startdate", start, "-days", 1, "-notext")
+        (hosts / f"{host}.pem").write_bytes(Path("key").read_bytes() + certificate)
+
+
+def trust_in_chromium(site, *roots):
+    """Gives the next Chromium a new home directory, whose NSS database holds the roots."""
+    os.environ["HOME"] = tempfile.mkdtemp(dir=site.folder)
+    database = Path.home() / ".pki/nssdb"
+    database.mkdir(parents=True)
+    certutil = ["certutil", "-d", f"sql:{database}"]
+    subprocess.run([*certutil, "-N", "--empty-password"], check=True)
+    for index, root in enumerate(roots):
+        subprocess.run([*certutil, "-A", "-a", "-n", f"root{index}", "-t", "C,,"], input=root, text=True, check=True)
+
+
+def visit(browser, host, text):
+    """Opens the host over plain HTTP, and expects to arrive at HTTPS with HTTP/2."""
+    result = browser.ask("Page.navigate", url=f"http://{host}/")
+    assert "errorText" not in result, result
+    browser.until(f"location.href == 'https://{host}/' && document.body?.innerText.includes('{text}')", host)
+    assert browser.value("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
+
+
+def request_until(done, site, host, counts):
+    """Makes each request on a new, verified connection, and counts the requests for each certificate."""
+    while not done.is_set():
+        connection = site.secure(host)
+        connection.connect()
+        serial = connection.sock.getpeercert()["serialNumber"]
+        assert get(connection, PATHS[host]).status == 200
+        counts[serial] += 1
+
+
+def renew_under_load(site, pebble):
+    done = threading.Event()
+    counts = {host: collections.Counter() for host in PATHS}
+    with ThreadPoolExecutor(len(PATHS)) as pool:
+        clients = [pool.submit(request_until, done, site, host, counts[host]) for host in PATHS]
+        try:
+            until(lambda: all(counts.values()), "each host should answer with its old certificate")
+            pebble.send_signal(signal.SIGCONT)
+            if IS_FULL:
+                time.sleep(max(0, site.certificates()["shop.example"]["next_attempt_at"] - time.time()))
+            until(lambda: all(len(each) > 1 for each in counts.values()), site.certificates)
+        finally:
+            done.set()
+            for client in clients:
+                client.result()
+    print(f"  {sum(each.total() for each in counts.values())} requests on new connections, none failed")
+
+
+def test_three_sites_in_chromium_through_a_renewal():
+    with three_applications() as config:
+        site = Site(f'state-directory = "state"\n{config}')
+        with site.pebble(lifetime_seconds=60 if IS_FULL else DAY_SECONDS) as pebble:
+            trust_in_chromium(site, site.root, Path(site.ca.cert).read_text())
+            if not IS_FULL:
+                store_old_certificates(site)
+                pebble.send_signal(signal.SIGSTOP)
+            with site.balancer():
+                site.wait_for("valid", *PATHS)
+                with Browser("--no-proxy-server") as browser:
+                    visit(browser, "shop.example", "The apple shop")
+                    assert browser.value(BROWSER_LOAD)
+                    renew_under_load(site, pebble)
+                    [first], [second], [api] = browser.value("isDone = true; load")
+                    assert first == second and first.startswith("200 "), "the cookie should keep one replica"
+                    assert api == "200 Express sees https://shop.example"
+                    assert browser.value(ECHO) == "still open"
+                trust_in_chromium(site, site.root)
+                with Browser("--no-proxy-server") as browser:
+                    visit(browser, "blog.example", "hello from a file")
+                    visit(browser, "www.shop.example", "Flask sees https://www.shop.example/")
+                    visit(browser, "shop.example", "Express sees https://shop.example")
+                    browser.picture("sites.png")
+
+
+if __name__ == "__main__":
+    isolate()
+    sys.argv[1:] = [os.path.abspath(word) for word in sys.argv[1:] if word != "--full"]
+    run(sys.modules[__name__])

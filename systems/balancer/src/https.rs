@@ -1,0 +1,117 @@
+//! The cores' view of HTTPS: the hosts that can be redirected to it, and the state of their certificates.
+
+use machine::{Metrics, WallTime};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+
+/// The part of the program that obtains certificates. It runs outside the cores, so no method may wait for I/O.
+pub trait CertificateSource: Debug + Send + Sync + RefUnwindSafe {
+    /// Returns the response body for a pending HTTP-01 challenge (RFC 8555 section 8.3).
+    fn challenge_response(&self, host: &str, token: &str) -> Option<String>;
+
+    /// Returns the state of each host's certificate.
+    fn statuses(&self) -> Vec<CertificateStatus>;
+
+    /// Stops ordering certificates, because this process no longer accepts the authority's connections.
+    fn stop(&self);
+}
+
+/// The HTTPS settings that all applications share.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Https {
+    /// The port to which plain requests are redirected.
+    pub port: u16,
+    /// The hosts that have a certificate or will get one, in lower case. `*.example.com` stands for one label.
+    pub hosts: Arc<BTreeSet<String>>,
+    /// `None` if the program reports no certificates.
+    pub source: Option<Arc<dyn CertificateSource>>,
+}
+
+/// An entry of `GET /certificates`. Times are in seconds since 1970.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct CertificateStatus {
+    /// A host name, a wildcard or an IP address.
+    pub host: String,
+    /// Where the certificate comes from.
+    pub source: CertificateOrigin,
+    /// The end of the certificate's validity, or `None` without a certificate.
+    pub expires_at: Option<i64>,
+    /// The time of the next renewal or retry.
+    pub next_attempt_at: Option<i64>,
+    /// The number of attempts that have failed since the last certificate was obtained.
+    pub failures: u32,
+    /// Why the last attempt failed, or why no attempt is made.
+    pub error: Option<String>,
+}
+
+/// Where a host's certificate comes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum CertificateOrigin {
+    /// The host cannot get a certificate.
+    #[default]
+    None,
+    /// The operator provides the certificate.
+    File,
+    /// The balancer orders the certificate.
+    Acme,
+}
+
+impl CertificateStatus {
+    fn state(&self, now: i64) -> &'static str {
+        match self.expires_at {
+            Some(end) if end < now => "expired",
+            Some(_) => "valid",
+            None if self.source == CertificateOrigin::None => "unavailable",
+            None if self.error.is_some() => "failed",
+            None => "pending",
+        }
+    }
+}
+
+impl Https {
+    /// Returns whether `host`, which is in lower case and has no port, matches one of [`hosts`](Self::hosts).
+    #[must_use]
+    pub fn covers(&self, host: &str) -> bool {
+        self.hosts.contains(host.trim_matches(['[', ']']))
+            || host.split_once('.').is_some_and(|(_, parent)| self.hosts.contains(&format!("*.{parent}")))
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = CertificateStatus> {
+        self.source.iter().flat_map(|source| source.statuses())
+    }
+
+    /// Returns the body of `GET /certificates`.
+    pub(crate) fn report(&self, now: WallTime) -> String {
+        let unix_seconds = (now.millis() / 1000) as i64;
+        let entries = self.statuses().map(|status| {
+            let mut entry = json!(status);
+            entry["state"] = status.state(unix_seconds).into();
+            entry
+        });
+        format!("{}\n", json!({ "certificates": Vec::from_iter(entries) }))
+    }
+
+    /// Writes the metrics of automatic certificates. The runtime reports those of certificate files.
+    pub(crate) fn write_metrics(&self, into: &mut Metrics) {
+        for status in self.statuses().filter(|status| status.source == CertificateOrigin::Acme) {
+            into.gauge(
+                format!("acme_certificate_expiry_timestamp_seconds{{host=\"{}\"}}", status.host),
+                "Unix time at which an automatic certificate expires, or 0 before the first one is obtained",
+                status.expires_at.unwrap_or(0),
+            );
+            into.gauge(
+                format!("acme_consecutive_failures{{host=\"{}\"}}", status.host),
+                "attempts that have failed since the last certificate was obtained",
+                status.failures.into(),
+            );
+        }
+    }
+}

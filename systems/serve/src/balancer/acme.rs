@@ -1,0 +1,21 @@
+//! Automatic certificates by ACME, with the HTTP-01 challenge.
+//!
+//! An order takes seconds to minutes, may fail for one host only, and may be interrupted by a crash or a hot upgrade.
+//! Each host therefore has its own certificate, and its order is split into short steps. One thread outside the cores
+//! takes whichever step is due. A step locks the state directory, reads the host's progress from it, sends a few
+//! requests, and stores the result. Any process can thus continue an order or a back-off that another process began.
+//!
+//! The cores only look up certificates and the responses to challenges.
+
+mod authority;
+mod host;
+mod manager;
+mod options;
+mod plan;
+mod schedule;
+mod store;
+mod transport;
+
+pub(super) use manager::CertificateManager;
+pub(super) use options::AcmeOptions;
+pub(super) use plan::Plan;

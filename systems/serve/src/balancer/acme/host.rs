@@ -1,0 +1,142 @@
+//! One host's certificate, and the step that brings it closer to the next one.
+
+use super::authority::Authority;
+use super::schedule::{self, Failure, Millis, Progress, SECOND};
+use super::store::Store;
+use super::transport::complete;
+use crate::logs::{self, Level};
+use crate::options;
+use balancer::https::{CertificateOrigin, CertificateStatus};
+use std::ops::Range;
+use tls::HostCertificate;
+
+#[derive(Clone)]
+pub(super) struct Host {
+    pub(super) name: String,
+    pub(super) certificate: Option<HostCertificate>,
+    pub(super) progress: Progress,
+    /// Whether the configuration was reloaded since the last step. The operator may have fixed the cause of a failure.
+    is_retry_requested: bool,
+}
+
+impl Host {
+    pub(super) fn load(name: &str, store: &Store) -> Self {
+        let certificate = store.certificate(name).unwrap_or_else(|why| {
+            logs::say(Level::Warn, &format!("the certificate of {name} will be replaced: {why}"));
+            None
+        });
+        let mut host =
+            Self { name: name.into(), certificate, progress: Progress::default(), is_retry_requested: false };
+        if host.needs_certificate() {
+            host.progress = store.progress(name);
+            // Another process may be in the middle of a step. The first step rereads the back-off under the lock.
+            host.progress.skip_back_off();
+        }
+        host
+    }
+
+    pub(super) fn request_retry(&mut self) {
+        self.is_retry_requested = true;
+        self.progress.skip_back_off();
+    }
+
+    pub(super) fn due_at(&self, now: Millis) -> Millis {
+        self.progress.due_at(self.validity().as_ref(), now)
+    }
+
+    pub(super) fn challenge_response(&self, token: &str) -> Option<String> {
+        let response = self.progress.order.as_ref()?.key_authorization.as_ref()?;
+        (response.split_once('.')?.0 == token).then(|| response.clone())
+    }
+
+    pub(super) fn status(&self, now: Millis) -> CertificateStatus {
+        let mut status = CertificateStatus::default();
+        status.host.clone_from(&self.name);
+        status.source = CertificateOrigin::Acme;
+        status.expires_at = self.validity().map(|validity| validity.end);
+        status.next_attempt_at = Some(self.due_at(now) / SECOND);
+        status.failures = self.progress.failures;
+        status.error.clone_from(&self.progress.error);
+        status
+    }
+
+    /// Takes the next step, unless another process has already taken it.
+    pub(super) fn step(&mut self, authority: &Authority) {
+        let failures = self.progress.failures;
+        if let Err(why) = self.step_under_lock(authority) {
+            // The stored count cannot grow while the disk fails.
+            self.progress.failures = failures;
+            self.fail(Failure::Temporary(why), 0);
+        }
+    }
+
+    /// Fails only if the store cannot be written.
+    fn step_under_lock(&mut self, authority: &Authority) -> Result<(), String> {
+        let store = &authority.store;
+        let _lock = store.lock()?;
+        if let Ok(Some(certificate)) = store.certificate(&self.name) {
+            self.certificate = Some(certificate);
+        }
+        self.progress = store.progress(&self.name);
+        if std::mem::take(&mut self.is_retry_requested) {
+            self.progress.skip_back_off();
+        }
+        let now = schedule::now();
+        if self.due_at(now) > now {
+            return Ok(());
+        }
+        // The step counts as failed until its outcome is stored, so a process that keeps crashing backs off too.
+        let mut interrupted = self.progress.clone();
+        let failure = Failure::Temporary("the last attempt was interrupted".into());
+        interrupted.fail(failure, self.validity().as_ref(), 0, now);
+        store.save_progress(&self.name, &interrupted)?;
+
+        let outcome = complete(authority.step(&self.name, &mut self.progress.order));
+        let retry_after = authority.transport.take_retry_after();
+        match outcome {
+            Ok(Some(pem)) => self.accept(&pem, store).unwrap_or_else(|failure| self.fail(failure, 0)),
+            Ok(None) => {
+                self.progress.poll_later(schedule::now());
+                self.progress.wait_at_least(retry_after);
+            }
+            Err(failure) => self.fail(failure, retry_after),
+        }
+        store.save_progress(&self.name, &self.progress)
+    }
+
+    fn accept(&mut self, pem: &str, store: &Store) -> Result<(), Failure> {
+        let certificate = store.save_certificate(&self.name, pem).map_err(Failure::Temporary)?;
+        let validity = self.certificate.insert(certificate).validity();
+        // Without this check, a clock that is far ahead would cause an endless series of orders.
+        if self.needs_certificate() {
+            return Err(Failure::Refused(
+                "the new certificate is already due for renewal; check this machine's clock".into(),
+            ));
+        }
+        self.progress = Progress::default();
+        let end = wire::http::timestamp((validity.end * SECOND).unsigned_abs());
+        logs::say(Level::Info, &format!("obtained a certificate for {}, valid until {end}", self.name));
+        Ok(())
+    }
+
+    fn fail(&mut self, failure: Failure, retry_after: Millis) {
+        let now = schedule::now();
+        let [jitter] = options::random().unwrap_or_default();
+        self.progress.fail(failure, self.validity().as_ref(), jitter, now);
+        self.progress.wait_at_least(retry_after);
+        let seconds = (self.due_at(now) - now + SECOND / 2) / SECOND;
+        let why = self.progress.error.as_deref().unwrap_or_default();
+        logs::say(
+            Level::Warn,
+            &format!("cannot obtain a certificate for {} (next attempt in {seconds}s): {why}", self.name),
+        );
+    }
+
+    fn needs_certificate(&self) -> bool {
+        self.validity().is_none_or(|validity| schedule::renewal_time(&validity) <= schedule::now())
+    }
+
+    fn validity(&self) -> Option<Range<i64>> {
+        self.certificate.as_ref().map(HostCertificate::validity)
+    }
+}

@@ -1,0 +1,179 @@
+//! The thread that orders certificates, and the state that it shares with the cores and the main thread.
+
+use super::authority::Authority;
+use super::host::Host;
+use super::plan::Plan;
+use super::schedule::{self, Millis};
+use crate::logs::{self, Level};
+use balancer::https::{CertificateOrigin, CertificateSource, CertificateStatus, Https};
+use nix::sys::time::TimeSpec;
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use reactor::ExitError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tls::{Credentials, ManagedCertificates, TlsConfig};
+
+pub(in crate::balancer) struct CertificateManager {
+    /// The lock is never held during disk or network I/O, because cores take it.
+    state: Mutex<State>,
+    /// Wakes the thread. It follows the wall clock, so it fires on time after a clock step or a suspend. It is set only
+    /// while `state` is locked, so no wake-up is lost.
+    alarm: TimerFd,
+    served: ManagedCertificates,
+    credentials: Arc<Credentials>,
+    https_port: u16,
+}
+
+#[derive(Default)]
+struct State {
+    authority: Option<Arc<Authority>>,
+    hosts: BTreeMap<String, Host>,
+    unavailable: BTreeMap<String, &'static str>,
+    is_stopped: bool,
+}
+
+impl State {
+    fn has_store_of(&self, authority: &Authority) -> bool {
+        self.authority.as_ref().is_some_and(|current| current.store == authority.store)
+    }
+}
+
+impl CertificateManager {
+    pub(in crate::balancer) fn new(
+        served: ManagedCertificates,
+        credentials: Arc<Credentials>,
+        https_port: u16,
+    ) -> Result<Arc<Self>, ExitError> {
+        let alarm = TimerFd::new(ClockId::CLOCK_REALTIME, TimerFlags::TFD_CLOEXEC)
+            .map_err(|error| ExitError::machine(format!("cannot create the timer for renewals: {error}")))?;
+        Ok(Arc::new(Self { state: Mutex::default(), alarm, served, credentials, https_port }))
+    }
+
+    /// Reloads the certificate files. The automatic certificates stay in use.
+    pub(in crate::balancer) fn replace_files(&self, mut config: TlsConfig) -> Result<(), ExitError> {
+        config.managed = config.managed.map(|_| self.served.clone());
+        self.credentials.replace(config).map_err(ExitError::misuse)
+    }
+
+    /// Applies a configuration, and returns the settings for the cores. Stored certificates are in use when it returns.
+    pub(in crate::balancer) fn apply(self: &Arc<Self>, plan: Plan) -> Https {
+        let Plan { authority, automatic, unavailable, mut https } = plan;
+        if let Some(authority) = authority {
+            self.set_hosts(authority, &automatic);
+        }
+        self.state().unavailable = unavailable;
+        https.port = self.https_port;
+        https.source = Some(self.clone());
+        https
+    }
+
+    fn set_hosts(&self, authority: Authority, names: &BTreeSet<String>) {
+        let is_same_store = self.state().has_store_of(&authority);
+        let added = names.iter().filter(|name| !is_same_store || !self.state().hosts.contains_key(*name));
+        let added: Vec<Host> = added.map(|name| Host::load(name, &authority.store)).collect();
+        let mut state = self.state();
+        state.authority = Some(authority.into());
+        state.hosts.retain(|name, _| names.contains(name));
+        state.hosts.values_mut().for_each(Host::request_retry);
+        self.served.retain(|name| names.contains(name));
+        added.into_iter().for_each(|host| self.publish(&mut state, host));
+        self.set_alarm(schedule::now());
+    }
+
+    /// Starts the thread if there is an authority. Call it once the cores accept connections. The thread is never
+    /// joined, because it may be interrupted at any point.
+    pub(in crate::balancer) fn start(self: Arc<Self>) {
+        let has_authority = self.state().authority.is_some();
+        if has_authority
+            && let Err(error) = std::thread::Builder::new().name("acme".into()).spawn(move || self.run())
+        {
+            logs::say(Level::Error, &format!("cannot start the thread that obtains certificates: {error}"));
+        }
+    }
+
+    fn run(&self) {
+        while !self.state().is_stopped {
+            let Some((authority, mut host)) = self.next_due() else {
+                self.alarm.wait().expect("a blocking timer can be read");
+                continue;
+            };
+            host.step(&authority);
+            let mut state = self.state();
+            // A reload during the step may have removed the host or selected another authority.
+            if state.has_store_of(&authority) && state.hosts.contains_key(&host.name) {
+                self.publish(&mut state, host);
+            }
+        }
+    }
+
+    /// Returns a host whose step is due, or else sets the alarm. Pending orders go first, so that few are open at a time.
+    /// Failing hosts go last, so that they cannot hold up the others.
+    fn next_due(&self) -> Option<(Arc<Authority>, Host)> {
+        let state = self.state();
+        let now = schedule::now();
+        let priority =
+            |host: &&Host| (host.due_at(now), host.progress.failures, host.progress.order.is_none());
+        let host = state.hosts.values().min_by_key(priority)?;
+        if host.due_at(now) > now {
+            self.set_alarm(host.due_at(now));
+            return None;
+        }
+        Some((state.authority.clone()?, host.clone()))
+    }
+
+    fn publish(&self, state: &mut State, host: Host) {
+        if let Some(certificate) = &host.certificate {
+            self.served.insert(certificate);
+        }
+        state.hosts.insert(host.name.clone(), host);
+    }
+
+    fn set_alarm(&self, at: Millis) {
+        let flags = TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET;
+        let at = TimeSpec::from_duration(Duration::from_millis(at.unsigned_abs()));
+        // The only possible error is ECANCELED after a clock step, and the timer is set in spite of it.
+        let _ = self.alarm.set(Expiration::OneShot(at), flags);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl CertificateSource for CertificateManager {
+    fn challenge_response(&self, host: &str, token: &str) -> Option<String> {
+        self.state().hosts.get(host)?.challenge_response(token)
+    }
+
+    fn statuses(&self) -> Vec<CertificateStatus> {
+        let of_files = self.credentials.hosts().into_iter().map(|(host, expiry)| {
+            let mut status = CertificateStatus::default();
+            status.host = host;
+            status.source = CertificateOrigin::File;
+            status.expires_at = Some(expiry.unix_seconds);
+            status
+        });
+        let state = self.state();
+        let unavailable = state.unavailable.iter().map(|(host, why)| {
+            let mut status = CertificateStatus::default();
+            status.host.clone_from(host);
+            status.error = Some((*why).into());
+            status
+        });
+        let now = schedule::now();
+        state.hosts.values().map(|host| host.status(now)).chain(of_files).chain(unavailable).collect()
+    }
+
+    fn stop(&self) {
+        self.state().is_stopped = true;
+    }
+}
+
+/// Omits the state, which contains private keys.
+impl fmt::Debug for CertificateManager {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CertificateManager").finish_non_exhaustive()
+    }
+}
