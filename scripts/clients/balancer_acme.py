@@ -66,7 +66,7 @@ def test_certificates_are_obtained_stored_and_repaired():
             assert not any(map(redirect, ["unknown.example", "a.wild.example", "127.0.0.1"]))
             first = site.serial("shop.example")
 
-            site.configure(config + BLOG + 'https-redirect = "off"\n')
+            site.configure(config + BLOG + 'https-redirect = false\n')
             site.reload()
             site.wait_for("valid", "blog.example")
             assert site.serial("blog.example") and not redirect("blog.example")

@@ -124,7 +124,8 @@ pub(super) struct Serve {
     pub(super) acme: AcmeOptions,
     /// Redirect plain requests to HTTPS with status 308, for the hosts that have a certificate [default: on with
     /// --acme-email, otherwise off]
-    #[arg(long, env = "RINGWISE_HTTPS_REDIRECT", value_name = "on|off", value_parser = one_of(SWITCH))]
+    #[arg(long, env = "RINGWISE_HTTPS_REDIRECT", value_name = "on|off", hide_possible_values = true,
+          value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) https_redirect: Option<bool>,
     /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this
     #[arg(long, env = "RINGWISE_REPLICA_TLS")]
