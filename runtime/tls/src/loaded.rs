@@ -168,7 +168,7 @@ impl Loader {
     }
 
     fn certified_key(&mut self, files: &CertificateFiles) -> Result<Arc<CertifiedKey>, String> {
-        let key = pem::read_certified_key(files)?;
+        let key = pem::read_certified_key(&files.chain, &files.key)?;
         self.record_expiry(&files.chain, &key.cert[..1]);
         Ok(key.into())
     }

@@ -1,6 +1,5 @@
 //! Listener certificates that the program adds and replaces while it runs, such as those from an ACME authority.
 
-use crate::config::CertificateFiles;
 use crate::{certificate, pem};
 use rustls::sign::CertifiedKey;
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ impl HostCertificate {
     /// # Errors
     /// Returns a sentence that names the file if it is unusable, or if the certificate does not list `host`.
     pub fn read(host: &str, file: &Path) -> Result<Self, String> {
-        let key = Arc::new(pem::read_certified_key(&CertificateFiles::new(file, file))?);
+        let key = Arc::new(pem::read_certified_key(file, file)?);
         let parsed = certificate::parse(&key.cert[0])
             .ok()
             .filter(|parsed| certificate::host_names(parsed).iter().any(|name| name == host))

@@ -1,7 +1,6 @@
 //! Reads certificates and keys from PEM files. Every error names the file and, where possible, the fix.
 
 use crate::certificate;
-use crate::config::CertificateFiles;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -17,9 +16,9 @@ const FILE_MIB_MAX: u64 = 16;
 const DER_SEQUENCE: u8 = 0x30;
 
 /// Reads a certificate chain and its key. The certificate that matches the key is moved to the front of the chain.
-pub(crate) fn read_certified_key(files: &CertificateFiles) -> Result<CertifiedKey, String> {
-    let mut chain = read_certificates(&files.chain)?;
-    let key = read_key(&files.key)?;
+pub(crate) fn read_certified_key(chain_file: &Path, key_file: &Path) -> Result<CertifiedKey, String> {
+    let mut chain = read_certificates(chain_file)?;
+    let key = read_key(key_file)?;
     let public_key = key.public_key();
     let matches_key = |der: &CertificateDer<'_>| {
         certificate::parse(der).is_ok_and(|parsed| public_key.as_deref() == Some(parsed.public_key().raw))
@@ -27,8 +26,8 @@ pub(crate) fn read_certified_key(files: &CertificateFiles) -> Result<CertifiedKe
     let position = chain.iter().position(matches_key).ok_or_else(|| {
         format!(
             "the private key in {} does not match the certificate in {}",
-            files.key.display(),
-            files.chain.display()
+            key_file.display(),
+            chain_file.display()
         )
     })?;
     chain[..=position].rotate_right(1);
