@@ -36,7 +36,7 @@ fn matches_the_transcript_and_exits_on_sigterm() {
 #[test]
 fn startup_errors_have_a_message_and_a_status() {
     check_refusal(PROGRAM, &["serve", "--ring", "pear"], 2, "rendezvous");
-    check_refusal(PROGRAM, &["serve", "--key", "cookie"], 2, "request-id");
+    check_refusal(PROGRAM, &["serve", "--key", "pear"], 2, "request-id");
     check_refusal(
         PROGRAM,
         &["serve", "--port", "0", "--admin-port", "0", "--driver", "static"],
