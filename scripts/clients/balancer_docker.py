@@ -16,6 +16,7 @@ import time
 import _server
 from _balancer import Balancer, descendants, until
 from _engine import Engine
+from balancer_deploys import SHOP, new_site
 from balancer_load import Load
 
 KILLS = int(os.environ.get("RINGWISE_KILLS", "4"))
@@ -79,6 +80,25 @@ def test_what_does_not_start_is_taken_back_with_its_reason():
             assert status == 400 and said in body["message"] and "did not start" in body["message"], body
             assert balancer.names() == []
             until(lambda: engine.names() == [], f"nothing is left: {engine.names()}")
+
+
+def test_a_rollback_restores_the_image_although_its_tag_has_moved():
+    tag = lambda *words: engine.variant("team/shop:live", "ringwise-replica", "replica", *words)
+    tag("--id", "111")
+    text = f'docker-socket = "{engine.socket}"\n{SHOP}docker-image = "team/shop:live"\ndocker-seccomp = "{PROFILE}"\n'
+    with new_site(text) as site, site.serving() as balancer:
+        greeting = lambda: balancer.ask("GET", "/home", headers={"Host": "shop.example"})[1]
+        assert "111" in greeting()
+        tag("--id", "222")
+        site.run("deploy", "shop")
+        assert "222" in greeting()
+        tag("--port", "nonsense")
+        assert "exited with status 2" in site.run("deploy", "shop", status=1)
+        until(lambda: "v3 Server-1: error: invalid value" in site.run("logs", "shop"), "the container's output")
+        site.run("rollback", "shop")
+        assert "111" in greeting()
+        until(lambda: len(engine.names()) == 1, engine.names)
+    assert engine.names() == []
 
 
 def test_a_container_that_is_not_ours_stays():

@@ -6,7 +6,7 @@
 
 use super::{Entry, Metrics, Totals, Value};
 use core::fmt::Write as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A unit of time in a metric's name. Its suffix comes at the end of the name, or just before `_total`.
 struct TimeUnit {
@@ -44,6 +44,7 @@ impl Metrics {
         let mut order = Vec::new();
         let mut families: BTreeMap<&str, Vec<Series<'_>>> = BTreeMap::new();
         for (core, metrics) in cores.iter().enumerate() {
+            let mut seen = BTreeSet::new();
             for entry in &metrics.entries {
                 let (name, labels) = match entry.name.split_once('{') {
                     Some((name, labels)) => {
@@ -56,7 +57,7 @@ impl Metrics {
                     order.push(name);
                 }
                 // Prometheus rejects a series that occurs twice, so only the first value is kept.
-                if family.iter().all(|series| series.labels != labels) {
+                if seen.insert(&*entry.name) {
                     family.push(Series { labels, entry, totals: metrics.totals.get(&entry.name).copied() });
                 }
             }

@@ -1,5 +1,6 @@
 //! Simulation tests of the balancer. They share one binary, because each binary would compile the simulation again.
 
+mod applications;
 mod docker;
 mod forwarding;
 mod hang_up;

@@ -29,6 +29,9 @@ pub(super) fn with_file(
     if let Ok(table) = &mut table
         && command.get_name() == PROGRAM_WITH_SECTIONS
     {
+        if table.contains_key(SECTIONS) && !file.is_file() {
+            return Err(invalid("sections need a regular file, because each deploy reads it again".into()));
+        }
         table.retain(|key, value| key != SECTIONS || !value.is_table());
         if let Some((key, _)) = table.iter().find(|(key, value)| value.is_table() || *key == SECTIONS) {
             return Err(invalid_at(

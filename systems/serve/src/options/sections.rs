@@ -53,9 +53,7 @@ pub(crate) fn read(
         };
         let mut lists = arrays(section);
         let mut words = Vec::new();
-        for (key, value) in settings(section).map_err(|(key, why)| {
-            place.error_at(&key, &why.replace("the file has no [sections]", "a name cannot have dots"))
-        })? {
+        for (key, value) in settings(section).map_err(|(key, _)| place.error_at(&key, &not_plain(&key)))? {
             let refuse = |why: String| place.error_at(&key, &why);
             let arg = command.get_arguments().find(|arg| has_name(arg, &key)).ok_or_else(|| {
                 refuse(format!("there is no option {key:?}{}", suggestion(&command, &[&format!("--{key}")])))
@@ -75,6 +73,10 @@ pub(crate) fn read(
         Ok((place, matches))
     };
     places(file, &text).into_iter().map(parse).collect()
+}
+
+fn not_plain(key: &str) -> String {
+    format!("{key} must be a plain value or a list, and the name of a section cannot have dots")
 }
 
 /// Makes an option appear in the matches only if it is given. A flag takes `true` or `false`, and a list may be empty.

@@ -1,0 +1,320 @@
+"""Several applications behind one balancer: routing, configuration errors, deploys, rollbacks, output and restarts.
+
+With `--full` after the program's path, the campaign performs 50 deploys and rollbacks under load instead of 6.
+"""
+
+import collections
+import contextlib
+import http.client
+import itertools
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+
+import _server
+from _balancer import PATIENCE_SECONDS, Balancer, alive, descendants, until
+
+IS_FULL = "--full" in sys.argv
+APPLICATION = """
+import http.server, json, os, socketserver, sys, time
+name, behaviour = open("release").read().split()
+print("starting", name, flush=True)
+if behaviour == "crash":
+    sys.exit("no database for " + name)
+if behaviour == "slow":
+    time.sleep(1)
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    wbufsize = -1
+
+    def do_GET(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.headers["Upgrade"]:
+            self.request.sendall(b"HTTP/1.1 101 OK\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n")
+            while self.request.recv(1):
+                self.request.sendall(name.encode())
+            return
+        if self.path.startswith("/print"):
+            print(self.path, flush=True)
+        variables = {key: value for key, value in os.environ.items() if key.startswith("APP_")}
+        prefix = self.headers["X-Forwarded-Prefix"]
+        body = json.dumps(dict(name=name, path=self.path, prefix=prefix, env=variables, pid=os.getpid())).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_POST = do_GET
+
+    def log_message(self, *_):
+        pass
+
+socketserver.TCPServer.allow_reuse_address = True
+socketserver.TCPServer.request_queue_size = 128
+if sys.argv[1:]:
+    server = socketserver.ThreadingUnixStreamServer(sys.argv[1], Handler)
+else:
+    server = socketserver.ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
+server.handle_error = lambda *_: None
+if behaviour == "hang":
+    time.sleep(3600)
+server.serve_forever()
+"""
+COMMAND = f"{sys.executable} -S app.py"
+SHOP = '[app.shop]\nhost = "shop.example"\n'
+
+
+class Site:
+    """A folder with a configuration file and releases, to one of which the link `current` points."""
+
+    def __init__(self, folder):
+        self.folder = pathlib.Path(folder)
+
+    def configure(self, sections):
+        defaults = f'state-directory = "state"\nreplica-command = "{COMMAND}"\nreplica-directory = "current"\n'
+        defaults += 'replicas = 1\nstop-signal = "TERM"\n'
+        (self.folder / "balancer.toml").write_text(defaults + sections)
+
+    def release(self, name, behaviour="good"):
+        (self.folder / name).mkdir()
+        (self.folder / name / "app.py").write_text(APPLICATION)
+        (self.folder / name / "release").write_text(f"{name} {behaviour}")
+        (self.folder / "current").unlink(missing_ok=True)
+        (self.folder / "current").symlink_to(name)
+
+    @contextlib.contextmanager
+    def serving(self):
+        with Balancer("--config", "balancer.toml", folder=self.folder) as self.balancer:
+            yield self.balancer
+
+    def start(self, *words):
+        file = ["balancer.toml"] if words == ("check",) else ["--config", "balancer.toml"]
+        command = [os.path.abspath(sys.argv[1]), *words, *file]
+        return subprocess.Popen(command, cwd=self.folder, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+    def run(self, *words, status=0):
+        process = self.start(*words)
+        output = process.communicate(timeout=2 * PATIENCE_SECONDS)[0]
+        assert process.returncode == status, (words, process.returncode, output)
+        return output
+
+    def get(self, path="/", host="shop.example", **headers):
+        status, body = self.balancer.ask("GET", path, headers={"Host": host, **headers})
+        return json.loads(body) if status == 200 else status
+
+    def status(self):
+        return json.loads(self.run("status", "shop", "--json"))
+
+    def reload(self):
+        status, body = self.balancer.json("POST", "/reload", port=self.balancer.admin)
+        assert status == 200, body
+        return body["message"]["held_back"]
+
+
+@contextlib.contextmanager
+def new_site(sections):
+    with tempfile.TemporaryDirectory() as folder:
+        site = Site(folder)
+        site.configure(sections)
+        site.release("one")
+        yield site
+
+
+@contextlib.contextmanager
+def load(balancer):
+    """Sends POST requests, which the balancer cannot retry, and counts the releases and errors in the responses."""
+    outcomes = []
+    done = threading.Event()
+
+    def client():
+        with contextlib.closing(http.client.HTTPConnection(*balancer.http, timeout=PATIENCE_SECONDS)) as connection:
+            while not done.wait(0.01):
+                try:
+                    connection.request("POST", "/", b"order", {"Host": "shop.example"})
+                    response = connection.getresponse()
+                    outcomes.append(json.load(response).get("name", response.status))
+                except (OSError, ValueError, http.client.HTTPException) as error:
+                    outcomes.append(repr(error))
+
+    threads = [threading.Thread(target=client) for _ in range(4)]
+    for thread in threads:
+        thread.start()
+    try:
+        yield outcomes
+    finally:
+        done.set()
+        for thread in threads:
+            thread.join()
+
+
+def test_check_reports_mistakes_with_their_lines():
+    with new_site('listen = "0.0.0.0"\n' + SHOP) as site:
+        assert site.run("check").startswith("shop (shop.example): 1 replica running")
+        (site.folder / "env").write_text('A=1\nB="secret\n')
+        for text, line, message in [
+            ("port = 80", 8, "port applies to the whole server"),
+            ("replicaz = 2", 8, "did you mean replicas?"),
+            ('replicas = "many"', 8, "invalid value 'many'"),
+            ('path = "api"', 8, "such as /api"),
+            ('replica-directory = "nowhere"', 8, "is not a directory"),
+            ('replica-env-file = "env"', 8, "line 2: the quote is not closed"),
+            ('replica-command = "./missing"', 8, "no such program"),
+            ('[app.copy]\nhost = "SHOP.example."\npath = "/"', 9, "ambiguous, because [app.shop] has it too"),
+            ('[app.blog]\nhost = "https://blog.example"', 9, "without a scheme"),
+            ('[app."../up"]', 8, "a name has up to 63"),
+            ("[apps.blog]", 8, "a section begins with [app.NAME]"),
+        ]:
+            site.configure(SHOP + text)
+            output = site.run("check", status=2)
+            assert f"(line {line})" in output and message in output, (text, output)
+        assert not (site.folder / "state").exists()
+
+
+def test_sockets_variables_and_reloads():
+    api = '[app.api]\nhost = "shop.example"\npath = "/api/"\nstrip-path = true\nreplica-env-file = "env"\n'
+    api += f'replica-command = "{COMMAND} {{socket}}"\nhealth-path = "/"\n'
+    lines = ["\ufeff# comment", "export APP_A = a b # note", "APP_B='${APP_A} #'", 'APP_C="1\\n\\"2', '3" # note', ""]
+    lines += ["APP_D=pa$$w#rd==", "APP_E=${APP_A}/${APP_NONE:-é}", "APP_F="]
+    values = ["a b", "${APP_A} #", '1\n"2\n3', "pa$$w#rd==", "a b/é", ""]
+    with new_site(SHOP + api) as site:
+        (site.folder / "env").write_text("\r\n".join(lines))
+        with site.serving() as balancer:
+            answer = site.get("/api?page=2", **{"X-Forwarded-Prefix": "/forged"})
+            assert (answer["path"], answer["prefix"]) == ("/?page=2", "/api"), answer
+            assert answer["env"] == {f"APP_{key}": value for key, value in zip("ABCDEF", values, strict=True)}, answer
+            shop = site.get("/rep")
+            assert (shop["path"], shop["env"]) == ("/rep", {}), shop
+            assert balancer.ask("GET", "/rep", port=balancer.admin)[0] == 400
+            assert balancer.json("GET", "/rep?app=api", port=balancer.admin)[1]["message"]["N"] == 1
+            foreign = {"Origin": "http://other.example"}
+            assert balancer.ask("POST", "/apps/shop/deploy", headers=foreign, port=balancer.admin)[0] == 403
+
+            at = json.loads(site.run("status", "api", "--json"))["replicas"][0]["at"]
+            site.configure(SHOP + api + f'[app.blog]\nhost = "blog.example"\nreplica-address = "{at}"\n')
+            assert site.run("deploy", "blog") == "version 1 of blog is active\n"
+            until(lambda: site.get(host="blog.example") != 404, "the new route")
+            assert site.get(host="blog.example")["pid"] == answer["pid"]
+            site.configure(SHOP)
+            site.release("two")
+            assert "balancer deploy shop" in site.reload()[0]
+            until(lambda: not alive([answer["pid"]]) and site.get(host="blog.example") == 404, "the removal")
+            assert site.get("/rep") == shop
+
+
+def test_versions_keep_their_directory_and_variables():
+    with new_site(SHOP + 'replica-env-file = "env"\nwebsocket-drain-timeout = "5m"\n') as site:
+        (site.folder / "env").write_text("APP_KEY=old")
+        with site.serving() as balancer:
+            first = site.get()
+            assert "no earlier version" in site.run("rollback", "shop", status=1)
+            assert "no application" in site.run("deploy", "shpo", status=2)
+            site.release("two")
+            (site.folder / "env").write_text("APP_KEY=new")
+            with socket.create_connection(balancer.http, PATIENCE_SECONDS) as tunnel:
+                tunnel.sendall(
+                    b"GET / HTTP/1.1\r\nHost: shop.example\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+                )
+                assert tunnel.recv(4096).startswith(b"HTTP/1.1 101")
+                assert site.run("deploy", "shop") == "version 2 of shop is active\n"
+                assert site.get()["env"] == {"APP_KEY": "new"}
+                tunnel.sendall(b"?")
+                assert tunnel.recv(4096) == b"one"
+            until(lambda: not alive([first["pid"]]), "the old version stops after its last connection")
+            assert site.run("rollback", "shop") == "version 1 of shop is active\n"
+            os.kill(site.get()["pid"], signal.SIGKILL)
+            until(lambda: site.status()["restarts"] == 1, "the replacement")
+            assert site.get() | {"pid": 0} == first | {"pid": 0}
+            site.run("scale", "shop", "2")
+        saved = site.folder / "state/apps/shop.json"
+        assert saved.stat().st_mode & 0o777 == 0o600
+        (site.folder / "current").unlink()
+        with site.serving():
+            assert (site.get()["name"], site.status()["scale"]) == ("one", 2)
+            assert "is not a directory" in site.run("deploy", "shop", status=2)
+        saved.write_text("{")
+        assert "remove the file" in site.run("check", status=5)
+
+
+def test_hot_upgrade_keeps_the_canary_and_the_output():
+    with new_site(SHOP + 'key = "header:User"\n') as site, site.serving() as balancer:
+        site.release("two")
+        assert "with 50% of the traffic" in site.run("deploy", "shop", "--canary", "50%")
+        users = lambda: [site.get(User=str(user)) for user in range(20)]
+        before = users()
+        assert {answer["name"] for answer in before} == {"one", "two"}
+        balancer.process.send_signal(signal.SIGUSR2)
+        successor = int(_server.first_line(balancer.process).rsplit("pid=", 1)[1])
+        follower = site.start("logs", "shop", "--follow")
+        try:
+            balancer.process.wait(PATIENCE_SECONDS)
+            assert users() == before
+            site.run("promote", "shop")
+            site.get("/print-after-upgrade")
+            until(lambda: "/print" in site.run("logs", "shop", "-n", "1"), "the output")
+            lines = {follower.stdout.readline().strip() for _ in range(3)}
+            assert lines == {
+                "v1 Server-1: starting one",
+                "v2 Server-1: starting two",
+                "v2 Server-1: /print-after-upgrade",
+            }, lines
+        finally:
+            follower.kill()
+            follower.wait()
+            os.kill(successor, signal.SIGTERM)
+            until(lambda: not alive([successor, *(answer["pid"] for answer in before)]), "the shutdown")
+
+
+def perform(site, step, name, versions):
+    """Deploys a release with the behaviour `step`, or rolls back. `versions` is the expected stack of releases."""
+    site.configure(SHOP + "replicas = 2\n" + ('start-timeout = "1s"\n' if step == "hang" else ""))
+    if step == "rollback":
+        site.run("rollback", "shop")
+        versions.pop()
+    elif step in ("good", "slow"):
+        site.release(name, step)
+        site.run("deploy", "shop")
+        versions.append(name)
+    else:
+        site.release(name, step)
+        output = site.run("deploy", "shop", status=1)
+        assert ("--start-timeout" if step == "hang" else f"no database for {name}") in output, output
+    assert site.get()["name"] == versions[-1]
+
+
+def test_no_request_fails_during_deploys_and_rollbacks():
+    steps = enumerate(itertools.cycle(["crash", "good", "hang", "rollback", "slow", "rollback", "good"]))
+    versions = ["one"]
+    with new_site(SHOP + "replicas = 2\n") as site:
+        for is_killed in (True, False):
+            with site.serving() as balancer:
+                until(lambda: site.status()["healthy"] == 2, "the start")
+                assert site.get()["name"] == versions[-1]
+                expected = {versions[-1]}
+                with load(balancer) as outcomes:
+                    for number, step in itertools.islice(steps, 25 if IS_FULL else 3):
+                        perform(site, step, f"release-{number}", versions)
+                        expected.add(versions[-1])
+                assert outcomes and set(outcomes) <= expected, collections.Counter(outcomes)
+                print(f"    {len(outcomes)} requests to {len(expected)} releases")
+                if is_killed:
+                    site.configure(SHOP + "replicas = 2\n")
+                    site.release("interrupted", "hang")
+                    deploy = site.start("deploy", "shop")
+                    until(lambda: "starting interrupted" in site.run("logs", "shop"), "the deploy")
+                    children = descendants(balancer.process.pid)
+                    balancer.process.kill()
+                    balancer.process.wait()
+                    assert deploy.wait(PATIENCE_SECONDS) == 3
+                    until(lambda children=children: not alive(children), "the end of all replicas")
+
+
+if __name__ == "__main__":
+    sys.argv = [word for word in sys.argv if word != "--full"]
+    _server.run(sys.modules[__name__])
