@@ -1,11 +1,11 @@
 //! The balancer's configuration, including all limits and timeouts.
 
-mod applications;
+mod host;
 mod versions;
 
 pub use crate::routing::Route;
-pub use applications::{Application, Host, Output, OutputLine, OutputQuery, Run};
-pub use versions::History;
+pub use host::{Host, Output, OutputLine, OutputQuery, Run};
+pub use versions::{Application, History};
 pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
 
 use crate::access_log::{AccessLogConfig, LogSink};

@@ -8,11 +8,12 @@ mod applications;
 mod deploys;
 mod host_calls;
 mod hot_upgrade;
+mod operation;
 mod pool;
 mod processes;
 
 pub(crate) use applications::{App, Refusal};
-pub(crate) use deploys::Order;
+pub(crate) use operation::Order;
 pub(crate) use pool::Pool;
 
 use crate::config::Settings;
@@ -24,7 +25,6 @@ use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
 use host_calls::HostCalls;
 use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
-use processes::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -38,6 +38,17 @@ enum Phase {
     /// A new process has taken over, and answers control requests.
     Replaced,
     ShuttingDown,
+}
+
+/// A replica's process.
+#[derive(Clone, Copy, Debug)]
+struct Process {
+    pool: PoolId,
+    replica: ReplicaInstance,
+    /// The assigned port, or 0 if the process listens on a Unix socket.
+    port: u16,
+    /// Whether the host has files for the process.
+    has_files: bool,
 }
 
 /// The registries of all pools, with the components that perform their I/O.

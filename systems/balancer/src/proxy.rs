@@ -48,6 +48,15 @@ use web::{Logins, Tokens};
 /// upgrade.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// An application's position in this core's table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct AppIndex(usize);
+
+impl AppIndex {
+    /// The nameless application with the top-level settings. Every request belongs to it until the request is routed.
+    pub(crate) const DEFAULT: Self = Self(0);
+}
+
 /// A completely received request to the balancer itself.
 #[derive(Debug)]
 pub(crate) struct ReceivedRequest {

@@ -1,4 +1,4 @@
-//! The versions of an application.
+//! An application and its versions.
 //!
 //! A version records everything that determines which code a replica runs. The configuration file, a symbolic link or
 //! an image tag may change later, but a rollback or the replacement of a crashed replica still starts the same code.
@@ -6,16 +6,55 @@
 //!
 //! These types are stored on disk and passed on in hot upgrades, so their field names must not change.
 
-use super::{Application, Docker, Driver, HealthCheck, Settings};
+use super::{Docker, Driver, HealthCheck, Settings};
 use crate::message::parse_address;
+use crate::routing::Route;
 use machine::WallTime;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The number of earlier versions that are kept for rollbacks.
 const PREVIOUS_MAX: usize = 10;
 
 /// The unit of a canary's share. A share of this value is all requests.
 pub(crate) const WHOLE_SHARE: u32 = 10_000;
+
+/// One application, as the configuration describes it now.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Application {
+    /// A unique name of letters, digits, `-` and `_`.
+    pub name: Box<str>,
+    /// The requests that the application receives.
+    pub route: Route,
+    /// The application's settings. Server-wide settings, such as listen addresses, are ignored here.
+    pub settings: Arc<Settings>,
+    /// The ID to which the name of the Docker image refers, if it is known.
+    pub image_id: Option<Box<str>>,
+    /// Why no new version can be made from these settings, such as a missing directory.
+    pub problem: Option<Box<str>>,
+    /// The value that was last passed to [`Host::save`](super::Host::save). It is used only when the application is added.
+    pub saved: Option<History>,
+}
+
+impl Application {
+    /// Creates an application without saved versions.
+    #[must_use]
+    pub fn new(name: &str, route: Route, settings: Settings) -> Self {
+        Self {
+            name: name.into(),
+            route,
+            settings: settings.into(),
+            image_id: None,
+            problem: None,
+            saved: None,
+        }
+    }
+
+    pub(crate) fn only_redirects(&self) -> bool {
+        self.settings.rules.redirect_all_of(&self.route)
+    }
+}
 
 /// The versions and the scale of an application. A [`Host`](super::Host) stores this value in serialized form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Adds, updates and removes applications, and gives their traffic to the pools of the versions that should serve.
 
-use super::deploys::Operation;
 use super::host_calls::Save;
+use super::operation::Operation;
 use super::{Controller, Pool, log};
 use crate::config::{Application, History, Settings, Version};
 use crate::message::{Context, Message, PoolChange};

@@ -7,6 +7,7 @@
 
 use super::applications::Refusal;
 use super::host_calls::Save;
+use super::operation::{Operation, Order, Stage};
 use super::{App, Controller, Phase, log};
 use crate::config::{Canary, HealthCheck, History, OutputQuery, Scale, Version};
 use crate::control::{Requester, error_body};
@@ -28,54 +29,6 @@ const FAILURE_LINES: usize = 100;
 const WAITING_MAX: usize = 1024;
 
 const UNAVAILABLE: &str = "The balancer is being upgraded or stopped: repeat the command";
-
-/// An operator's request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// Deploys the configured version, as a canary if a share is given.
-    Deploy(Option<u32>),
-    Rollback,
-    Promote,
-    Abort,
-    Scale(usize),
-}
-
-#[derive(Debug)]
-pub(crate) struct Operation {
-    order: Order,
-    requester: Requester,
-    stage: Stage,
-    pub(super) candidate: Option<PoolId>,
-    /// Selects the output that explains a failure.
-    output: OutputQuery,
-}
-
-#[derive(Debug)]
-enum Stage {
-    /// The current history is being saved before a deploy. Otherwise, a restart after a failed first deploy would take
-    /// the broken version from the configuration.
-    Reserving { next: History },
-    /// The candidate is starting. Static replicas may fail their checks until `patient_until`.
-    Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
-    /// The candidate has failed. Its output is complete when its replicas have stopped.
-    Failing { why: String },
-    /// The next history is being saved.
-    Committing,
-    /// New replicas of the active version are starting.
-    Growing,
-}
-
-impl Operation {
-    pub(crate) fn name(&self) -> &'static str {
-        match self.order {
-            Order::Deploy(_) => "deploy",
-            Order::Rollback => "rollback",
-            Order::Promote => "promote",
-            Order::Abort => "abort",
-            Order::Scale(_) => "scale",
-        }
-    }
-}
 
 /// The deploys that wait for the configuration to be read. A reload in progress may have read the file before a deploy
 /// was requested, so that deploy waits for the next reload.

@@ -1,7 +1,6 @@
 //! Runs the blocking methods of the [`Host`] on the thread pool.
 
-use super::processes::Process;
-use super::{Controller, log};
+use super::{Controller, Process, log};
 use crate::config::{History, Host, Output, OutputQuery};
 use crate::control::{Requester, error_body};
 use crate::message::Context;

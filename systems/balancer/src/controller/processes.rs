@@ -1,7 +1,7 @@
 //! Starts the processes of replicas, and tracks their ports and files.
 
 use super::host_calls::Outcome;
-use super::{Controller, Pool};
+use super::{Controller, Pool, Process};
 use crate::config::{Driver, Run};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
@@ -11,16 +11,6 @@ use machine::{Address, ChildEvent, ChildId, Command, Limit};
 /// The words in front of a command whose output is captured. The FIFO's path follows them. The shell opens the FIFO for
 /// reading too, so that the replica never gets SIGPIPE, and then replaces itself with the command.
 const REDIRECTION: [&str; 4] = ["/bin/sh", "-c", r#"exec 1<>"$1" 2>&1; shift; exec "$@""#, "sh"];
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Process {
-    pool: PoolId,
-    replica: ReplicaInstance,
-    /// The assigned port, or 0 if the process listens on a Unix socket.
-    port: u16,
-    /// Whether the host has files for the process.
-    has_files: bool,
-}
 
 impl Controller {
     pub(super) fn start_process(

@@ -4,8 +4,8 @@
 //! pools and their shares of the traffic arrive as messages from core 0. The two can arrive in either order, so an
 //! application exists here as long as it is configured or has a pool. Its requests wait until both have arrived.
 
-use super::Proxy;
 use super::retries::RetryBudget;
+use super::{AppIndex, Proxy};
 use crate::balancing::{CoreView, Key};
 use crate::config::{KeyFrom, Settings, WHOLE_SHARE};
 use crate::message::{ArchivedPoolChange, Context};
@@ -17,15 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 use wire::http::RequestHead;
-
-/// An application's position in this core's table.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct AppIndex(usize);
-
-impl AppIndex {
-    /// The nameless application with the top-level settings. Every request belongs to it until the request is routed.
-    pub(crate) const DEFAULT: Self = Self(0);
-}
 
 /// One core's state of an application.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! The state of a client connection and its current request.
 
-use super::applications::AppIndex;
+use super::AppIndex;
 use super::forwarded::ClientAddress;
 use crate::access_log::Entry;
 use crate::balancing::Key;

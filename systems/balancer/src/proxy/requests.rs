@@ -1,13 +1,12 @@
 //! Reads requests from clients and forwards their heads and bodies to replicas.
 
-use super::applications::AppIndex;
 use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
 use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::{Upstream, write_body_piece};
-use super::{LINGER, Proxy};
+use super::{AppIndex, LINGER, Proxy};
 use super::{headers, https};
 use crate::balancing::Key;
 use crate::config::KeyFrom;

@@ -1,11 +1,10 @@
 //! Reads responses from replicas and forwards them to clients.
 
-use super::applications::AppIndex;
 use super::client::{Phase, redeliver_input};
 use super::site_rules;
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::write_body_piece;
-use super::{Proxy, forwarded, headers};
+use super::{AppIndex, Proxy, forwarded, headers};
 use crate::config::response_limits;
 use crate::http2::is_stream;
 use crate::message::Context;

@@ -1,47 +1,8 @@
-//! The applications of a balancer that serves several sites, and the host that stores their versions and output.
+//! The interface to the host, which stores the versions and the output of applications.
 
-use super::{History, Settings};
-use crate::routing::Route;
+use super::History;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
-use std::sync::Arc;
-
-/// One application, as the configuration describes it now.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Application {
-    /// A unique name of letters, digits, `-` and `_`.
-    pub name: Box<str>,
-    /// The requests that the application receives.
-    pub route: Route,
-    /// The application's settings. Server-wide settings, such as listen addresses, are ignored here.
-    pub settings: Arc<Settings>,
-    /// The ID to which the name of the Docker image refers, if it is known.
-    pub image_id: Option<Box<str>>,
-    /// Why no new version can be made from these settings, such as a missing directory.
-    pub problem: Option<Box<str>>,
-    /// The value that was last passed to [`Host::save`]. It is used only when the application is added.
-    pub saved: Option<History>,
-}
-
-impl Application {
-    /// Creates an application without saved versions.
-    #[must_use]
-    pub fn new(name: &str, route: Route, settings: Settings) -> Self {
-        Self {
-            name: name.into(),
-            route,
-            settings: settings.into(),
-            image_id: None,
-            problem: None,
-            saved: None,
-        }
-    }
-
-    pub(crate) fn only_redirects(&self) -> bool {
-        self.settings.rules.redirect_all_of(&self.route)
-    }
-}
 
 /// The file operations that applications need. The methods may block, because they run on the thread pool.
 pub trait Host: Debug + Send + Sync {

@@ -1,0 +1,54 @@
+//! The state of a deploy or another operation in progress. The `deploys` module advances it.
+
+use crate::config::{History, OutputQuery};
+use crate::control::Requester;
+use crate::replica_id::PoolId;
+use machine::Instant;
+
+/// An operator's request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Deploys the configured version, as a canary if a share is given.
+    Deploy(Option<u32>),
+    Rollback,
+    Promote,
+    Abort,
+    Scale(usize),
+}
+
+#[derive(Debug)]
+pub(crate) struct Operation {
+    pub(super) order: Order,
+    pub(super) requester: Requester,
+    pub(super) stage: Stage,
+    pub(super) candidate: Option<PoolId>,
+    /// Selects the output that explains a failure.
+    pub(super) output: OutputQuery,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// The current history is being saved before a deploy. Otherwise, a restart after a failed first deploy would take
+    /// the broken version from the configuration.
+    Reserving { next: History },
+    /// The candidate is starting. Static replicas may fail their checks until `patient_until`.
+    Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
+    /// The candidate has failed. Its output is complete when its replicas have stopped.
+    Failing { why: String },
+    /// The next history is being saved.
+    Committing,
+    /// New replicas of the active version are starting.
+    Growing,
+}
+
+impl Operation {
+    pub(crate) fn name(&self) -> &'static str {
+        match self.order {
+            Order::Deploy(_) => "deploy",
+            Order::Rollback => "rollback",
+            Order::Promote => "promote",
+            Order::Abort => "abort",
+            Order::Scale(_) => "scale",
+        }
+    }
+}
