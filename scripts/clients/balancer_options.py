@@ -158,6 +158,9 @@ def test_the_admin_page_shows_failed_starts_and_counts_only_traffic():
         assert balancer.ask("GET", "/")[0] == 503
         counts = report(balancer)
         assert (counts["requests"], counts["failed"], balancer.metric("balancer_refused_total")) == (1, 1, 0), counts
+        browser.until("/503\\s+1\\s/.test(document.getElementById('statuses').innerText)", "the status is counted")
+        browser.until("document.getElementById('restarts').innerText > 0", "the restarts are counted")
+        assert report(balancer)["statuses"] == {"503": 1}
         until(lambda: report(balancer)["clients"] == 0, "connections to the admin port are not clients")
 
 

@@ -25,15 +25,19 @@ use wire::http::{decode, pairs};
 
 /// The content type of the Prometheus text format.
 const METRICS_TYPE: &str = "text/plain; version=0.0.4";
+const SCRIPT_TYPE: &str = "text/javascript; charset=utf-8";
 
 const PAGE: &str = include_str!("admin/page/page.html");
 const STYLE: &str = include_str!("admin/page/page.css");
 const SCRIPT: &str = include_str!("admin/page/page.js");
+const OVERVIEW_SCRIPT: &str = include_str!("admin/page/overview.js");
+const VIEW_SCRIPT: &str = include_str!("admin/page/view.js");
 
 const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /certificates, /metrics, /healthz, POST /kill, POST /reload, \
                      /apps, /rep, /add and /rm";
 
 enum Route {
+    Page,
     /// A static file and its content type.
     File(&'static str, &'static str),
     /// `/healthz`: whether any replica is healthy.
@@ -70,9 +74,11 @@ impl Route {
         }
         let wrong_method = Self::Error(405, "Method not allowed");
         let found = match path {
-            "/" => Self::File(PAGE, "text/html; charset=utf-8"),
+            "/" => Self::Page,
             "/page.css" => Self::File(STYLE, "text/css; charset=utf-8"),
-            "/page.js" => Self::File(SCRIPT, "text/javascript; charset=utf-8"),
+            "/page.js" => Self::File(SCRIPT, SCRIPT_TYPE),
+            "/overview.js" => Self::File(OVERVIEW_SCRIPT, SCRIPT_TYPE),
+            "/view.js" => Self::File(VIEW_SCRIPT, SCRIPT_TYPE),
             "/kit.css" => Self::asset(&web::STYLE),
             "/kit.js" => Self::asset(&web::SCRIPT),
             "/icon.svg" => Self::asset(&web::ICON),
@@ -155,6 +161,21 @@ impl AdminPort {
         let app = app.as_deref();
         let requester = Requester { core: cx.shard().core, conn };
         match Route::of(method, target) {
+            Route::Page => {
+                // Without applications, the page must not request `/apps`, for which a remote reader needs a token.
+                let body = if controller.settings.applications.is_some() {
+                    "<body data-applications>"
+                } else {
+                    "<body>"
+                };
+                proxy.respond(
+                    conn,
+                    200,
+                    "text/html; charset=utf-8",
+                    PAGE.replace("<body>", body).as_bytes(),
+                    cx,
+                );
+            }
             Route::File(text, content_type) => proxy.respond(conn, 200, content_type, text.as_bytes(), cx),
             Route::Health => match health_problem(controller, app)? {
                 None => proxy.respond(conn, 200, "text/plain", b"ok\n", cx),

@@ -98,6 +98,8 @@ pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, no
         "path": if route.path.is_empty() { "/" } else { &route.path },
         "strip_path": route.strips_path,
         "static": history.active.code.is_static(),
+        "maintenance": app.configured.settings.rules.maintenance.is_some(),
+        "redirects_only": app.configured.only_redirects(),
         "version": history.active.number,
         "previous": history.previous.last().map(|version| version.number),
         "canary": history.canary.as_ref().map(|canary| json!({ "version": canary.version.number, "percent": canary.percent() })),

@@ -79,7 +79,7 @@ pub(super) fn replicas(
         times.as_ref().map_or(0, |times| times.value_at_quantile(part))
     };
     let errors: i64 = ERROR_STATUSES.iter().map(|status| sum(cores, &metrics::errors_of(*status))).sum();
-    line(&json!({
+    let mut report = json!({
         "replicas": entries,
         // The page needs this flag, because with static replicas `/add` takes addresses and there is no process to kill.
         "static": matches!(config.driver, Driver::Static(_)),
@@ -101,5 +101,12 @@ pub(super) fn replicas(
         "p99_ever_us": quantile(&all, 0.99),
         "held_back": registry.held_back(),
         "rings": algorithms,
-    }))
+    });
+    // An application has these values in `/apps`.
+    if pool.app.is_empty() {
+        report["statuses"] = json!(totals.statuses_of(""));
+        report["restarts"] = json!(registry.restarts);
+        report["maintenance"] = json!(pool.settings.rules.maintenance.is_some());
+    }
+    line(&report)
 }

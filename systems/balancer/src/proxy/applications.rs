@@ -120,8 +120,9 @@ impl Apps {
         self.router.is_some()
     }
 
+    /// Returns the applications that receive requests. Without routes, this is the default application.
     pub(super) fn configured(&self) -> impl Iterator<Item = &App> {
-        self.all.iter().filter(|app| app.is_configured)
+        self.all.iter().filter(|app| app.is_configured || !self.has_routes())
     }
 
     pub(crate) fn rotate_metrics(&mut self) {

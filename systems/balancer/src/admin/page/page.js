@@ -1,25 +1,35 @@
-// The admin page: requests once a second all that it shows, while it is visible. Values become text, never markup.
-"use strict";
+// The admin page's refresh loop, its table of replicas and its Balancing tab. Values become text, never markup.
+import * as overview from "./overview.js";
+import { find, latency, selection, show_tab } from "./view.js";
 
 const EVERY_MS = 1000;
+/** A report takes time on core 0 for each application, so the page refreshes less often if there are many. */
+const MS_PER_APPLICATION = 5;
+const HAS_APPLICATIONS = "applications" in document.body.dataset;
 const KINDS = { healthy: "good", starting: "warn", suspect: "warn", draining: "warn", ejected: "bad", unhealthy: "bad", dead: "bad" };
 /** The bound that /explain reports when the load factor is 0. */
 const NO_BOUND = 2 ** 32 - 1;
 
-const find = (id) => document.getElementById(id);
-/** A quantile is 0 while there are no requests. */
-const latency = (micros) => (micros > 0 ? kit.micros(micros) : "–");
 const rate = kit.rates();
-const lines = kit.lines(find("rates"), { label: "Requests per second by replica" });
+let lines;
 /** Rows and bars by the replica's name, so that a button stays where it is while somebody clicks. */
 const rows = new Map();
 const bars = new Map();
 /** A replica's colour, kept while it is there. */
 const colours = new Map();
-let asked_at = 0;
+/** The name of the application that is shown. It is empty if the balancer has no applications. */
+let shown = null;
+/** The number of the latest refresh. The results of earlier ones are dropped. */
+let refreshes = 0;
+let timer;
 let is_paused = false;
 /** Somebody else runs the replicas: they are added by their addresses, and cannot be killed. */
 let is_static = false;
+
+/** Adds an application to the address of a route. */
+function of_app(address, name = shown) {
+  return name ? `${address}${address.includes("?") ? "&" : "?"}app=${name}` : address;
+}
 
 function colour(name) {
   if (!colours.has(name)) {
@@ -49,11 +59,11 @@ async function run(promise, done) {
   refresh();
 }
 
-const remove = (name) => run(kit.ask("DELETE", "/rm", { n: 1, hostnames: [name] }), () => `${name} was removed.`);
+const remove = (name) => run(kit.ask("DELETE", of_app("/rm"), { n: 1, hostnames: [name] }), () => `${name} was removed.`);
 const kill = (name) =>
-  run(kit.ask("POST", `/kill?hostname=${encodeURIComponent(name)}`), () => `${name} was killed; it will be replaced under the same name.`);
+  run(kit.ask("POST", of_app(`/kill?hostname=${encodeURIComponent(name)}`)), () => `${name} was killed; it will be replaced under the same name.`);
 const add = (names) =>
-  run(kit.ask("POST", "/add", { n: 1, hostnames: names }), (answer) => `There are ${answer.message.N} replicas.`);
+  run(kit.ask("POST", of_app("/add"), { n: 1, hostnames: names }), (answer) => `There are ${answer.message.N} replicas.`);
 const reload = () =>
   run(kit.ask("POST", "/reload"), (answer) => answer.message.held_back.join("; ") || "The configuration was reloaded.");
 
@@ -93,15 +103,17 @@ function show_replicas(all) {
   remove_missing(rows, all, ({ row }) => row.remove());
 }
 
-/** Lists the reason of each replica that does not serve, and the settings that are not in effect. */
-function show_problems(all, held_back) {
+/** Returns the reason of each replica that does not serve. */
+function replica_problems(all) {
   const describe = ({ hostname, trouble, failed_starts }) => {
     if (is_static || failed_starts === 0) return `${hostname} ${trouble}.`;
     return `${hostname} failed to start ${failed_starts === 1 ? "once" : `${failed_starts} times`}: it ${trouble}.`;
   };
   const troubled = all.filter((each) => each.trouble && each.state !== "healthy" && each.state !== "suspect");
-  const sentences = [...troubled.map(describe), ...held_back.map((each) => `Not in effect: ${each}.`)];
-  if (!is_static && troubled.length > 0) sentences.push("The output of the replicas is in the balancer's log.");
+  return troubled.map((each) => (shown ? `${shown}: ` : "") + describe(each));
+}
+
+function show_problems(sentences) {
   const list = find("problem-list");
   // Items are reused, so that text which has not changed stays selected.
   sentences.forEach((text, index) => kit.say(list.children[index] ?? list.appendChild(kit.element("li", {})), text));
@@ -176,35 +188,44 @@ function show_algorithms(rings, used, names, ideals) {
 
 // ---- all
 
-function show_static() {
-  kit.say("add-label", "Address HOST:PORT");
-  kit.say("add-button", "Add this address");
+/** Clears everything that belongs to the application that was shown before. */
+function switch_to(name, has_static_replicas) {
+  shown = name;
+  is_static = has_static_replicas;
+  for (const map of [rows, bars, colours]) map.clear();
+  for (const id of ["replicas", "shares", "rates", "output", "outcome", "version-outcome", "explained"]) find(id).replaceChildren();
+  lines = kit.lines(find("rates"), { label: "Requests per second by replica" });
+  kit.say("selected", name);
+  find("distribution").href = of_app("/distribution");
+  kit.say("add-label", is_static ? "Address HOST:PORT" : "Name");
+  kit.say("add-button", is_static ? "Add this address" : "Add a replica");
   const field = find("add").elements.hostname;
-  field.placeholder = "web3:8080";
-  field.required = true;
+  field.placeholder = is_static ? "web3:8080" : "generated if empty";
+  field.required = is_static;
 }
 
-function show(data) {
-  if (data.static && !is_static) {
-    is_static = true;
-    show_static();
-  }
+/** Shows the result of /replicas. Its totals cover all applications, so those of `app` take precedence. */
+function show(data, app) {
+  const name = app?.name ?? "";
+  if (name !== shown || data.static !== is_static) switch_to(name, data.static);
+  const traffic = app ?? data;
   const at_ms = performance.now();
-  const all = data.replicas.map((each) => ({ ...each, rate: rate(each.hostname, each.requests, at_ms) }));
+  const all = data.replicas.map((each) => ({ ...each, rate: rate(`${name}/${each.hostname}`, each.requests, at_ms) }));
   const healthy = all.filter((each) => each.state === "healthy").length;
-  kit.say("what", `${data.ring}, keys from ${data.key}`);
-  kit.say("rate", kit.number(rate("all", data.requests, at_ms)));
-  kit.say("rate-more", `${kit.whole(data.requests)} since the start`);
-  kit.say("p50", latency(data.p50_us));
-  kit.say("p99", latency(data.p99_us));
-  kit.say("p99-more", `${latency(data.p99_ever_us)} since the start`);
+  kit.say("algorithm", `Algorithm: ${data.ring}, with keys from ${data.key}.`);
+  kit.say("rate", kit.number(rate(name, traffic.requests, at_ms)));
+  kit.say("rate-more", `${kit.whole(traffic.requests)} since the start`);
+  kit.say("p50", latency(traffic.p50_us));
+  kit.say("p99", latency(traffic.p99_us));
+  kit.say("p99-more", app ? "over the last few seconds" : `${latency(data.p99_ever_us)} since the start`);
   kit.say("clients", kit.whole(data.clients));
   kit.say("clients-more", `${kit.whole(data.waiting)} waiting for a replica`);
   kit.say("failed", kit.whole(data.failed));
   kit.say("failed-more", `${kit.whole(data.retries)} retried`);
   kit.say("healthy", healthy);
   kit.say("healthy-more", `of ${all.length}`);
-  show_problems(all, data.held_back);
+  kit.say("restarts", kit.whole(traffic.restarts));
+  overview.show_statuses(traffic);
   show_replicas(all);
   show_shares(all);
   lines.push(at_ms, Object.fromEntries(all.map((each) => [each.hostname, each.rate])));
@@ -212,14 +233,56 @@ function show(data) {
   show_algorithms(data.rings, data.ring, of("hostname"), of("ideal"));
 }
 
-async function refresh() {
-  asked_at = performance.now();
-  try {
-    show(await kit.ask("GET", "/replicas"));
-    if (!is_paused) show_state("live", "live");
-  } catch (error) {
-    show_state("lost", "no connection");
+async function load() {
+  const [{ apps, held_back }, { certificates }] = await Promise.all([
+    HAS_APPLICATIONS ? kit.ask("GET", "/apps") : { apps: [] },
+    kit.ask("GET", "/certificates"),
+  ]);
+  const wanted = selection().get("app");
+  const app = apps.find((each) => each.name === wanted) ?? apps[0];
+  const [data, output] = await Promise.all([
+    kit.ask("GET", of_app("/replicas", app?.name ?? "")),
+    app && kit.ask("GET", `/apps/${app.name}/logs`),
+  ]);
+  return { apps, app, data, output, certificates, held_back: held_back ?? data.held_back };
+}
+
+function show_all({ apps, app, data, output, certificates, held_back }) {
+  show(data, app);
+  overview.show_certificates(certificates);
+  if (app) {
+    overview.show_applications(apps, app);
+    overview.show_versions(app);
+    overview.show_output(app, output.lines);
   }
+  show_problems([
+    ...replica_problems(data.replicas),
+    ...(app?.last_failure ? [`${app.name}: ${app.last_failure}`] : []),
+    ...(!app && data.maintenance ? ["The maintenance mode is on."] : []),
+    ...overview.certificate_problems(certificates),
+    ...held_back.map((each) => `Not in effect: ${each}.`),
+  ]);
+}
+
+async function refresh() {
+  clearTimeout(timer);
+  const number = ++refreshes;
+  const result = await load().catch((error) => ({ error, apps: [] }));
+  if (number !== refreshes) return;
+  timer = setTimeout(refresh_if_watched, Math.max(EVERY_MS, result.apps.length * MS_PER_APPLICATION));
+  if (result.error instanceof TypeError) {
+    show_state("lost", "no connection");
+  } else if (result.error) {
+    show_state("lost", "refused");
+    show_problems([result.error.message]);
+  } else {
+    show_all(result);
+    if (!is_paused) show_state("live", "live");
+  }
+}
+
+function refresh_if_watched() {
+  if (!is_paused && !document.hidden) refresh();
 }
 
 function pause() {
@@ -239,7 +302,7 @@ find("add").addEventListener("submit", (event) => {
 find("explain").addEventListener("submit", async (event) => {
   event.preventDefault();
   try {
-    const data = await kit.ask("GET", `/explain?key=${encodeURIComponent(event.target.key.value)}`);
+    const data = await kit.ask("GET", of_app(`/explain?key=${encodeURIComponent(event.target.key.value)}`));
     const load = (each) => `${each.in_flight} ${each.bound === NO_BOUND ? "in flight" : `of ${each.bound}`}`;
     const order = data.candidates.map((each) => `${each.hostname} (${load(each)})`).join(", ");
     kit.say("explained", `${data.chosen ?? "No replica"}: ${data.why}. In order: ${order}`);
@@ -250,10 +313,11 @@ find("explain").addEventListener("submit", async (event) => {
 find("reload").addEventListener("click", reload);
 find("pause").addEventListener("click", pause);
 kit.keys.set("p", pause);
-setInterval(() => {
-  if (!is_paused && !document.hidden) refresh();
-}, EVERY_MS);
-document.addEventListener("visibilitychange", () => {
-  if (!document.hidden && !is_paused && performance.now() - asked_at > EVERY_MS) refresh();
+find("change-version").addEventListener("submit", (event) => overview.change_version(event, shown).then(refresh));
+document.addEventListener("visibilitychange", refresh_if_watched);
+window.addEventListener("hashchange", () => {
+  show_tab();
+  refresh();
 });
+show_tab();
 refresh();

@@ -1,0 +1,111 @@
+"""Tests the balancer's admin page and error pages in Chromium.
+
+If a directory is given as the second argument, screenshots at the widths of a laptop and a phone are saved there.
+"""
+
+import json
+import os
+import sys
+
+from _balancer import until
+from _browser import Browser
+from _certificates import Authority
+from _server import run
+from balancer_rules import application, configured, get, mirror
+
+SITES = f"""
+[app.shop]
+host = ["shop.example", "www.shop.example"]
+replicas = 2
+replica-command = '''sh -c 'echo "<b>started</b>"; exec "$0" replica --port $PORT' '{os.path.abspath(sys.argv[1])}' '''
+[app.old]
+host = "old.example"
+redirect = "https://shop.example"
+[app.blog]
+host = "127.0.0.1"
+maintenance = true
+"""
+
+
+def shows(browser, selector, text):
+    browser.until(f"document.querySelector('{selector}')?.innerText.includes({json.dumps(text)})", text)
+
+
+def click(browser, selector):
+    element = f"document.querySelector('{selector}:not(:disabled)')"
+    browser.until(f"{element}?.checkVisibility() && ({element}.click(), true)", f"{selector} can be clicked")
+
+
+def check_layout(browser, name):
+    for width in [375, 1280]:
+        browser.ask("Emulation.setDeviceMetricsOverride", width=width, height=700, deviceScaleFactor=1, mobile=False)
+        assert browser.value("document.documentElement.scrollWidth") <= width, f"{name} is wider than {width} pixels"
+        if len(sys.argv) > 2:
+            browser.picture(f"balancer-{name}-{width}.png")
+
+
+def test_the_page_shows_and_operates_applications():
+    authority = Authority()
+    tls = [*authority.issue("server").server_options(), "--tls-port", "0"]
+    with mirror() as replica, configured(SITES + replica, *tls) as balancer, Browser() as browser:
+        for path in ["/home", "/home", "/missing"]:
+            get(balancer, path, Host="shop.example")
+        browser.ask("Page.navigate", url=f"http://{balancer.keys['admin']}/")
+        shows(browser, "#applications-rows", "blog\tmaintenance")
+        shows(browser, "#applications-rows", "old\tredirects")
+        shows(browser, "#add-button", "Add this address")
+        shows(browser, "#certificates-rows", "valid")
+        click(browser, 'a[href="#app=shop"]')
+        shows(browser, "#output", "v1 Server-1  <b>started</b>")
+        shows(browser, "#statuses", "200\t2\t66.7 %")
+
+        browser.value("window.confirm = () => true; document.getElementById('canary').value = 10")
+        click(browser, "#deploy")
+        shows(browser, "#versions", "v2\tcanary, 10 %")
+        check_layout(browser, "overview")
+        click(browser, "#promote")
+        shows(browser, "#versions", "v2\tactive")
+        click(browser, "#rollback")
+        shows(browser, "#versions", "v1\tactive")
+        until(lambda: not application(balancer, "shop")["operation"], "the rollback ends")
+
+        click(browser, "#add-button")
+        shows(browser, "#outcome", "There are 3 replicas.")
+        click(browser, "#replicas button:first-child")
+        shows(browser, "#restarts", "1")
+        click(browser, "#replicas tr:last-child button:last-child")
+        shows(browser, "#outcome", "was removed.")
+        click(browser, "#reload")
+        shows(browser, "#outcome", "reloaded")
+
+        assert "maglev" not in browser.value("document.body.innerText")
+        click(browser, "#balancing-tab")
+        shows(browser, "body", "maglev")
+        click(browser, "#explain button")
+        shows(browser, "#explained", "In order: Server-")
+        check_layout(browser, "balancing")
+        assert not browser.wrong, browser.wrong
+
+        browser.ask("Page.navigate", url=balancer.site)
+        shows(browser, "body", "down for maintenance")
+        assert browser.value("getComputedStyle(document.body).maxWidth") != "none", "the inline style is blocked"
+        check_layout(browser, "maintenance")
+
+
+def test_a_thousand_applications_are_paged_and_filtered_with_problems_first():
+    text = "".join(f'[app.s{n:03}]\nhost = "s{n}.example"\nredirect = "https://new.example"\n' for n in range(999))
+    with configured(text + '[app.zoo]\nreplica-command = "false"\nreplicas = 1') as balancer, Browser() as browser:
+        browser.ask("Page.navigate", url=f"http://{balancer.keys['admin']}/")
+        shows(browser, "#applications-rows tr", "zoo\tdown")
+        check_layout(browser, "thousand")
+        click(browser, "#applications-next")
+        shows(browser, "#applications-count", "20 of 1,000")
+        browser.value("document.getElementById('applications-filter').focus()")
+        browser.ask("Input.insertText", text="S777.ex")
+        click(browser, "#applications-rows tr:only-child a")
+        shows(browser, "#selected", "s777")
+        assert not browser.wrong, browser.wrong
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
