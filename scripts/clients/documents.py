@@ -40,7 +40,7 @@ LATE_SECONDS_MAX = 10
 # A command within a sentence.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
 DONE = re.compile(r"(.*)<done (\d+)>$")
-# Python's HTTP server writes this text and its line ending separately, so a command's output can come between them.
+# Python's HTTP server writes this text and its line ending separately, so a READY line can come between them.
 REPLICA_BANNER = re.compile(r"^Serving HTTP on \S+ port \d+ \(\S+\) \.\.\.")
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # The addresses of the machines in multi-machine examples.
@@ -52,26 +52,32 @@ class Shell:
 
     def __init__(self, folder: pathlib.Path) -> None:
         reads, self.commands = os.pipe()
-        # Use a terminal, because curl and redis-cli format their output differently without one.
-        self.terminal, prints = pty.openpty()
+        self.lines: queue.Queue[str | None] = queue.Queue()
+        prints = self.open_terminal()
+        # Background programs get a second terminal, so that their logs cannot interrupt a line of a command's output.
+        self.background = self.open_terminal()
         self.process = subprocess.Popen(
             [*UNSHARE, "bash", f"/dev/fd/{reads}"],
             cwd=folder,
             env=environment(folder),
-            pass_fds=[reads],
+            pass_fds=[reads, self.background],
             stdin=subprocess.DEVNULL,
             stdout=prints,
             stderr=prints,
         )
-        os.close(reads)
-        os.close(prints)
-        self.lines: queue.Queue[str | None] = queue.Queue()
-        threading.Thread(target=self.read, daemon=True).start()
+        for descriptor in reads, prints, self.background:
+            os.close(descriptor)
         self.run(_document.Command(0, NETWORK))
 
-    def read(self) -> None:
+    def open_terminal(self) -> int:
+        """Returns a terminal whose output goes to `lines`. curl and redis-cli print differently without a terminal."""
+        reads, prints = pty.openpty()
+        threading.Thread(target=self.read, args=[reads], daemon=True).start()
+        return prints
+
+    def read(self, terminal: int) -> None:
         try:
-            with os.fdopen(self.terminal, errors="replace", newline="\n") as lines:
+            with os.fdopen(terminal, errors="replace", newline="\n") as lines:
                 for line in lines:
                     self.lines.put(line.rstrip("\r\n").rpartition("\r")[2])
         except OSError:  # all processes have closed the terminal
@@ -85,7 +91,8 @@ class Shell:
         missing = list(command.shown or (["READY …"] if background else []))
         # Wait for a killed job to exit, so that the next job gets the same job number.
         then = typed.replace("kill", "wait") if re.fullmatch(r"kill( %\d)+", typed) else ":"
-        os.write(self.commands, f'{command.text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
+        text = f"{{ {typed} }} >&{self.background} 2>&1" if background else command.text
+        os.write(self.commands, f'{text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
         printed, status = [], None
         deadline = time.monotonic() + SECONDS_MAX
         while status is None or missing:
