@@ -66,3 +66,12 @@ class Authority:
         if client:
             context.load_cert_chain(*client)
         return context
+
+    def threaded_context(self, client=None):
+        """Like `context`, for clients that read and write in different threads, such as `websockets.sync`.
+
+        OpenSSL can lose a write while another thread reads a session ticket of TLS 1.3, so this context uses TLS 1.2.
+        """
+        context = self.context(client)
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+        return context

@@ -126,7 +126,7 @@ def test_websockets_pass_through_tls_on_both_sides():
     with (
         running(serve(echo, "127.0.0.1", 0, ssl=replica_context())) as port,
         Balancer(*TLS, "--tls-ca", CA.cert, "--replica-address", f"https://localhost:{port}") as balancer,
-        connect(f"wss://{balancer.keys['tls']}/", ssl=CA.context(), open_timeout=60) as client,
+        connect(f"wss://{balancer.keys['tls']}/", ssl=CA.threaded_context(), open_timeout=60) as client,
     ):
         for message in ["hello", os.urandom(300_000)]:
             client.send(message)

@@ -33,7 +33,7 @@ def ask(url, method="GET", cert=CLIENT):
 
 
 def open_socket(at, **options):
-    return connect(f"wss://{at}/ws", ssl=CA.context(CLIENT), open_timeout=60, **options)
+    return connect(f"wss://{at}/ws", ssl=CA.threaded_context(CLIENT), open_timeout=60, **options)
 
 
 def count_units(at):
