@@ -74,8 +74,8 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     Ok(arrived)
 }
 
-/// Keeps threads that were started before the runtime from receiving its signals, whose default action would end the
-/// process. Call it from the `on_ready` function. A signal for which the program has set an action is left alone.
+/// Keeps threads that were started before the runtime from receiving its signals, which would then end the process
+/// or be ignored. Call it from the `on_ready` function. A signal for which the program has set a handler is left alone.
 #[doc(hidden)]
 pub fn reclaim_signals() {
     /// Blocks the signal in the interrupted thread and sends it again, until only the signal thread can receive it.
@@ -94,7 +94,9 @@ pub fn reclaim_signals() {
             let mut action: libc::sigaction = std::mem::zeroed();
             libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &raw mut blocked);
             libc::sigaction(signal, std::ptr::null(), &raw mut action);
-            if libc::sigismember(&raw const blocked, signal) == 1 && action.sa_sigaction == libc::SIG_DFL {
+            // A shell script starts its background programs with SIGINT ignored.
+            let has_handler = !matches!(action.sa_sigaction, libc::SIG_DFL | libc::SIG_IGN);
+            if libc::sigismember(&raw const blocked, signal) == 1 && !has_handler {
                 action.sa_sigaction = resend as *const () as usize;
                 action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
                 libc::sigaction(signal, &raw const action, std::ptr::null_mut());

@@ -45,9 +45,10 @@ impl Drop for Server {
     }
 }
 
-/// Checks one run of the server, and returns its first token.
-fn run_once() -> String {
-    let mut command = Command::new(env::current_exe().unwrap());
+/// Checks one run of the server, which starts with SIGINT ignored, and returns its first token.
+fn run_until(signal: &str) -> String {
+    let mut command = Command::new("env");
+    command.arg("--ignore-signal=INT").arg(env::current_exe().unwrap());
     command.args(["process::", "--nocapture"]).env(AS_SERVER, "1").env_remove("RUST_LOG");
     let mut server = Server(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map_while(|line| line.ok());
@@ -65,8 +66,8 @@ fn run_once() -> String {
     };
     assert_eq!(get("/table"), "internal server error\n");
     let token = get("/token");
-    Command::new("kill").arg(server.0.id().to_string()).status().unwrap();
-    assert!(server.0.wait().unwrap().success(), "an earlier thread has received SIGTERM");
+    Command::new("kill").args([signal, &server.0.id().to_string()]).status().unwrap();
+    assert!(server.0.wait().unwrap().success(), "an earlier thread has received the signal");
     assert!(log.any(|line| line.contains("`Runtime::data`")));
     token
 }
@@ -76,5 +77,5 @@ fn app_works_beside_other_threads_and_without_data() {
     if env::var_os(AS_SERVER).is_some() {
         return serve();
     }
-    assert_ne!(run_once(), run_once(), "tokens must not depend on the seed");
+    assert_ne!(run_until("-TERM"), run_until("-INT"), "tokens must not depend on the seed");
 }
