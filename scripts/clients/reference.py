@@ -53,6 +53,8 @@ GROUPS = {
     "pubsub": "Pub/sub",
 }
 ACCESS = {b"readonly": "read", b"write": "write", b"admin": "admin"}
+# The balancer has some metrics only if its file has a section.
+APPS = 'state-directory = "state"\n[app.demo]\nreplica-command = "python3 -m http.server {port} --bind {host}"\n'
 SECONDS_MAX = 30
 
 
@@ -68,7 +70,7 @@ class Serving:
 
 STARTED = [
     Serving("dht", "serve --port 0", ["metrics"], "ringwise_dht_keys"),
-    Serving("balancer", "serve --port 0 --admin-port 0", ["admin"], "balancer_answered_total"),
+    Serving("balancer", "serve --port 0 --admin-port 0 --config apps.toml", ["admin"], "balancer_answered_total"),
     Serving("faas", "serve --port 0 --store memory", ["http"], "faas_functions"),
     Serving("scheduler", "up --port 0", ["nodes", "client"], "scheduler_client_requests"),
     Serving("waves", "up --port 0", ["http"], "waves_units"),
@@ -127,6 +129,7 @@ def exported(serving: Serving) -> str:
     authority = Authority()
     command += ["--tls-port", "0", *authority.issue("server").server_options()]
     with tempfile.TemporaryDirectory() as folder:
+        pathlib.Path(folder, "apps.toml").write_text(APPS)
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=folder)
         try:
             keys = ready(process, serving.program)
