@@ -95,6 +95,11 @@ class Balancer:
         return sum(float(value) for _, value in values)
 
 
+def demo_replicas():
+    """Returns the line of a configuration file that gives applications demo replicas."""
+    return f"replica-command = \"'{os.path.abspath(sys.argv[1])}' replica --port {{port}} --id {{id}}\"\n"
+
+
 def until(holds, what):
     """Waits for something that must come to hold."""
     late = time.monotonic() + PATIENCE_SECONDS

@@ -11,10 +11,10 @@ import time
 from pathlib import Path
 
 from _acme import Site, get, isolate, plain
-from _balancer import PATIENCE_SECONDS, until
+from _balancer import PATIENCE_SECONDS, demo_replicas, until
 from _server import run
 
-ACME = 'acme-email = "admin@shop.example"\nreplicas = 1\n'
+ACME = 'acme-email = "admin@shop.example"\nreplicas = 1\n' + demo_replicas()
 SHOP = '[app.shop]\nhost = "shop.example"\n'
 BLOG = '[app.blog]\nhost = "blog.example"\n'
 UNUSUAL = '[app.unusual]\nhost = ["*.wild.example", "127.0.0.1", "own.example"]\n'
@@ -66,7 +66,7 @@ def test_certificates_are_obtained_stored_and_repaired():
             assert not any(map(redirect, ["unknown.example", "a.wild.example", "127.0.0.1"]))
             first = site.serial("shop.example")
 
-            site.configure(config + BLOG + 'https-redirect = false\n')
+            site.configure(config + BLOG + "https-redirect = false\n")
             site.reload()
             site.wait_for("valid", "blog.example")
             assert site.serial("blog.example") and not redirect("blog.example")

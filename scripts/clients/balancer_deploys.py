@@ -19,6 +19,7 @@ import threading
 
 import _server
 from _balancer import PATIENCE_SECONDS, Balancer, alive, descendants, until
+from _certificates import Authority
 
 IS_FULL = "--full" in sys.argv
 APPLICATION = """
@@ -35,6 +36,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     wbufsize = -1
 
     def do_GET(self):
+        if self.path == "/upload":
+            print("uploading", flush=True)
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if self.headers["Upgrade"]:
             self.request.sendall(b"HTTP/1.1 101 OK\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n")
@@ -109,6 +112,12 @@ class Site:
         status, body = self.balancer.ask("GET", path, headers={"Host": host, **headers})
         return json.loads(body) if status == 200 else status
 
+    def websocket(self):
+        tunnel = socket.create_connection(self.balancer.http, PATIENCE_SECONDS)
+        tunnel.sendall(b"GET / HTTP/1.1\r\nHost: shop.example\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+        assert tunnel.recv(4096).startswith(b"HTTP/1.1 101")
+        return tunnel
+
     def status(self):
         return json.loads(self.run("status", "shop", "--json"))
 
@@ -174,6 +183,9 @@ def test_check_reports_mistakes_with_their_lines():
             site.configure(SHOP + text)
             output = site.run("check", status=2)
             assert f"(line {line})" in output and message in output, (text, output)
+        for text in ["", 'driver = "docker"', 'redirect = "/old /new"']:
+            (site.folder / "balancer.toml").write_text(SHOP + text)
+            assert "[app.shop]: there are no replicas" in site.run("check", status=2), text
         assert not (site.folder / "state").exists()
 
 
@@ -181,13 +193,14 @@ def test_sockets_variables_and_reloads():
     api = '[app.api]\nhost = "shop.example"\npath = "/api/"\nstrip-path = true\nreplica-env-file = "env"\n'
     api += f'replica-command = "{COMMAND} {{socket}}"\nhealth-path = "/"\n'
     lines = ["\ufeff# comment", "export APP_A = a b # note", "APP_B='${APP_A} #'", 'APP_C="1\\n\\"2', '3" # note', ""]
-    lines += ["APP_D=pa$$w#rd==", "APP_E=${APP_A}/${APP_NONE:-é}", "APP_F="]
+    lines += ["APP_D=pa$$w#rd==", "APP_E=${APP_A}/${APP_NONE:-é}", "APP_F=", "APP_a.b-c=d"]
     values = ["a b", "${APP_A} #", '1\n"2\n3', "pa$$w#rd==", "a b/é", ""]
     with new_site(SHOP + api) as site:
         (site.folder / "env").write_text("\r\n".join(lines))
         with site.serving() as balancer:
             answer = site.get("/api?page=2", **{"X-Forwarded-Prefix": "/forged"})
             assert (answer["path"], answer["prefix"]) == ("/?page=2", "/api"), answer
+            assert answer["env"].pop("APP_a.b-c") == "d"
             assert answer["env"] == {f"APP_{key}": value for key, value in zip("ABCDEF", values, strict=True)}, answer
             shop = site.get("/rep")
             assert (shop["path"], shop["env"]) == ("/rep", {}), shop
@@ -211,27 +224,24 @@ def test_sockets_variables_and_reloads():
 def test_versions_keep_their_directory_and_variables():
     with new_site(SHOP + 'replica-env-file = "env"\nwebsocket-drain-timeout = "5m"\n') as site:
         (site.folder / "env").write_text("APP_KEY=old")
-        with site.serving() as balancer:
+        with site.serving():
             first = site.get()
             assert "no earlier version" in site.run("rollback", "shop", status=1)
             assert "no application" in site.run("deploy", "shpo", status=2)
             site.release("two")
             (site.folder / "env").write_text("APP_KEY=new")
-            with socket.create_connection(balancer.http, PATIENCE_SECONDS) as tunnel:
-                tunnel.sendall(
-                    b"GET / HTTP/1.1\r\nHost: shop.example\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
-                )
-                assert tunnel.recv(4096).startswith(b"HTTP/1.1 101")
+            with site.websocket() as tunnel:
                 assert site.run("deploy", "shop") == "version 2 of shop is active\n"
                 assert site.get()["env"] == {"APP_KEY": "new"}
                 tunnel.sendall(b"?")
                 assert tunnel.recv(4096) == b"one"
+                assert site.run("rollback", "shop") == "version 1 of shop is active\n"
             until(lambda: not alive([first["pid"]]), "the old version stops after its last connection")
-            assert site.run("rollback", "shop") == "version 1 of shop is active\n"
             os.kill(site.get()["pid"], signal.SIGKILL)
             until(lambda: site.status()["restarts"] == 1, "the replacement")
             assert site.get() | {"pid": 0} == first | {"pid": 0}
             site.run("scale", "shop", "2")
+            assert "replica-ports allows at most" in site.run("scale", "shop", "1024", status=2)
         saved = site.folder / "state/apps/shop.json"
         assert saved.stat().st_mode & 0o777 == 0o600
         (site.folder / "current").unlink()
@@ -240,6 +250,30 @@ def test_versions_keep_their_directory_and_variables():
             assert "is not a directory" in site.run("deploy", "shop", status=2)
         saved.write_text("{")
         assert "remove the file" in site.run("check", status=5)
+
+
+def test_websockets_are_closed_at_their_own_timeout_while_requests_finish():
+    timeouts = 'drain-timeout = "5m"\nbody-timeout = "5m"\nwebsocket-drain-timeout = "100ms"\n'
+    with new_site(SHOP + timeouts) as site, site.serving() as balancer, site.websocket() as tunnel:
+        upload = http.client.HTTPConnection(*balancer.http, timeout=PATIENCE_SECONDS)
+        with contextlib.closing(upload):
+            upload.request("POST", "/upload", b"a", {"Host": "shop.example", "Content-Length": "2"})
+            until(lambda: "uploading" in site.run("logs", "shop"), "the start of the upload")
+            site.release("two")
+            site.run("deploy", "shop")
+            assert tunnel.recv(1) == b""
+            upload.send(b"b")
+            assert json.load(upload.getresponse())["name"] == "one"
+
+
+def test_commands_trust_the_configured_certificate_of_the_admin_port():
+    authority = Authority()
+    pair = authority.issue("shop", names="DNS:*.shop.example")
+    with new_site(f'tls-cert = "{pair.cert}"\ntls-key = "{pair.key}"\n{SHOP}') as site, site.serving() as balancer:
+        assert site.run("deploy", "shop") == "version 2 of shop is active\n"
+        remote = ["status", "--admin", f"https://{balancer.keys['admin']}", "--tls-server-name", "a.shop.example"]
+        assert "certificate" in site.run(*remote, status=3)
+        assert "shop.example" in site.run(*remote, "--tls-ca", authority.cert)
 
 
 def test_hot_upgrade_keeps_the_canary_and_the_output():
@@ -251,9 +285,10 @@ def test_hot_upgrade_keeps_the_canary_and_the_output():
         assert {answer["name"] for answer in before} == {"one", "two"}
         balancer.process.send_signal(signal.SIGUSR2)
         successor = int(_server.first_line(balancer.process).rsplit("pid=", 1)[1])
-        follower = site.start("logs", "shop", "--follow")
+        follower = None
         try:
             balancer.process.wait(PATIENCE_SECONDS)
+            follower = site.start("logs", "shop", "--follow")
             assert users() == before
             site.run("promote", "shop")
             site.get("/print-after-upgrade")
@@ -265,8 +300,9 @@ def test_hot_upgrade_keeps_the_canary_and_the_output():
                 "v2 Server-1: /print-after-upgrade",
             }, lines
         finally:
-            follower.kill()
-            follower.wait()
+            if follower:
+                follower.kill()
+                follower.wait()
             os.kill(successor, signal.SIGTERM)
             until(lambda: not alive([successor, *(answer["pid"] for answer in before)]), "the shutdown")
 
@@ -288,6 +324,23 @@ def perform(site, step, name, versions):
     assert site.get()["name"] == versions[-1]
 
 
+def kill_during_deploy(site, active):
+    """Kills the balancer under load while a new version starts. Until then, `active` must serve every request."""
+    process = site.balancer.process
+    site.configure(SHOP + "replicas = 2\n")
+    site.release("interrupted", "hang")
+    with load(site.balancer) as outcomes:
+        deploy = site.start("deploy", "shop")
+        until(lambda: outcomes and "starting interrupted" in site.run("logs", "shop"), "the deploy")
+        children = descendants(process.pid)
+        before = outcomes.copy()
+        process.kill()
+        process.wait()
+    assert set(before) == {active}, collections.Counter(before)
+    assert deploy.wait(PATIENCE_SECONDS) == 3
+    until(lambda: not alive(children), "the end of all replicas")
+
+
 def test_no_request_fails_during_deploys_and_rollbacks():
     steps = enumerate(itertools.cycle(["crash", "good", "hang", "rollback", "slow", "rollback", "good"]))
     versions = ["one"]
@@ -304,15 +357,7 @@ def test_no_request_fails_during_deploys_and_rollbacks():
                 assert outcomes and set(outcomes) <= expected, collections.Counter(outcomes)
                 print(f"    {len(outcomes)} requests to {len(expected)} releases")
                 if is_killed:
-                    site.configure(SHOP + "replicas = 2\n")
-                    site.release("interrupted", "hang")
-                    deploy = site.start("deploy", "shop")
-                    until(lambda: "starting interrupted" in site.run("logs", "shop"), "the deploy")
-                    children = descendants(balancer.process.pid)
-                    balancer.process.kill()
-                    balancer.process.wait()
-                    assert deploy.wait(PATIENCE_SECONDS) == 3
-                    until(lambda children=children: not alive(children), "the end of all replicas")
+                    kill_during_deploy(site, versions[-1])
 
 
 if __name__ == "__main__":

@@ -134,6 +134,9 @@ def test_an_application_that_only_redirects_has_no_replicas():
 
 def test_a_reload_turns_a_redirect_into_an_application():
     with mirror() as replica, configured('[app.old]\nredirect = "https://new.example"') as balancer:
+        status, body = balancer.json("POST", "/apps/old/deploy", port=balancer.admin)
+        assert (status, body["version"]) == (200, 1), body
+        assert reload(balancer, '[app.old]\nreplica-command = "sleep 60"\nreplica-directory = "missing"') == 400
         assert reload(balancer, f"[app.old]\n{replica}") == 200
         until(lambda: "X-Forwarded-For" in get(balancer).text, "the replica responds")
 

@@ -339,8 +339,11 @@ pub struct Settings {
     pub replica_variables: Vec<(Box<str>, Box<str>)>,
     /// The directory for the Unix sockets of processes whose command contains `{socket}`. A socket is named `ID.sock`.
     pub socket_directory: Option<Box<str>>,
-    /// How long the connections to a replaced version may stay open, if this is longer than [`Timeouts::drain`].
-    pub websocket_drain: Duration,
+    /// Whether `/bin/bash` exists. It starts the processes that have variables which `/bin/sh` may drop.
+    pub has_bash: bool,
+    /// How long WebSockets to a replaced version may stay open. The default is [`Timeouts::drain`]. Requests get the
+    /// longer of the two timeouts.
+    pub websocket_drain: Option<Duration>,
     /// The applications. With `None`, all requests go to the replicas that these settings describe. A reload must not
     /// change the value back to `None`.
     pub applications: Option<Arc<[Application]>>,
@@ -375,7 +378,8 @@ impl From<Config> for Settings {
             replica_directory: None,
             replica_variables: Vec::new(),
             socket_directory: None,
-            websocket_drain: Duration::ZERO,
+            has_bash: false,
+            websocket_drain: None,
             applications: None,
             host: None,
             http2: true,

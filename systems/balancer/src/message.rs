@@ -48,6 +48,8 @@ pub enum PoolChange {
     /// Whether any replica is serving or expected to serve soon. If so, requests wait for a replica instead of failing.
     /// Until the first such message arrives, a core assumes true.
     Expect { is_expected: bool },
+    /// The pool is draining, and the timeout for its WebSockets has expired.
+    CloseTunnels,
     /// The pool's last replica has left, and its id may be reused.
     Close,
 }

@@ -9,7 +9,8 @@ use super::applications::Refusal;
 use super::host_calls::Save;
 use super::operation::{Operation, Order, Stage};
 use super::{App, Controller, Phase, log};
-use crate::config::{Canary, HealthCheck, History, OutputQuery, Scale, Version};
+use crate::balancing::{Algorithm, hash_ring};
+use crate::config::{Canary, Config, Driver, HealthCheck, History, OutputQuery, Scale, Version};
 use crate::control::{Requester, error_body};
 use crate::message::Context;
 use crate::replica_id::PoolId;
@@ -119,6 +120,14 @@ impl Controller {
             self.end_operation(name, Err((409, format!("The {running} of {name} was aborted"))), cx);
             return Ok(());
         }
+        if matches!(order, Order::Deploy(_)) && app.configured.only_redirects() {
+            requester.respond(
+                200,
+                success_body(&format!("{name} only redirects, so it needs no new version"), app),
+                cx,
+            );
+            return Ok(());
+        }
         let next = self.next_history(app, order, cx)?;
         let output = OutputQuery {
             lines: FAILURE_LINES,
@@ -178,6 +187,9 @@ impl Controller {
                 ));
             }
             Order::Scale(replicas) => {
+                if let Some(why) = scale_problem(&self.pools[&app.active].settings.config, replicas) {
+                    return Err((400, why));
+                }
                 next.scale = Some(Scale { replicas, configured: app.configured.settings.config.replicas })
             }
         }
@@ -339,6 +351,21 @@ impl Controller {
         log(self.settings.config.inform, "", &message);
         requester.respond(200, success_body(&message, app), cx);
     }
+}
+
+/// Explains why a version cannot have this many replicas. The check precedes the save, because a number that cannot be
+/// reached would also make every later deploy fail.
+fn scale_problem(config: &Config, replicas: usize) -> Option<String> {
+    let (option, max) = match (&config.algorithm, &config.driver) {
+        (Algorithm::Slots512(_), _) if replicas > hash_ring::REPLICAS_MAX => {
+            ("ring", hash_ring::REPLICAS_MAX)
+        }
+        (_, Driver::Process { ports: (first, last), .. }) if !config.driver.has_sockets() => {
+            ("replica-ports", usize::from(last - first) + 1)
+        }
+        _ => return None,
+    };
+    (replicas > max).then(|| format!("The option {option} allows at most {max} replicas"))
 }
 
 fn success_body(message: &str, app: &App) -> String {

@@ -21,6 +21,8 @@ pub(crate) struct Pool {
     /// The pool's entries in the controller's indices of probes and deadlines.
     indexed_probes: Vec<ConnId>,
     indexed_deadline: Option<Instant>,
+    /// When the WebSockets of a retired pool are closed.
+    tunnel_deadline: Option<Instant>,
     /// The number of replica changes that were sent to the cores.
     changes: u64,
     /// The number of host calls in progress for the pool's processes. The pool stays open until they end.
@@ -87,6 +89,7 @@ impl Controller {
             probes: Probes::default(),
             indexed_probes: Vec::new(),
             indexed_deadline: None,
+            tunnel_deadline: None,
             changes: 0,
             host_calls: 0,
             has_stopped: false,
@@ -99,7 +102,10 @@ impl Controller {
     /// Drains and stops a pool's replicas. The pool is closed when the last one has stopped.
     pub(super) fn retire(&mut self, id: PoolId, now: Instant) {
         if let Some(pool) = self.pool_mut(id).filter(|pool| !pool.registry.is_retiring()) {
-            pool.registry.retire(pool.settings.config.timeouts.drain.max(pool.settings.websocket_drain), now);
+            let websockets = pool.settings.websocket_drain;
+            pool.tunnel_deadline = websockets.map(|timeout| now + timeout);
+            pool.registry
+                .retire(pool.settings.config.timeouts.drain.max(websockets.unwrap_or_default()), now);
         }
     }
 
@@ -129,6 +135,9 @@ impl Controller {
         for action in pool.registry.take_actions() {
             self.execute(id, &mut pool, action, cx);
         }
+        if pool.tunnel_deadline.take_if(|at| *at <= cx.now()).is_some() {
+            cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change: PoolChange::CloseTunnels });
+        }
         if self.phase == Phase::Replaced {
             for request in pool.registry.take_deferred() {
                 self.forwarding.send(&self.settings.config, &pool.app, &request, cx);
@@ -149,7 +158,8 @@ impl Controller {
         }
         let operation = self.continue_operation(&name, id, cx);
         if let Some(pool) = self.pools.get_mut(&id) {
-            pool.indexed_deadline = pool.registry.next_tick().into_iter().chain(operation).min();
+            pool.indexed_deadline =
+                [pool.registry.next_tick(), pool.tunnel_deadline, operation].into_iter().flatten().min();
             self.deadlines.extend(pool.indexed_deadline.map(|at| (at, id)));
         }
     }

@@ -8,9 +8,9 @@ use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaState;
 use machine::{Address, ChildEvent, ChildId, Command, Limit};
 
-/// The words in front of a command whose output is captured. The FIFO's path follows them. The shell opens the FIFO for
+/// The shell's arguments for a command whose output is captured. The FIFO's path follows them. The shell opens the FIFO for
 /// reading too, so that the replica never gets SIGPIPE, and then replaces itself with the command.
-const REDIRECTION: [&str; 4] = ["/bin/sh", "-c", r#"exec 1<>"$1" 2>&1; shift; exec "$@""#, "sh"];
+const REDIRECTION: [&str; 3] = ["-c", r#"exec 1<>"$1" 2>&1; shift; exec "$@""#, "sh"];
 
 impl Controller {
     pub(super) fn start_process(
@@ -111,6 +111,17 @@ impl Controller {
         pool.registry.on_spawned(process.replica, child);
     }
 
+    /// Returns a shell that passes on all variables. Debian's `/bin/sh` drops those with names such as `server.port`,
+    /// whereas bash keeps them. The options prevent bash from reading startup files.
+    fn shell_for(&self, env: &[(Box<str>, Box<str>)]) -> &'static [&'static str] {
+        let is_identifier = |name: &str| {
+            !name.starts_with(|first: char| first.is_ascii_digit())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        };
+        let needs_bash = !env.iter().all(|(name, _)| is_identifier(name));
+        if needs_bash && self.settings.has_bash { &["/bin/bash", "--norc", "-p"] } else { &["/bin/sh"] }
+    }
+
     fn command(&self, pool: &Pool, Process { replica, port, .. }: Process, fifo: Option<&str>) -> Command {
         let settings = &pool.settings;
         let Driver::Process { command, .. } = &settings.config.driver else {
@@ -124,8 +135,6 @@ impl Controller {
                 .replace("{socket}", socket.as_deref().unwrap_or("{socket}"))
                 .into()
         };
-        let redirection = fifo.into_iter().flat_map(|fifo| REDIRECTION.into_iter().chain([fifo]));
-        let mut words = redirection.map(Box::from).chain(command.iter().map(|word| fill(word)));
         let address = [("PORT".into(), port.to_string().into()), ("HOST".into(), "127.0.0.1".into())];
         let directory = settings.replica_directory.clone().map(|path| ("PWD".into(), path));
         let mut env = self.settings.config.replica_env.clone();
@@ -138,6 +147,9 @@ impl Controller {
             env.retain(|(name, _)| *name != variable.0);
             env.push(variable.clone());
         }
+        let shell = self.shell_for(&env);
+        let redirection = fifo.into_iter().flat_map(|fifo| [shell, &REDIRECTION, &[fifo]].concat());
+        let mut words = redirection.map(Box::from).chain(command.iter().map(|word| fill(word)));
         Command {
             program: words.next().unwrap_or_default(),
             args: words.collect(),

@@ -4,6 +4,7 @@
 //! pools and their shares of the traffic arrive as messages from core 0. The two can arrive in either order, so an
 //! application exists here as long as it is configured or has a pool. Its requests wait until both have arrived.
 
+use super::client::Phase;
 use super::retries::RetryBudget;
 use super::{AppIndex, Proxy};
 use crate::balancing::{CoreView, Key};
@@ -199,6 +200,14 @@ impl Proxy {
                 app.canary = canary.as_ref().map(|pool| (PoolId(pool.to_native()), share.to_native()));
             }
             ArchivedPoolChange::Expect { is_expected } => self.pools[id].view.set_expecting(*is_expected),
+            ArchivedPoolChange::CloseTunnels => {
+                let tunnels = self
+                    .clients
+                    .iter()
+                    .filter(|(_, client)| client.phase == Phase::Tunnel && client.pool == id);
+                let conns: Vec<ConnId> = tunnels.map(|(conn, _)| conn).collect();
+                conns.into_iter().for_each(|conn| self.close_client(conn, cx));
+            }
             ArchivedPoolChange::Close => {
                 self.pools[id].responses = ResponseCounts::default();
                 let index = core::mem::take(&mut self.pools[id].app);

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 impl Serve {
-    /// Returns the settings with those of all applications. `running` names the applications that exist already.
+    /// Returns the settings with those of all applications. `running` names the applications that run a version already.
     ///
     /// A missing directory or env file is an error only if the application has no version to run instead. Otherwise a
     /// broken release of one application would prevent a restart, and the deploys of all others.
@@ -36,6 +36,11 @@ impl Serve {
             own.config.replica_env = Vec::new();
             if own.rules.redirect_all_of(route) {
                 own.config.replicas = 0;
+            } else if !args.names_replicas()? {
+                return Err(place.error_at(
+                    "",
+                    "there are no replicas: set replica-command, docker-image or replica-address",
+                ));
             }
             let is_running = running.contains(&*place.name);
             let saved = if is_running { None } else { state.load(&place.name)? };
@@ -56,6 +61,7 @@ impl Serve {
             Ok(app)
         };
         settings.applications = Some(sections.iter().map(application).collect::<Result<_, _>>()?);
+        settings.has_bash = Path::new("/bin/bash").exists();
         settings.config.control_on_traffic_port = false;
         Ok(settings)
     }

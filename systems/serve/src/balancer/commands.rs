@@ -5,6 +5,7 @@ use super::options::Serve;
 use super::state::State;
 use super::{check, status};
 use crate::connect::{self, Stream};
+use crate::tls_options::{self, DialOptions};
 use crate::{auth, logs};
 use balancer::config::Output;
 use reactor::ExitError;
@@ -96,6 +97,21 @@ fn admin_url(args: &Serve, port: u16) -> String {
     format!("{scheme}://{}", SocketAddr::new(ip, port))
 }
 
+/// Returns the TLS options for the admin port. A site's certificate is rarely valid for the admin port's IP address, so
+/// by default the commands trust the configured certificate and expect its first name.
+fn dial_options(server: &Server, args: &Serve) -> DialOptions {
+    let mut dial = server.dial.clone();
+    if server.admin.is_none()
+        && dial.tls_server_name.is_none()
+        && let Ok(files) = args.tls.config().and_then(tls_options::load)
+        && let Some((host, certificate)) = files.hosts().into_iter().next()
+    {
+        dial.tls_server_name = Some(host.replace('*', "www"));
+        dial.tls_ca.get_or_insert(certificate.file);
+    }
+    dial
+}
+
 /// The admin port of a running balancer.
 struct Admin {
     address: String,
@@ -112,11 +128,13 @@ impl Admin {
         let login = match &server.auth_file {
             Some(file) => Some(auth::first_credentials(file)?),
             // A local client usually needs no token, and may not be allowed to read the server's file.
-            None => args.auth_file.and_then(|file| auth::first_credentials(&file).ok()),
+            None => args.auth_file.as_ref().and_then(|file| auth::first_credentials(file).ok()),
         };
         Ok(Self {
             address: address.trim_end_matches('/').to_owned(),
-            credentials: (scheme == "https").then(|| server.dial.credentials()).transpose()?,
+            credentials: (scheme == "https")
+                .then(|| dial_options(server, &args).credentials())
+                .transpose()?,
             token: login.map(|login| login.token),
         })
     }

@@ -316,8 +316,8 @@ pub(super) struct TimeoutOptions {
     /// Period during which a new replica's load limit (--load-factor) grows from a tenth to its full value; 0 for none
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
-    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2); 0 closes them
-    /// immediately [default: same as --drain-timeout]
+    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2), and WebSockets to
+    /// the old version after a deploy; 0 closes them immediately [default: same as --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }

@@ -23,7 +23,7 @@ pub(super) struct Reloader {
     first: Serve,
     driver: Driver,
     state: Arc<State>,
-    /// The names of the applications, or `None` if the file has never had a section.
+    /// The names of the applications that run a version, or `None` if the file has never had a section.
     running: Option<BTreeSet<Box<str>>>,
     certificates: Arc<CertificateManager>,
     traffic: SocketAddr,
@@ -130,8 +130,14 @@ impl Reloader {
     }
 }
 
+/// Returns the names of the applications that run a version. An application that only redirects has none to fall back on.
 fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
-    settings.applications.as_ref().map(|apps| apps.iter().map(|app| app.name.clone()).collect())
+    let apps = settings.applications.as_ref()?.iter();
+    Some(
+        apps.filter(|app| !app.settings.rules.redirect_all_of(&app.route))
+            .map(|app| app.name.clone())
+            .collect(),
+    )
 }
 
 /// Shows a port without `Some(..)` around it.

@@ -89,6 +89,15 @@ impl Serve {
         }
     }
 
+    /// Whether an option names the command, the image or the addresses for the chosen driver.
+    pub(super) fn names_replicas(&self) -> Result<bool, ExitError> {
+        Ok(match self.driver_name()? {
+            DriverName::Process => self.replica.replica_command.is_some(),
+            DriverName::Docker => self.replica.docker_image.is_some(),
+            DriverName::Static => self.addresses().next().is_some(),
+        })
+    }
+
     /// Warns about options that are ignored because they belong to another driver.
     fn warn_of_ignored(&self, driver: DriverName) {
         for (option, other) in self.options_of_drivers().filter(|(_, other)| *other != driver) {
@@ -280,7 +289,7 @@ impl Serve {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
         settings.http2 = self.http2;
-        settings.websocket_drain = self.websocket_drain();
+        settings.websocket_drain = self.timeouts.websocket_drain_timeout;
         settings.shutdown_drain = Some(self.common.drain_timeout);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
         settings.restart_after =
