@@ -2,6 +2,7 @@
 
 import contextlib
 import email.utils
+import json
 import shutil
 import socket
 import ssl
@@ -101,6 +102,11 @@ def is_asleep(thread):
 
 
 def test_renewal_survives_an_outage_and_a_forgotten_account():
+    def is_renewed():
+        # An order that was pending in the outage fails once more, so one reload may not be enough.
+        site.reload()
+        return site.certificates()["shop.example"]["expires_at"] > time.time() + 3600
+
     site = Site(ACME + SHOP)
     with site.balancer():
         with site.pebble(lifetime_seconds=5):
@@ -110,10 +116,30 @@ def test_renewal_survives_an_outage_and_a_forgotten_account():
         # This client does not verify, because the old certificate may have expired on a slow machine.
         assert ssl.get_server_certificate(("shop.example", 443)) in site.stored("shop.example.pem").read_text()
         with site.pebble():
-            site.reload()
-            until(lambda: site.certificates()["shop.example"]["expires_at"] > time.time() + 3600, site.certificates)
+            until(is_renewed, site.certificates)
             assert site.serial("shop.example") and site.certificates()["shop.example"]["error"] is None
             assert "no longer knows our account" in site.log()
+
+
+def test_a_reload_retries_a_failing_host_but_a_deploy_does_not():
+    site = Site(ACME + SHOP)
+    with site.balancer():
+        site.wait_for("failed", "shop.example")
+    # After this many failures, the next failure is followed by a delay of several minutes.
+    progress = site.stored("shop.example.json")
+    progress.write_text(json.dumps(json.loads(progress.read_text()) | {"failures": 9, "pause": {"start": 0, "end": 0}}))
+    with listen("127.0.0.1", 14000) as listener, site.balancer():
+        with listener, listener.accept()[0]:
+            # This reload arrives during an attempt, and must cause another one.
+            site.reload()
+        until(lambda: site.certificates()["shop.example"]["failures"] == 11, site.certificates)
+        with site.pebble():
+            site.configure(ACME + SHOP + BLOG)
+            assert get(plain(5001), "/apps/blog/deploy", method="POST").status == 200
+            site.wait_for("valid", "blog.example")
+            assert site.orders() == 1
+            site.reload()
+            site.wait_for("valid", "shop.example")
 
 
 def test_hot_upgrade_continues_a_pending_order():

@@ -129,6 +129,12 @@ impl Controller {
         if self.phase == Phase::Running {
             self.update_applications(!self.deploys.is_waiting(), cx);
         }
+        // Authorities limit failed validations, and frequent deploys would use up that limit.
+        if !self.deploys.is_waiting()
+            && let Some(certificates) = &settings.https.source
+        {
+            certificates.retry();
+        }
         self.continue_deploys(Ok(()), cx);
     }
 

@@ -16,6 +16,9 @@ pub trait CertificateSource: Debug + Send + Sync + RefUnwindSafe {
     /// Returns the state of each host's certificate.
     fn statuses(&self) -> Vec<CertificateStatus>;
 
+    /// Ends the back-off of failing hosts, because the operator may have fixed the cause.
+    fn retry(&self);
+
     /// Stops ordering certificates, because this process no longer accepts the authority's connections.
     fn stop(&self);
 }

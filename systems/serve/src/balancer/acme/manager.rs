@@ -31,6 +31,8 @@ struct State {
     authority: Option<Arc<Authority>>,
     hosts: BTreeMap<String, Host>,
     unavailable: BTreeMap<String, &'static str>,
+    /// The thread applies this request between steps, because the result of a running step would overwrite it.
+    is_retry_requested: bool,
     is_stopped: bool,
 }
 
@@ -76,7 +78,6 @@ impl CertificateManager {
         let mut state = self.state();
         state.authority = Some(authority.into());
         state.hosts.retain(|name, _| names.contains(name));
-        state.hosts.values_mut().for_each(Host::request_retry);
         self.served.retain(|name| names.contains(name));
         added.into_iter().for_each(|host| self.publish(&mut state, host));
         self.set_alarm(schedule::now());
@@ -111,7 +112,10 @@ impl CertificateManager {
     /// Returns a host whose step is due, or else sets the alarm. Pending orders go first, so that few are open at a time.
     /// Failing hosts go last, so that they cannot hold up the others.
     fn next_due(&self) -> Option<(Arc<Authority>, Host)> {
-        let state = self.state();
+        let mut state = self.state();
+        if std::mem::take(&mut state.is_retry_requested) {
+            state.hosts.values_mut().for_each(Host::request_retry);
+        }
         let now = schedule::now();
         let priority =
             |host: &&Host| (host.due_at(now), host.progress.failures, host.progress.order.is_none());
@@ -164,6 +168,12 @@ impl CertificateSource for CertificateManager {
         });
         let now = schedule::now();
         state.hosts.values().map(|host| host.status(now)).chain(of_files).chain(unavailable).collect()
+    }
+
+    fn retry(&self) {
+        let mut state = self.state();
+        state.is_retry_requested = true;
+        self.set_alarm(schedule::now());
     }
 
     fn stop(&self) {
