@@ -5,12 +5,14 @@ import os
 import queue
 import signal
 import socket
+import string
 import struct
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import unquote
 
 import _http2 as h2
 import grpc
@@ -185,6 +187,14 @@ def test_http1_clients_reach_http2_replicas_and_upgrades_stay_on_http1():
         client.sendall(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
         replica.respond(101, "Connection: upgrade\r\nUpgrade: websocket\r\n\r\nframe")
         assert read_until(client, b"frame").startswith("http/1.1 101 ")
+
+
+def test_every_http1_target_reaches_an_http2_replica():
+    punctuation = string.punctuation.replace("#", "").replace("?", "")
+    target = f"/{punctuation}?{punctuation}"
+    with proxied(*HTTP2) as (_, balancer, replica), socket.create_connection(balancer.http, PATIENCE_SECONDS) as client:
+        client.sendall(f"GET {target} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+        assert unquote(replica.accept_http2().expect(h2.HEADERS).payload[":path"]) == target
 
 
 def test_health_checks_use_http2():

@@ -139,12 +139,27 @@ def test_the_upload_window_opens_only_when_the_replica_takes_the_data():
     with proxied("--cores", "1", "--replica-max", "1") as (client, _, replica):
         client.request()
         queued = client.request("POST", end=False)
-        for _ in range(8):
+        for _ in range(32):
             client.send(h2.DATA, 0, queued, bytes(16384))
         assert client.status(client.request(path="/rep")) in (200, 403)
         assert not [each for each in client.skipped if each.stream == queued]
         replica.respond()
-        client.expect(h2.WINDOW_UPDATE, stream=queued)
+        with replica.accept() as connection, connection.makefile("rb") as reader:
+            reader.read(32 * 16384)
+            client.expect(h2.WINDOW_UPDATE, stream=queued)
+
+
+def test_small_frames_are_merged_while_they_wait():
+    with proxied("--cores", "1", "--replica-max", "1") as (client, _, replica):
+        client.request()
+        queued = client.request("POST", end=False)
+        for byte in b"ab" * 65:
+            client.send(h2.DATA, 0, queued, bytes([byte]))
+        client.send(h2.DATA, h2.END_STREAM, queued)
+        assert client.status(client.request(path="/rep")) in (200, 403)
+        replica.respond()
+        request = replica.respond(after=b"\r\n0\r\n\r\n")
+        assert request.endswith(f"\r\n\r\n80\r\n{'ab' * 64}\r\n2\r\nab\r\n0\r\n\r\n"), request
 
 
 def test_streams_resets_and_continuations_are_limited():

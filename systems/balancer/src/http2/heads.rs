@@ -6,7 +6,7 @@
 
 use h2::Reason;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRAILER, TRANSFER_ENCODING};
-use http::uri::{Authority, Scheme};
+use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
 use wire::http::{Asked, Fields, Framing, RequestHead, ResponseHead};
 
@@ -166,11 +166,17 @@ pub(super) fn to_request(head: &RequestHead<'_>, is_tls: bool) -> Result<Request
     let uri = Uri::builder()
         .scheme(if is_tls { Scheme::HTTPS } else { Scheme::HTTP })
         .authority(head.host.filter(|host| !host.is_empty()).unwrap_or("localhost"))
-        .path_and_query(head.target)
+        .path_and_query(to_path(head.target)?)
         .build()?;
     let mut request = Request::builder().method(head.method.as_str()).uri(uri).body(())?;
     *request.headers_mut() = headers;
     Ok(request)
+}
+
+/// Converts a request target. The `http` crate rejects a few characters that HTTP/1.1 clients send unencoded.
+fn to_path(target: &str) -> Result<PathAndQuery, Malformed> {
+    let encoded = || target.replace('"', "%22").replace('<', "%3C").replace('>', "%3E").replace('`', "%60");
+    Ok(target.parse().or_else(|_| encoded().parse())?)
 }
 
 /// Converts the head of a response to a client.

@@ -8,6 +8,10 @@ use wire::http::{Framing, chunk};
 /// A buffer up to this capacity is kept for the next message. A larger one is freed.
 const BUFFER_KEPT_MAX: usize = 4096;
 
+/// An unread chunk below this size is merged with the next frame. Otherwise the framing of one-byte chunks could make the
+/// buffer six times as large as the window.
+const SMALL_CHUNK: usize = 128;
+
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
     /// The bytes that the service has not consumed.
@@ -20,6 +24,8 @@ pub(super) struct Incoming {
     remaining: Option<u64>,
     /// The number of received body bytes for which the peer's window has not been reopened.
     unreleased: usize,
+    /// The payload size of the body's latest chunk, or 0 before the first one.
+    last_chunk: usize,
 }
 
 impl Incoming {
@@ -32,6 +38,7 @@ impl Incoming {
         };
         self.body = body;
         self.unreleased = 0;
+        self.last_chunk = 0;
         self.needs_delivery = true;
     }
 
@@ -50,7 +57,7 @@ impl Incoming {
                     *remaining = remaining.checked_sub(data.len() as u64).ok_or(Malformed)?;
                     self.buffer.extend_from_slice(&data);
                 }
-                None => chunk::write(&mut self.buffer, &data),
+                None => self.last_chunk = append_chunk(&mut self.buffer, self.last_chunk, &data),
             }
             self.unreleased += data.len();
             self.needs_delivery = true;
@@ -98,4 +105,20 @@ impl Incoming {
     pub(super) fn is_consumed(&self) -> bool {
         self.body.is_none() && self.buffer.is_empty()
     }
+}
+
+/// Appends `data` after a chunk of `previous` bytes, and returns the size of the chunk that now ends the buffer.
+fn append_chunk(buffer: &mut Vec<u8>, previous: usize, data: &[u8]) -> usize {
+    if (1..SMALL_CHUNK).contains(&previous) {
+        let head_length = chunk::head(previous).as_bytes().len();
+        // The buffer is shorter than the previous chunk if the service has consumed any part of that chunk.
+        if let Some(start) = buffer.len().checked_sub(head_length + previous + chunk::TAIL.len()) {
+            let merged = [&buffer[start + head_length..][..previous], data].concat();
+            buffer.truncate(start);
+            chunk::write(buffer, &merged);
+            return merged.len();
+        }
+    }
+    chunk::write(buffer, data);
+    data.len()
 }

@@ -7,11 +7,12 @@ use wire::http::Limits;
 /// to a replica use another session.
 pub(super) const STREAMS_MAX: usize = 128;
 
-/// The number of body bytes that a peer may send on a stream before the service has consumed them.
-pub(super) const STREAM_WINDOW: u32 = 128 * 1024;
+/// The number of body bytes that a client may send on a stream before the service has consumed them. An upload moves at
+/// most this many bytes per round trip.
+pub(super) const CLIENT_WINDOW: u32 = 512 * 1024;
 
-/// A session's window covers the windows of all its streams, so stalled streams cannot block the others.
-pub(super) const SESSION_WINDOW: u32 = STREAM_WINDOW * STREAMS_MAX as u32;
+/// The same limit for a replica. It is lower, because replicas are nearby and every slow download fills this window.
+pub(super) const REPLICA_WINDOW: u32 = 128 * 1024;
 
 /// Backpressure applies to a stream that has this many unsent bytes.
 pub(super) const UNSENT_MAX: usize = 128 * 1024;
@@ -51,6 +52,11 @@ pub(super) const REFUSALS_MAX: u8 = 12;
 /// If a request is cancelled on a session that has received nothing for this long, the session gets no new requests,
 /// because its network path may be dead.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// Returns a session's window. It covers the windows of all streams, so stalled streams cannot block the others.
+pub(super) fn session_window(stream_window: u32) -> u32 {
+    stream_window * STREAMS_MAX as u32
+}
 
 /// Returns the limit on a decoded header block, in which each field counts 32 extra bytes. It is higher than the
 /// parser's limit, because clients send each cookie as a separate field. `h2` derives its limit on CONTINUATION frames

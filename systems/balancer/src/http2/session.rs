@@ -1,8 +1,8 @@
 //! One HTTP/2 connection to a client or a replica.
 
 use super::limits::{
-    LIFETIME_RESETS_MAX, LINGER, RESET_PERIOD, RESETS_MAX, SESSION_WINDOW, STREAM_WINDOW, STREAMS_MAX,
-    UNREAD_STREAMS_MAX, header_list_max,
+    CLIENT_WINDOW, LIFETIME_RESETS_MAX, LINGER, REPLICA_WINDOW, RESET_PERIOD, RESETS_MAX, STREAMS_MAX,
+    UNREAD_STREAMS_MAX, header_list_max, session_window,
 };
 use super::outgoing::Payload;
 use super::stream::Target;
@@ -36,8 +36,8 @@ impl Peer {
         let handshake = server::Builder::new()
             .max_concurrent_streams(STREAMS_MAX as u32)
             .max_pending_accept_reset_streams(RESETS_MAX as usize)
-            .initial_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(SESSION_WINDOW)
+            .initial_window_size(CLIENT_WINDOW)
+            .initial_connection_window_size(session_window(CLIENT_WINDOW))
             .max_header_list_size(header_list_max(limits))
             .handshake(transport.clone());
         Self::NewClient(Box::new(handshake), opened)
@@ -50,8 +50,8 @@ impl Peer {
             .enable_push(false)
             // The limit rises when the replica's SETTINGS arrive, which shows that it speaks HTTP/2.
             .initial_max_send_streams(0)
-            .initial_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(SESSION_WINDOW)
+            .initial_window_size(REPLICA_WINDOW)
+            .initial_connection_window_size(session_window(REPLICA_WINDOW))
             .max_header_list_size(header_list_max(&response_limits()));
         transport.begin(&[], usize::MAX);
         let handshake = pin!(builder.handshake(transport.clone()));
