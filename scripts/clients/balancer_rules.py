@@ -162,7 +162,7 @@ def test_a_reload_switches_maintenance_and_reads_pages_in_any_encoding():
         until(lambda: text in get(balancer, Accept=HTML).text, text)
 
     with mirror() as replica, configured(replica) as balancer:
-        closed = replica + "maintenance = true\n"
+        closed = replica + 'maintenance = "on"\n'
         for encoding in ["utf-8", "utf-8-sig", "utf-16", "latin-1"]:
             (balancer.folder / "page.html").write_text(f"<p>Fermé {{{{status}}}} {encoding}.\r\n", encoding)
             assert reload(balancer, closed + 'maintenance-page = "page.html"') == 200
@@ -187,6 +187,8 @@ def test_check_reports_invalid_rules_with_their_line():
         'redirect = "/a //other.example"': "not an HTTP URL",
         'redirect = "/a ftp://other.example"': "not an HTTP URL",
         'redirect = "/a/* /b"': "no wildcards",
+        'redirect = "/a new.html"': "begin with a slash",
+        'request-header = "X-A: {remote_host}"': "only placeholder",
         'request-header = "Content-Length: 0"': "framing",
         'request-header = "-Host"': "exactly one valid host",
         'response-header = "-connection"': "hop-by-hop",
@@ -203,6 +205,33 @@ def test_check_reports_invalid_rules_with_their_line():
                 file.write_text(f'{section}\nreplica-command = "sleep 60"\n{line}\n')
                 done = subprocess.run([sys.argv[1], "check", file], capture_output=True, text=True, check=False)
                 assert done.returncode == 2 and expected in done.stderr and "line 3" in done.stderr, (line, done)
+
+
+def test_check_compares_redirects_with_routes():
+    text = """
+        replica-command = "sleep 60"
+        redirect = "www.shop.example shop.example"
+        response-header = 'NEL: {"max_age": 60, "more": {}}'
+        [app.api]
+        host = "shop.example"
+        path = "/api"
+        maintenance = "on"
+        [app.shop]
+        host = ["shop.example", "*.shop.example"]
+    """
+    cases = {
+        "https://shop.example": "https-redirect",
+        "blog.example shop.example": "does not serve",
+        "https://shop.example/api": None,
+        "/old https://shop.example/new": None,
+        "a.shop.example https://shop.example": None,
+    }
+    with tempfile.TemporaryDirectory() as name:
+        file = pathlib.Path(name, "balancer.toml")
+        for rule, error in cases.items():
+            file.write_text(f'{text}redirect = "{rule}"')
+            done = subprocess.run([sys.argv[1], "check", file], capture_output=True, text=True, check=False)
+            assert done.returncode == (2 if error else 0) and (error or "") in done.stderr, (rule, done)
 
 
 if __name__ == "__main__":

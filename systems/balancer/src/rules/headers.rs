@@ -66,6 +66,9 @@ impl FromStr for HeaderRule {
         if name.contains('*') {
             return Err("a header name cannot contain a wildcard".into());
         }
+        if let Some(unknown) = placeholders(value).find(|each| *each != CLIENT_IP) {
+            return Err(format!("{unknown} is unknown; the only placeholder is {CLIENT_IP}"));
+        }
         if name.eq_ignore_ascii_case("host")
             && (action != Action::Set || value.is_empty() || !is_host(value.as_bytes()))
         {
@@ -75,6 +78,16 @@ impl FromStr for HeaderRule {
         }
         Ok(Self { action, name: name.into(), value: value.into() })
     }
+}
+
+/// Returns each name in braces, with its braces. The braces of a JSON value do not match.
+fn placeholders(value: &str) -> impl Iterator<Item = &str> {
+    value.split_inclusive('}').filter_map(|part| {
+        let braced = &part[part.rfind('{')?..];
+        let name = braced[1..].strip_suffix('}')?;
+        let is_name = name.bytes().all(|byte| byte.is_ascii_alphabetic() || b"._-".contains(&byte));
+        (is_name && !name.is_empty()).then_some(braced)
+    })
 }
 
 /// Compares header names. It treats `_` as `-` like CGI and WSGI do, so that a client cannot evade a rule by spelling.

@@ -3,12 +3,15 @@
 //! The host of a `Location` always comes from the rule. Text from the request is appended only after a slash or a
 //! question mark, and a path never begins with two slashes, so a request cannot select another site.
 
+use crate::routing::Route;
 use std::str::FromStr;
 use wire::http::{RequestHead, is_host};
 
 const STATUSES: [u16; 5] = [301, 302, 303, 307, 308];
 /// Unlike 301, this status makes clients keep the method and the body.
 const DEFAULT_STATUS: u16 = 308;
+/// No top-level domain has these names, so a host that ends with one is a path without its leading slash.
+const FILE_EXTENSIONS: [&str; 6] = [".htm", ".html", ".pdf", ".php", ".txt", ".xml"];
 
 /// A redirect, written as `[FROM] TO [STATUS]`.
 ///
@@ -48,6 +51,9 @@ impl Url {
         };
         if !is_valid || path.starts_with("//") || text.contains(char::is_control) {
             return Err(format!("{text:?} is not an HTTP URL, a host or a path"));
+        }
+        if FILE_EXTENSIONS.iter().any(|extension| host.ends_with(extension)) {
+            return Err(format!("{host} would be read as a host; a path must begin with a slash"));
         }
         if text.contains(['*', '{']) {
             return Err("a redirect has no wildcards or placeholders: it matches a prefix and keeps the rest of the path".into());
@@ -106,6 +112,31 @@ impl FromStr for Redirect {
 }
 
 impl Redirect {
+    /// Whether the route includes the host that the rule matches. A rule without a host applies to every route.
+    #[must_use]
+    pub fn applies_to(&self, route: &Route) -> bool {
+        let host = self.from.host.as_str();
+        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        let is_match = |pattern: &str| pattern == host || Some(pattern) == wildcard.as_deref();
+        host.is_empty() || route.hosts.is_empty() || route.hosts.iter().any(|pattern| is_match(pattern))
+    }
+
+    /// Whether the rule would redirect its own target again, because `own` is the target's route among `all` routes.
+    #[must_use]
+    pub fn loops_in<'a>(&self, own: &Route, all: impl Iterator<Item = &'a Route>) -> bool {
+        let to = &self.to;
+        let has_target = |route: &&Route| {
+            route.hosts.iter().any(|host| **host == to.host)
+                && to
+                    .path
+                    .strip_prefix(&*route.path)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        to.port.is_empty()
+            && self.from.rest_of(&to.host, &to.path).is_some()
+            && all.filter(has_target).max_by_key(|route| route.path.len()) == Some(own)
+    }
+
     /// Whether the rule matches all paths of a host that have this prefix.
     pub(super) fn covers(&self, host: &str, prefix: &str) -> bool {
         !self.from.is_exact && self.from.rest_of(host, prefix).is_some()

@@ -54,7 +54,7 @@ pub(super) struct RuleOptions {
     #[arg(long, env = "RINGWISE_RATE_LIMIT_EXEMPT", value_name = "CIDR", value_delimiter = ',', value_parser = or_empty(network))]
     rate_limit_exempt: Vec<OrEmpty<Network>>,
     /// Answer requests with status 503, while the replicas keep running
-    #[arg(long, env = "RINGWISE_MAINTENANCE")]
+    #[arg(long, env = "RINGWISE_MAINTENANCE", value_parser = clap::builder::BoolishValueParser::new())]
     maintenance: bool,
     /// Addresses or networks of clients that still reach the application during --maintenance
     #[arg(long, env = "RINGWISE_MAINTENANCE_ALLOW", value_name = "CIDR", value_delimiter = ',', value_parser = or_empty(network))]
@@ -72,6 +72,10 @@ pub(super) struct RuleOptions {
 }
 
 impl RuleOptions {
+    pub(super) fn redirects(&self) -> impl Iterator<Item = &Redirect> {
+        self.redirect.iter().flatten()
+    }
+
     /// Returns the rules. Pages are read even if they are not in use, so that `balancer check` finds their errors.
     pub(super) fn load(&self, has_cookie: bool) -> Result<Rules, ExitError> {
         let cookie = AffinityCookie::new(&self.cookie_prefix, self.cookie_same_site).ok_or_else(|| {

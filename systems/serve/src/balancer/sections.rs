@@ -66,6 +66,7 @@ impl Serve {
         let sections = parsed.into_iter().map(|(place, matches)| self.section(place, &matches));
         let sections: Vec<Section> = sections.collect::<Result<_, _>>()?;
         check_routes(&sections)?;
+        check_redirect_loops(&sections)?;
         self.sections = (!sections.is_empty()).then_some(sections);
         Ok(self)
     }
@@ -90,6 +91,13 @@ impl Serve {
         route.hosts = if host.iter().any(|host| &**host == "*") { Vec::new() } else { host };
         route.path = path.unwrap_or_default();
         route.strips_path = strip_path.unwrap_or(false);
+        // A top-level rule may be meant for another application.
+        if matches.contains_id("redirect") && !args.rules.redirects().all(|rule| rule.applies_to(&route)) {
+            return Err(place.error_at(
+                "redirect",
+                "a redirect is for a host that this application does not serve: add it to `host`",
+            ));
+        }
         Ok(Section { place, route, args })
     }
 
@@ -118,6 +126,18 @@ impl ReplicaOptions {
             self.docker_seccomp.take_if(|_| !section.contains_id("docker_image"));
         }
     }
+}
+
+fn check_redirect_loops(sections: &[Section]) -> Result<(), ExitError> {
+    for Section { place, route, args } in sections {
+        if args.rules.redirects().any(|rule| rule.loops_in(route, sections.iter().map(|each| &each.route))) {
+            return Err(place.error_at(
+                "redirect",
+                "the target would be redirected again: write the host to redirect before it, or use https-redirect",
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn check_routes(sections: &[Section]) -> Result<(), ExitError> {
