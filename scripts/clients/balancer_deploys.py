@@ -121,11 +121,6 @@ class Site:
     def status(self):
         return json.loads(self.run("status", "shop", "--json"))
 
-    def reload(self):
-        status, body = self.balancer.json("POST", "/reload", port=self.balancer.admin)
-        assert status == 200, body
-        return body["message"]["held_back"]
-
 
 @contextlib.contextmanager
 def new_site(sections):
@@ -216,7 +211,7 @@ def test_sockets_variables_and_reloads():
             assert site.get(host="blog.example")["pid"] == answer["pid"]
             site.configure(SHOP)
             site.release("two")
-            assert "balancer deploy shop" in site.reload()[0]
+            assert "balancer deploy shop" in site.run("reload")
             until(lambda: not alive([answer["pid"]]) and site.get(host="blog.example") == 404, "the removal")
             assert site.get("/rep") == shop
 
@@ -250,6 +245,28 @@ def test_versions_keep_their_directory_and_variables():
             assert "is not a directory" in site.run("deploy", "shop", status=2)
         saved.write_text("{")
         assert "remove the file" in site.run("check", status=5)
+
+
+def test_mistakes_in_the_file_lose_no_version():
+    with new_site(SHOP) as site, site.serving():
+        for name in ("two", "three"):
+            site.release(name)
+            site.run("deploy", "shop")
+        site.run("scale", "shop", "2")
+        site.configure("[app.shop")
+        assert "--admin" in site.run("rollback", "shop", status=2)
+        site.configure("")
+        assert "no application" in site.run("deploy", "shop", status=2)
+        assert site.get()["name"] == "three"
+        for text in ["", SHOP + 'redirect = "https://new.example"', SHOP + "maintenance = true"]:
+            site.configure(text)
+            assert site.run("reload") == "the configuration was reloaded\n"
+        assert "maintenance mode is on" in site.run("status")
+        assert (site.status()["version"], site.status()["scale"]) == (3, 2)
+        (site.folder / "two").rename(site.folder / "gone")
+        assert "rollback --to" in site.run("rollback", "shop", status=1)
+        assert "no earlier version 7" in site.run("rollback", "shop", "--to", "7", status=1)
+        assert site.run("rollback", "shop", "--to", "1") == "version 1 of shop is active\n"
 
 
 def test_websockets_are_closed_at_their_own_timeout_while_requests_finish():

@@ -127,6 +127,10 @@ impl Controller {
             pool.reload(settings.clone(), cx.now());
         }
         if self.phase == Phase::Running {
+            let configured = settings.applications.as_deref().unwrap_or_default();
+            for app in configured.iter().filter(|app| !self.apps.contains_key(&app.name)) {
+                log(settings.config.inform, &app.name, "the application was added");
+            }
             self.update_applications(!self.deploys.is_waiting(), cx);
         }
         // Authorities limit failed validations, and frequent deploys would use up that limit.

@@ -38,7 +38,11 @@ pub(super) fn route(method: &str, rest: &str, query: &str) -> Route {
             Some(share) => Order::Deploy(Some(share)),
             None => return Route::Error(400, "The share of a canary must be a percentage from 0.01 to 100"),
         },
-        ("rollback", "POST") => Order::Rollback,
+        ("rollback", "POST") if query.is_empty() => Order::Rollback,
+        ("rollback", "POST") => match parameter(query, "to").and_then(|text| text.parse().ok()) {
+            Some(number) => Order::RollbackTo(number),
+            None => return Route::Error(400, "The parameter `to` must be the number of a version"),
+        },
         ("promote", "POST") => Order::Promote,
         ("abort", "POST") => Order::Abort,
         ("scale", "POST") => match parameter(query, "replicas").and_then(|text| text.parse().ok()) {

@@ -6,11 +6,11 @@ use std::fmt::Debug;
 
 /// The file operations that applications need. The methods may block, because they run on the thread pool.
 pub trait Host: Debug + Send + Sync {
-    /// Replaces the saved versions of an application atomically and durably. `None` deletes them.
+    /// Replaces the saved versions of an application atomically and durably.
     ///
     /// # Errors
     /// Returns a message for the operator.
-    fn save(&self, app: &str, history: Option<&History>) -> Result<(), String>;
+    fn save(&self, app: &str, history: &History) -> Result<(), String>;
 
     /// Prepares the files of a process. Returns the path of the FIFO to which the process must write its output, or
     /// `None` if the output is not captured.

@@ -89,9 +89,10 @@ impl Controller {
             }
             let replicas = configured.settings.config.replicas;
             if app.operation.is_none()
+                && !configured.only_redirects()
                 && app.history.scale.take_if(|scale| scale.configured != replicas).is_some()
             {
-                let history = Some(app.history.clone());
+                let history = app.history.clone();
                 self.save(Save { app: name.clone(), history, requester: None }, cx);
             }
             self.apply_history(name, cx);
@@ -101,7 +102,7 @@ impl Controller {
             for id in self.apps.remove(&name).map(|app| app.pools).unwrap_or_default() {
                 self.retire(id, cx.now());
             }
-            self.save(Save { app: name, history: None, requester: None }, cx);
+            log(self.settings.config.inform, &name, "the application was removed");
         }
     }
 

@@ -135,7 +135,7 @@ impl Controller {
             ..OutputQuery::default()
         };
         let mut operation = Operation { order, requester, stage: Stage::Committing, candidate: None, output };
-        let save = |history| Save { app: name.into(), history: Some(history), requester: Some(requester) };
+        let save = |history| Save { app: name.into(), history, requester: Some(requester) };
         match order {
             Order::Deploy(_) if is_new && !app.history.has_deploys() => {
                 operation.stage = Stage::Growing;
@@ -148,6 +148,7 @@ impl Controller {
             Order::Rollback if app.history.canary.is_none() => {
                 self.start_candidate(name, &mut operation, next, cx)
             }
+            Order::RollbackTo(_) => self.start_candidate(name, &mut operation, next, cx),
             Order::Rollback | Order::Promote | Order::Abort | Order::Scale(_) => self.save(save(next), cx),
         }
         self.app_mut(name).operation = Some(operation);
@@ -172,6 +173,14 @@ impl Controller {
             }
             Order::Rollback | Order::Abort if next.canary.is_some() => next.canary = None,
             Order::Rollback => next.active = next.previous.pop().ok_or_else(|| lacks("earlier version"))?,
+            Order::RollbackTo(number) => {
+                next.canary = None;
+                next.previous.retain(|version| version.number <= number);
+                next.active = next
+                    .previous
+                    .pop_if(|version| version.number == number)
+                    .ok_or_else(|| lacks(&format!("earlier version {number}")))?;
+            }
             Order::Abort => return Err(lacks("canary and no deploy in progress")),
             Order::Promote => {
                 let (canary, pool) = next.canary.take().zip(app.canary).ok_or_else(|| lacks("canary"))?;
@@ -283,11 +292,8 @@ impl Controller {
                 if now < due {
                     return Some(due);
                 }
-                let save = Save {
-                    app: name.into(),
-                    history: Some(next.clone()),
-                    requester: Some(operation.requester),
-                };
+                let save =
+                    Save { app: name.into(), history: next.clone(), requester: Some(operation.requester) };
                 operation.stage = Stage::Committing;
                 self.save(save, cx);
             }
@@ -306,7 +312,12 @@ impl Controller {
                 self.retire(id, now);
             }
             (Stage::Failing { why }, None) => {
-                let why = core::mem::take(why);
+                let advice = match operation.order {
+                    Order::Deploy(_) => "; any other changes to the file were applied",
+                    _ if app.history.previous.len() > 1 => "; `rollback --to` selects another version",
+                    _ => "",
+                };
+                let why = format!("{why}{advice}");
                 self.end_operation(name, Err((422, why)), cx);
             }
             (Stage::Growing, Some(pool)) if pool.registry.is_healthy() => {
@@ -341,6 +352,10 @@ impl Controller {
         let message = match (order, &app.history.canary) {
             (Order::Scale(1), _) => format!("{name} has 1 replica"),
             (Order::Scale(count), _) => format!("{name} has {count} replicas"),
+            (Order::Abort, _) => format!(
+                "the canary was stopped, and version {} of {name} is active",
+                app.history.active.number
+            ),
             (_, Some(canary)) => format!(
                 "version {} of {name} is a canary with {}% of the traffic",
                 canary.version.number,

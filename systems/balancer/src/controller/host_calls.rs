@@ -26,8 +26,7 @@ pub(super) enum Outcome {
 #[derive(Clone, Debug)]
 pub(super) struct Save {
     pub(super) app: Box<str>,
-    /// The value to save, or `None` to delete the saved value.
-    pub(super) history: Option<History>,
+    pub(super) history: History,
     /// The client whose operation waits for the save.
     pub(super) requester: Option<Requester>,
 }
@@ -73,9 +72,9 @@ impl Controller {
             Outcome::Saved(result) => {
                 let save = self.host_calls.saves.pop_front().expect("a save was in progress");
                 self.start_save(cx);
-                match (save.requester.zip(save.history), result) {
-                    (Some((requester, history)), result) => {
-                        self.on_saved(&save.app, requester, result.map(|()| history), cx)
+                match (save.requester, result) {
+                    (Some(requester), result) => {
+                        self.on_saved(&save.app, requester, result.map(|()| save.history), cx)
                     }
                     (None, Err(why)) => log(self.settings.config.warn, &save.app, &why),
                     (None, Ok(())) => {}
@@ -94,7 +93,7 @@ impl Controller {
 
     fn start_save(&mut self, cx: &mut impl Context) {
         if let Some(save) = self.host_calls.saves.front().cloned() {
-            self.call_host(move |host| Outcome::Saved(host.save(&save.app, save.history.as_ref())), cx);
+            self.call_host(move |host| Outcome::Saved(host.save(&save.app, &save.history)), cx);
         }
     }
 

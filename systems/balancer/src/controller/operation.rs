@@ -11,6 +11,8 @@ pub(crate) enum Order {
     /// Deploys the configured version, as a canary if a share is given.
     Deploy(Option<u32>),
     Rollback,
+    /// Returns to the earlier version with this number, and ends the canary.
+    RollbackTo(u32),
     Promote,
     Abort,
     Scale(usize),
@@ -45,7 +47,7 @@ impl Operation {
     pub(crate) fn name(&self) -> &'static str {
         match self.order {
             Order::Deploy(_) => "deploy",
-            Order::Rollback => "rollback",
+            Order::Rollback | Order::RollbackTo(_) => "rollback",
             Order::Promote => "promote",
             Order::Abort => "abort",
             Order::Scale(_) => "scale",

@@ -22,11 +22,14 @@ const RETRY_FIRST: Duration = Duration::from_millis(100);
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
+/// The beginning of the error of a process that never ran.
+const UNSTARTED: &str = "could not be started";
+
 impl ReplicaRegistry {
     pub(crate) fn on_child(&mut self, child: ChildId, event: &ChildEvent, now: Instant) {
         let why = match event {
             ChildEvent::Started { .. } => return,
-            ChildEvent::Unstarted(why) => format!("could not be started: {why}"),
+            ChildEvent::Unstarted(why) => format!("{UNSTARTED}: {why}"),
             ChildEvent::Exited(status) => format!("exited with status {status}"),
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };
@@ -60,6 +63,9 @@ impl ReplicaRegistry {
         replica.child = None;
         replica.container = None;
         match replica.state {
+            ReplicaState::Starting { .. } if why.starts_with(UNSTARTED) => {
+                self.on_start_failed(index, why, now)
+            }
             ReplicaState::Starting { .. } => {
                 self.on_start_failed(index, &format!("{why} before it answered"), now);
             }

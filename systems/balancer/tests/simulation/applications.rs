@@ -21,11 +21,11 @@ struct Disk {
 }
 
 impl Host for Disk {
-    fn save(&self, _: &str, history: Option<&History>) -> Result<(), String> {
+    fn save(&self, _: &str, history: &History) -> Result<(), String> {
         if self.is_full.load(Ordering::Relaxed) {
             return Err("the disk is full".to_owned());
         }
-        *self.saved.lock().expect("the lock is poisoned") = history.cloned();
+        *self.saved.lock().expect("the lock is poisoned") = Some(history.clone());
         Ok(())
     }
 

@@ -19,7 +19,15 @@ pub(super) enum AppCommand {
     /// Stop an application's canary, or a version that is still starting
     Abort(Target),
     /// Return to the version that was active before the current one
-    Rollback(Target),
+    Rollback {
+        #[command(flatten)]
+        target: Target,
+        /// Return to this earlier version instead; `status APP` lists the versions
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u32>,
+    },
+    /// Make the running balancer read its configuration file again, without deploying
+    Reload(Server),
     /// Change the number of an application's replicas
     Scale {
         #[command(flatten)]

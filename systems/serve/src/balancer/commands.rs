@@ -31,6 +31,9 @@ const RESPONSE_MAX: u64 = 64 << 20;
 const STATUS_FAILED: u8 = 1;
 
 pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
+    if let AppCommand::Deploy { target, .. } = &command {
+        check_section_exists(target)?;
+    }
     let (target, action) = match command {
         AppCommand::Deploy { target, canary: None } => (target, "deploy".to_owned()),
         AppCommand::Deploy { target, canary: Some(share) } => {
@@ -38,7 +41,9 @@ pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
         }
         AppCommand::Promote(target) => (target, "promote".to_owned()),
         AppCommand::Abort(target) => (target, "abort".to_owned()),
-        AppCommand::Rollback(target) => (target, "rollback".to_owned()),
+        AppCommand::Rollback { target, to: None } => (target, "rollback".to_owned()),
+        AppCommand::Rollback { target, to: Some(version) } => (target, format!("rollback?to={version}")),
+        AppCommand::Reload(server) => return reload(&server),
         AppCommand::Scale { target, replicas } => (target, format!("scale?replicas={replicas}")),
         AppCommand::Logs { target, follow, lines } => return print_logs(&target, follow, lines),
         AppCommand::Status { app, json, server } => {
@@ -51,6 +56,26 @@ pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
     let response =
         Admin::find(&target.server)?.ask(Method::Post, &format!("{}/{action}", path_of(&target.app)))?;
     logs::print(&format!("{}\n", response["message"].as_str().unwrap_or_default()));
+    Ok(())
+}
+
+/// Catches a misspelled name before the deploy reloads the file. The balancer reports all other mistakes in the file.
+fn check_section_exists(Target { app, server }: &Target) -> Result<(), ExitError> {
+    if let (Some(file), None) = (&server.file, &server.admin)
+        && let Ok(args) = check::read(Some(file))?.with_sections()
+        && !args.sections.iter().flatten().any(|section| section.place.name == *app)
+    {
+        return Err(ExitError::misuse(format!("{} has no application named {app:?}", file.display())));
+    }
+    Ok(())
+}
+
+fn reload(server: &Server) -> Result<(), ExitError> {
+    let response = Admin::find(server)?.ask(Method::Post, "/reload")?;
+    logs::print("the configuration was reloaded\n");
+    for note in response["message"]["held_back"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        logs::print(&format!("{note}\n"));
+    }
     Ok(())
 }
 
@@ -121,7 +146,13 @@ struct Admin {
 
 impl Admin {
     fn find(server: &Server) -> Result<Self, ExitError> {
-        let args = check::read(server.file.as_deref())?;
+        let args = check::read(server.file.as_deref()).map_err(|error| ExitError {
+            sentence: format!(
+                "{}; fix the file, or use --admin HOST:PORT instead of --config",
+                error.sentence
+            ),
+            ..error
+        })?;
         let url = server.admin.clone().or_else(|| State::new(&args).admin_url());
         let url = url.unwrap_or_else(|| admin_url(&args, args.admin_port));
         let (scheme, address) = url.split_once("://").unwrap_or(("http", &url));

@@ -199,12 +199,9 @@ impl State {
 }
 
 impl Host for State {
-    fn save(&self, app: &str, history: Option<&History>) -> Result<(), String> {
-        let bytes = history.map(|history| serde_json::to_vec_pretty(&Saved { format: FORMAT, history }));
-        self.replace(
-            &format!("apps/{app}.json"),
-            bytes.transpose().map_err(|error| error.to_string())?.as_deref(),
-        )
+    fn save(&self, app: &str, history: &History) -> Result<(), String> {
+        let bytes = serde_json::to_vec_pretty(&Saved { format: FORMAT, history });
+        self.replace(&format!("apps/{app}.json"), Some(&bytes.map_err(|error| error.to_string())?))
     }
 
     fn open_run(&self, run: &Run) -> Option<Box<str>> {

@@ -44,6 +44,7 @@ fn overview(apps: &[Value]) -> String {
             }),
             app["operation"].as_str().map(|operation| format!("`{operation}` is in progress")),
             app["last_failure"].as_str().map(str::to_owned),
+            (app["maintenance"] == true).then(|| "maintenance mode is on".to_owned()),
             (app["changed"] == true).then(|| "the configuration differs from the active version".to_owned()),
         ];
         all.extend(notes.into_iter().flatten().map(|note| format!("{}: {note}\n", text(&app["name"]))));
