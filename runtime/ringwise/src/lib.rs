@@ -69,7 +69,9 @@ pub use sim;
 pub use sim_http::{MockHttp, MockRequest, MockResponse, PendingHttp, SimHttp};
 #[cfg(feature = "tls")]
 #[doc(inline)]
-pub use tls::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
+pub use tls::{
+    CertificateFiles, DialConfig, HostCertificate, LinkConfig, ManagedCertificates, TlsConfig, TlsVersions,
+};
 #[cfg(feature = "http")]
 #[doc(inline)]
 pub use web as http;

@@ -52,7 +52,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     wire::parse_bytes(text).ok_or_else(|| format!("{text:?} is not an amount of memory such as 100mb or 2gb"))
 }
 
-/// Like [`bytes`], for a size that must fit in a `usize`.
+/// Like [`bytes()`], for a size that must fit in a `usize`.
 pub fn size(text: &str) -> Result<usize, String> {
     bytes(text)?.try_into().map_err(|_| "it is more than this machine can address".to_owned())
 }

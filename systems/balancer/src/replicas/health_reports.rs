@@ -64,7 +64,8 @@ impl ReplicaRegistry {
             reasons.push(format!("{} {why}", replica.name));
         }
         match self.listed().count() {
-            0 => reasons.push("there are no replicas; use /add to add some".to_owned()),
+            0 => reasons
+                .push("there are no replicas; use /add, or `balancer scale` for an application".to_owned()),
             count if count > NAMED_MAX => reasons.push(format!("and {} more", count - NAMED_MAX)),
             _ => {}
         }
