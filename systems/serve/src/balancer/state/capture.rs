@@ -43,7 +43,7 @@ pub(super) struct Capture {
 #[derive(Debug)]
 struct Reader {
     /// This write end keeps the thread from seeing the end of the FIFO before the process has opened it.
-    keeper: File,
+    write_end: File,
     /// This channel is disconnected when the thread has ended.
     ended: Receiver<()>,
 }
@@ -63,7 +63,7 @@ impl Capture {
         if !run.is_adopted {
             mkfifoat(CWD, fifo, Mode::RUSR | Mode::WUSR)?;
         }
-        let keeper = File::options().read(true).write(true).open(fifo)?;
+        let write_end = File::options().read(true).write(true).open(fifo)?;
         let input = File::open(fifo)?;
         let echo = access_log::replica_sink().map_err(|error| io::Error::other(error.sentence))?;
         let (alive, ended) = mpsc::channel();
@@ -73,7 +73,7 @@ impl Capture {
             capture.copy(&owned, input, &echo);
             drop(alive);
         })?;
-        lock(&self.readers).insert(run.id, Reader { keeper, ended });
+        lock(&self.readers).insert(run.id, Reader { write_end, ended });
         Ok(())
     }
 
@@ -95,8 +95,8 @@ impl Capture {
     }
 
     pub(super) fn finish_process(&self, id: u32) {
-        let Some(Reader { keeper, ended }) = lock(&self.readers).remove(&id) else { return };
-        drop(keeper);
+        let Some(Reader { write_end, ended }) = lock(&self.readers).remove(&id) else { return };
+        drop(write_end);
         let _ = ended.recv_timeout(FINISH_TIME_MAX);
     }
 
