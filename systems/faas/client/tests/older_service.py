@@ -1,4 +1,4 @@
-"""A relay that makes a service look like an older one: it has no `/results`, `/cancel` and `/data`."""
+"""A relay that makes a service look like an older one: it has no `features`, `/results`, `/cancel` and `/data`."""
 
 import http.client
 import json
@@ -29,7 +29,10 @@ class Handler(BaseHTTPRequestHandler):
         headers = {name: value for name, value in self.headers.items() if name != "Content-Length"}
         self.upstream.request(self.command, self.path, body, headers)
         response = self.upstream.getresponse()
-        return response.status, response.read()
+        answer = response.read()
+        if self.path == "/" and self.hidden_routes:
+            answer = answer.replace(b'"features"', b'"hidden"')
+        return response.status, answer
 
     def do_GET(self):
         status, answer = self.relay(self.rfile.read(int(self.headers.get("Content-Length", 0))))

@@ -154,7 +154,7 @@ def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
     running = client.submit(wait_for, gate.name)
     eventually(running.running)
     delayed = client.function(abs, delay=3600).submit(1)
-    eventually(lambda: delayed.task_id)
+    client.flush()
     assert not delayed.running()
     client.shutdown(wait=False, cancel_futures=True)
     assert delayed.cancelled() and not running.done()

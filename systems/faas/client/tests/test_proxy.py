@@ -69,8 +69,7 @@ def test_futures_fail_and_shutdown_returns(proxy, fault, monkeypatch):
     monkeypatch.setattr(tasks.Results, "wait_seconds_max", 0.1)
     client = ringwise.Client(proxy.url)
     accepted = client.function(abs, delay=3600).submit(1)
-    while accepted.task_id is None:
-        time.sleep(0.01)
+    client.flush()
     break_down(proxy, fault, monkeypatch)
     assert not accepted.running()
     futures = [accepted] + [client.submit(abs, number) for number in range(1500)]

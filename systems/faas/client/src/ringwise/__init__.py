@@ -10,14 +10,26 @@
 
 from ._version import __version__
 from .client import Client
-from .errors import NoServiceError, PicklingError, RemoteError, RemoteTraceback, ServiceError, TlsError, TokenError
+from .errors import (
+    NoServiceError,
+    NotFoundError,
+    PicklingError,
+    RemoteError,
+    RemoteTraceback,
+    ServiceError,
+    TlsError,
+    TokenError,
+)
 from .function import Function
 from .futures import TaskFuture
+from .groups import Group
 
 __all__ = [
     "Client",
     "Function",
+    "Group",
     "NoServiceError",
+    "NotFoundError",
     "PicklingError",
     "RemoteError",
     "RemoteTraceback",

@@ -16,7 +16,9 @@ def main() -> int:
     except (ServiceError, ValueError) as error:
         print(error)
         return 1
-    print(f"faas {summary.get('version')} answers at {client.url}: {summary.get('slots')} worker slots")
+    print(
+        f"faas {summary.get('version')} answers at {client._service.current.url}: {summary.get('slots')} worker slots"
+    )
     return 0
 
 

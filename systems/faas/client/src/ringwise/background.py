@@ -13,7 +13,8 @@ import time
 from collections.abc import Iterable
 from typing import Generic, TypeVar
 
-from .connection import Connection, Service
+from .addresses import Service
+from .connection import Connection, Outage
 
 Item = TypeVar("Item")
 
@@ -39,6 +40,7 @@ class BackgroundQueue(Generic[Item]):
 
     def __init__(self, service: Service) -> None:
         self.service = service
+        self.outage = Outage()
         self.changed = threading.Condition()
         self.waiting: collections.deque[Item] = collections.deque()
         self.threads = self.idle = 0
@@ -96,7 +98,7 @@ class BackgroundQueue(Generic[Item]):
 
     def _run(self) -> None:
         _current.queue = self
-        connection = Connection(self.service)
+        connection = Connection(self.service, self.outage)
         try:
             while True:
                 with self.changed:

@@ -4,43 +4,47 @@ from __future__ import annotations
 
 import atexit
 import concurrent.futures
-import math
+import contextlib
+import itertools
 import os
 import sys
-import threading
 import time
+import uuid
 import weakref
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from . import children
-from .background import RECHECK_SECONDS, current_queue
-from .connection import LOG, Connection, Service
+from . import children, inspection, task_ids
+from .addresses import Service
+from .calls import Call
+from .connection import Connection
 from .data import DataStore
-from .errors import ServiceError
+from .errors import NoServiceError, ServiceError
 from .function import Function, TaskOptions, unwrapped
-from .futures import Owner, TaskFuture
+from .futures import TaskFuture
+from .groups import Group, member_fields
 from .mapping import Calls, in_chunks, tasks_ahead
+from .outcomes import deliver
 from .progress import Progress
 from .registration import Functions, Prepared
-from .states import States
-from .tasks import Call, Cancellations, Results, Submissions
 from .tls import TlsSettings
+from .tracking import Tracker
 
 T = TypeVar("T")
 
 URL = "127.0.0.1:8000"
 
-# How long cancellation waits for the service to confirm.
-CANCEL_FLUSH_SECONDS_MAX = 3.0
 # How long `service()` retries when a proxy cannot reach the service.
 FIRST_CONTACT_SECONDS_MAX = 5.0
 
 _clients: weakref.WeakSet[Client] = weakref.WeakSet()
 
 
-class Client(concurrent.futures.Executor, Owner):
+class Client(concurrent.futures.Executor, Tracker):
     """Runs functions on the workers of the service at `url`.
+
+    `url` may be a list, or several URLs with commas, of services that share a store. The client uses the first, and
+    moves to the next whenever a service fails.
 
     The arguments default to the environment variables RINGWISE_URL and RINGWISE_TOKEN. The client does not connect
     until its first call, so a module can create one whether or not a service is running.
@@ -52,7 +56,7 @@ class Client(concurrent.futures.Executor, Owner):
 
     def __init__(
         self,
-        url: str | None = None,
+        url: str | Iterable[str] | None = None,
         token: str | None = None,
         *,
         tls_ca: str | os.PathLike[str] | None = None,
@@ -73,18 +77,10 @@ class Client(concurrent.futures.Executor, Owner):
         This runs again in a forked child, which has none of the parent's threads and must not use the parent's locks or
         futures.
         """
-        self._all_finished = threading.Condition()
-        self._is_shut = self._has_answered = self._is_child = False
-        # A dict keeps the order of submission.
-        self._unfinished: dict[TaskFuture[Any], None] = {}
-        # The `map` calls that still have items to submit, and whose results the program has not started to read.
-        self._unread: set[Calls] = set()
-        self._states = States(self._service)
-        self._results = Results(self._service, self._resubmit)
-        self._submissions = Submissions(self._service, self._on_accepted)
+        super()._start()
+        self._has_answered = self._is_child = False
         self._data = DataStore(self._service)
         self._functions = Functions(self._data)
-        self._cancellations = Cancellations(self._service)
         _clients.add(self)
 
     def __repr__(self) -> str:
@@ -102,9 +98,12 @@ class Client(concurrent.futures.Executor, Owner):
         timeout: float | None = None,
         delay: float | None = None,
         priority: int | None = None,
+        queue: str | None = None,
+        env: Mapping[str, str] | None = None,
+        concurrency: int | None = None,
     ) -> Any:
         """Decorates a function so that it can also run on workers. See `TaskOptions` for the options."""
-        options = TaskOptions(retries, retry_delay, timeout, delay, priority)
+        options = TaskOptions(retries, retry_delay, timeout, delay, priority, queue, env, concurrency)
         if function is not None:
             return Function(self, function, options)
         return lambda function: Function(self, function, options)
@@ -112,10 +111,11 @@ class Client(concurrent.futures.Executor, Owner):
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
         """Runs `function(*args, **kwargs)` on a worker, and returns its future.
 
+        If the arguments contain futures, the task waits for them and receives their results in their place.
         In a child process, this method blocks until the service has accepted the call.
         """
         plain, options = unwrapped(function)
-        future = self._submit(self._prepare(plain), options, args, kwargs)
+        future = self._submit(self._prepare(plain, options), options.fields(), args, kwargs)
         if self._is_child:
             self._submissions.wait_until_sent(future)
         return future
@@ -128,6 +128,7 @@ class Client(concurrent.futures.Executor, Owner):
         chunksize: int = 1,
         buffersize: int | None = None,
         progress: bool = False,
+        name: str | None = None,
     ) -> Iterator[T]:
         """Submits a call for each item, and returns an iterator over the results in the order of the items.
 
@@ -135,25 +136,40 @@ class Client(concurrent.futures.Executor, Owner):
         all items are submitted at once, except that an iterable without a length, which may be infinite, is read
         100,000 items ahead. `timeout` is in seconds from this call. `chunksize` combines that many calls into one task,
         which helps if a call takes less than a millisecond. `progress` shows a progress line on standard error.
+
+        With `name`, the tasks form a group that `Client.group` finds from any process, and that replaces an earlier
+        group of this name. The method then returns once the service has accepted every task. Neither Ctrl-C nor
+        leaving the iterator early cancels the tasks of a group.
         """
         until = None if timeout is None else time.monotonic() + timeout
         ahead = tasks_ahead(iterables, chunksize, buffersize)
         plain, options = unwrapped(function)
-        prepared = self._prepare(in_chunks(plain) if chunksize > 1 else plain)
+        prepared = self._prepare(in_chunks(plain) if chunksize > 1 else plain, options)
+        fields: Iterator[dict[str, Any]] = itertools.repeat(options.fields())
+        if name is not None:
+            if buffersize is not None:
+                raise ValueError("a named map submits all of its items at once, so it cannot have a buffersize")
+            group = Group(name, self._service, self._attach)
+            items = list(zip(*iterables))
+            iterables, ahead = tuple(zip(*items)), sys.maxsize
+            fields = member_fields(name, len(items), chunksize, options.fields())
+            group.forget()
 
         def submit(*args: Any) -> TaskFuture[Any] | None:
             try:
                 has_room = self._submissions.wait_for_room(until)
-                return self._submit(prepared, options, args, {}) if has_room else None
+                return self._submit(prepared, next(fields), args, {}, is_mapped=name is None) if has_room else None
             except KeyboardInterrupt:
-                self.cancel_all()
+                self._on_interrupt()
                 raise
 
         line = Progress.of(getattr(function, "__name__", "map"), iterables) if progress else None
         calls = Calls(submit, iterables, chunksize, line, until)
         try:
             calls.submit_next(ahead)
-            if self._is_child:
+            if name is not None:
+                self._hand_over(calls)
+            elif self._is_child:
                 for future in calls.futures:
                     self._submissions.wait_until_sent(future, until)
         except BaseException:
@@ -163,11 +179,41 @@ class Client(concurrent.futures.Executor, Owner):
             self._unread.add(calls)
         return calls.results(self._unread.discard)
 
+    def future(self, task_id: str | uuid.UUID) -> TaskFuture[Any]:
+        """Returns a future for a task that any process has submitted. Raises NotFoundError if there is no such task.
+
+        If the ID was created less than a minute ago, this method waits for the task to reach the service.
+        """
+        task_id = task_ids.parse(task_id)
+        self._connect()
+        with contextlib.closing(Connection(self._service)) as connection:
+            report = inspection.find(connection, task_id)
+            if report is None:
+                return self._attach([task_id])[0]
+            future = self._foreign_future(task_id)
+            deliver(future, report, connection)
+            return future
+
+    def group(self, name: str) -> Group:
+        """Returns the tasks of the latest `map` with this name. Raises NotFoundError if there is no such group."""
+        self._connect()
+        group = Group(name, self._service, self._attach)
+        group.counts()
+        return group
+
+    def groups(self) -> list[str]:
+        """Returns the names of the service's groups."""
+        self._connect()
+        self._service.require("groups", "named groups")
+        with contextlib.closing(Connection(self._service)) as connection:
+            return [group["name"] for group in inspection.get(connection, "/groups")["groups"]]
+
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Stops accepting new calls. With `cancel_futures`, also cancels the tasks that have not started.
 
         With `wait`, this method blocks until all futures are done and their callbacks have run. Without `wait`, it
-        returns without waiting for them, and the program waits for them when it exits.
+        returns without waiting for them, and the program waits for them when it exits. If the service is unavailable
+        for a minute during either wait, the unfinished futures fail with NoServiceError.
         """
         self._is_shut = True
         try:
@@ -175,43 +221,22 @@ class Client(concurrent.futures.Executor, Owner):
                 self._cancel_pending()
             self._submit_unread()
             if wait:
-                self._wait_for(list(self._unfinished))
+                self._wait_for(self._awaited_at_exit())
+                self._download_unread()
+        except NoServiceError as error:
+            self._give_up(error)
         except KeyboardInterrupt:
-            self.cancel_all()
+            self._on_interrupt()
             raise
         self._states.close()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
         # After Ctrl-C, do not wait for the remaining tasks.
         if kind is not None and issubclass(kind, KeyboardInterrupt):
-            self.cancel_all()
+            self._on_interrupt()
         if kind is not None:
             self._unread.clear()  # The input of a map may be endless.
         self.shutdown(wait=True)
-
-    def cancel_all(self) -> None:
-        """Cancels every unfinished task, including running ones, and waits for the service to confirm."""
-        self._unread.clear()
-        for future in reversed(list(self._unfinished)):
-            future.cancel()
-        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
-        self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)
-
-    def is_task_running(self, future: TaskFuture[Any]) -> bool:
-        """Whether a worker has the task of a future. False if the service does not answer."""
-        return self._states.is_running(future)
-
-    def on_finished(self, future: TaskFuture[Any]) -> None:
-        """Called by a future when it is done and its callbacks have returned."""
-        with self._all_finished:
-            self._unfinished.pop(future, None)
-            if not self._unfinished:
-                self._all_finished.notify_all()
-
-    def cancel_task(self, future: TaskFuture[Any]) -> None:
-        """Asks the service to cancel the task of a cancelled future."""
-        if future.task_id is not None:
-            self._cancellations.put([future.task_id])
 
     def service(self) -> dict[str, Any]:
         """Returns the service's version and its task and worker counts. Raises ServiceError if it does not respond."""
@@ -225,88 +250,58 @@ class Client(concurrent.futures.Executor, Owner):
             raise ServiceError(f"the server at {self.url} is not a faas service (status {status})")
         return answer
 
-    def _prepare(self, function: Callable[..., Any]) -> Prepared:
-        if self._is_shut:
-            raise RuntimeError("cannot schedule new futures after shutdown")
+    def _connect(self) -> None:
+        """On the first call, checks that the service responds and reads its features."""
         if not self._has_answered:
-            self.service()
+            self._service.features = frozenset(self.service().get("features", ()))
             self._is_child = children.is_child()
             children.at_multiprocessing_exit(_at_exit)
             self._has_answered = True
-        return self._functions.prepare(function)
+
+    def _prepare(self, function: Callable[..., Any], options: TaskOptions) -> Prepared:
+        if self._is_shut:
+            raise RuntimeError("cannot schedule new futures after shutdown")
+        self._connect()
+        if settings := options.settings():
+            self._service.require("routing", "the options queue, env and concurrency")
+        return self._functions.prepare(function, settings)
 
     def _submit(
-        self, function: Prepared, options: TaskOptions, args: tuple[Any, ...], kwargs: dict[str, Any]
+        self,
+        function: Prepared,
+        fields: dict[str, Any],
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        is_mapped: bool = False,
     ) -> TaskFuture[Any]:
+        pickled = function.call(args, kwargs, self._data)
         future: TaskFuture[Any] = TaskFuture(self)
-        call = Call(future, function.registered, function.call(args, kwargs, self._data), options)
-        self._unfinished[future] = None
+        future._is_mapped = is_mapped
+        future._inputs = pickled.inputs
+        for each in pickled.inputs:
+            self._use_as_input(each)
+        if "task_id" in self._service.features:
+            future.task_id = task_ids.new()
+        call = self._unfinished[future] = Call(future, function.registered, pickled, fields)
         self._submissions.submit(call)
         return future
 
-    def _on_accepted(self, calls: list[Call]) -> None:
-        # If a future was cancelled before its task had an ID, the cancellation could not be sent. Send it now.
-        cancelled = [str(call.future.task_id) for call in calls if call.future.cancelled()]
-        if cancelled:
-            self._cancellations.put(cancelled)
-        self._results.put([call for call in calls if not call.future.done()])
+    def _use_as_input(self, future: TaskFuture[Any]) -> None:
+        """Ensures that an input reaches the service before its dependent. This client's own calls are sent in order."""
+        self._service.require("inputs", "futures as arguments")
+        future._is_input = True
+        if not future._is_accepted and future not in self._unfinished and not future.done():
+            with contextlib.closing(Connection(self._service)) as connection:
+                inspection.find(connection, str(future.task_id))
 
-    def _resubmit(self, calls: list[Call]) -> None:
-        for call in calls:
-            self._submissions.submit(call)
-
-    def _submit_unread(self) -> None:
-        """Submits the remaining items of unread maps, because every call must run even if its result is never read."""
-        while self._unread:
-            self._unread.pop().submit_next(sys.maxsize)
-
-    def _cancel_pending(self) -> None:
-        self._unread.clear()
-        for call in self._submissions.drain():
-            call.future.cancel()
-        # Wait until the batch that is being sent has its task IDs. They are needed to ask the service to cancel only
-        # the tasks that have not started.
-        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
-        accepted = []
-        for future in reversed(list(self._unfinished)):
-            if future.task_id is None:
-                future.cancel()
-            else:
-                accepted.append(future)
-        try:
-            self._states.cancel_queued(accepted)
-        except ServiceError as error:
-            LOG.warning("%d tasks could not be cancelled: %s", len(accepted), error)
-
-    def _wait_for(self, futures: list[TaskFuture[Any]]) -> None:
-        """Waits until the futures are done and their callbacks have returned."""
-        if current_queue() is not None:
-            # The caller is a callback in a background thread. Waiting for that same callback would deadlock.
-            return
-        for future in futures:
-            # The callbacks of a cancelled future run in the thread that cancelled it, which may be this one.
-            while future in self._unfinished and not future.cancelled():
-                self._submissions.help_out()
-                self._results.help_out()
-                with self._all_finished:
-                    self._all_finished.wait_for(lambda: not self._unfinished, RECHECK_SECONDS)
-
-    def _is_awaited_at_exit(self, future: TaskFuture[Any]) -> bool:
-        return (self._is_shut or future._has_callbacks) and not future.cancelled()
-
-    def _finish(self) -> None:
-        """Sends all pending calls when the program exits.
-
-        It waits for a result only if `shutdown` was called or the future has a callback.
-        """
-        if hasattr(sys, "last_type"):
-            self._unread.clear()  # The program has failed, and the input of a map may be endless.
-        self._submit_unread()
-        # Callbacks may submit further calls.
-        while awaited := [each for each in list(self._unfinished) if self._is_awaited_at_exit(each)]:
-            self._wait_for(awaited)
-        self._submissions.flush(math.inf)
-        self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)
+    def _hand_over(self, calls: Calls) -> None:
+        """Waits until the service has a group's tasks. A refusal is raised here, as the results may never be read."""
+        for future in calls.futures:
+            future._detach()
+        for future in calls.futures:
+            self._wait_until_accepted(future, calls.until)
+        if calls.is_late:
+            raise concurrent.futures.TimeoutError()
 
 
 @atexit.register
@@ -320,7 +315,7 @@ def _at_exit() -> None:
         except KeyboardInterrupt:
             is_interrupted = True
         if is_interrupted:
-            client.cancel_all()
+            client._on_interrupt()
 
 
 def _after_fork() -> None:

@@ -1,7 +1,7 @@
 """A keep-alive connection to the service.
 
-If the connection is lost, it is reopened and the request is resent, so that the client survives a restart of the
-service. Requests that must not run twice carry an idempotency key.
+If a request fails, it is resent to the service's next address, so that the client survives a restart or the loss of a
+service. Requests that must not run twice carry task IDs or an idempotency key.
 """
 
 from __future__ import annotations
@@ -10,24 +10,27 @@ import http.client
 import json
 import logging
 import math
+import socket
 import ssl
 import time
-import urllib.parse
 from collections.abc import Callable
 from typing import Any
 
-from ._version import __version__
+from .addresses import Service
 from .errors import NoServiceError, ServiceError, TlsError, TokenError
-from .tls import TlsConnection, TlsSettings, permanent_failure
+from .tls import permanent_failure
 
 LOG = logging.getLogger("ringwise")
 
-# How long requests are retried while a service that has responded before is unavailable. A restart with a large log
+# How long a caller waits while a service that has responded before is unavailable. A restart with a large log
 # takes several seconds.
 AWAY_SECONDS_MAX = 60.0
 # The minimum timeout of one attempt, in addition to any time that the service was asked to wait. If more of the retry
 # period (`AWAY_SECONDS_MAX`) remains than this minimum, the remaining time is used as the timeout instead.
 ANSWER_SECONDS_MIN = 10.0
+# With several addresses, this timeout applies instead. It grows by the time to send the body at the given rate, and it
+# doubles with each attempt that times out, so that a request to services that are merely slow succeeds in the end.
+FAILOVER_SECONDS, UPLOAD_BYTES_PER_SECOND = 3.0, 4 << 20
 # A connection that has been idle for longer than this is reopened before use. The server may have closed it, and the
 # client would otherwise find out only after sending the request.
 IDLE_SECONDS_MAX = 5.0
@@ -37,39 +40,35 @@ PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.02, 1.0
 UNAVAILABLE = {502, 503, 504}
 
 
-class Service:
-    """The service's address, token and TLS settings."""
+class Outage:
+    """Reports to waiting callers that a background thread has not reached the service for `AWAY_SECONDS_MAX`."""
 
-    def __init__(self, url: str, token: str | None, tls: TlsSettings | None = None) -> None:
-        given = tls or TlsSettings()
-        self.tls = given.with_environment()
-        scheme = "https" if any(self.tls) else "http"
-        parts = urllib.parse.urlsplit(url if "://" in url else f"{scheme}://{url}")
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is not a service URL such as http://127.0.0.1:8000")
-        if any(given) and parts.scheme == "http":
-            raise ValueError(f"the tls_* arguments need an https:// URL, not {url!r}")
-        self.context = self.tls.context() if parts.scheme == "https" else None
-        self.host, self.port = parts.hostname, parts.port
-        self.prefix = parts.path.rstrip("/")
-        self.url = urllib.parse.urlunsplit((parts.scheme, parts.netloc, self.prefix, "", ""))
-        self.headers = {"Content-Type": "application/json", "User-Agent": f"ringwise/{__version__}"}
-        if token:
-            self.headers["Authorization"] = f"Bearer {token}"
+    def __init__(self) -> None:
+        self.last_failure: tuple[float, str] | None = None
 
-    def connect(self) -> http.client.HTTPConnection:
-        """Returns a new HTTP connection. Its socket is opened by the first request."""
-        if self.context:
-            return TlsConnection(self.host, self.port, self.context, self.tls.server_name)
-        return http.client.HTTPConnection(self.host, self.port, timeout=AWAY_SECONDS_MAX)
+    def record(self, error: NoServiceError) -> None:
+        """Records a failed attempt."""
+        if self.last_failure is None:
+            LOG.warning("%s; unfinished futures continue when it is back", error)
+        self.last_failure = time.monotonic(), str(error)
+
+    def check(self, since: float) -> None:
+        """Raises NoServiceError if the latest attempt failed after `since`. An earlier failure may be out of date."""
+        if (failure := self.last_failure) and failure[0] >= since:
+            raise NoServiceError(failure[1])
 
 
 class Connection:
-    """One connection, for one thread at a time."""
+    """One connection, for one thread at a time.
 
-    def __init__(self, service: Service) -> None:
-        self.service = service
-        self.http = service.connect()
+    With `outage`, requests are retried for as long as `is_wanted()` returns true, and a long outage is recorded there.
+    """
+
+    def __init__(self, service: Service, outage: Outage | None = None) -> None:
+        self.service, self.outage = service, outage
+        self.is_wanted: Callable[[], bool] = lambda: True
+        self.address = service.current
+        self.http = self.address.connect()
         self.used_at = 0.0
 
     def close(self) -> None:
@@ -83,7 +82,7 @@ class Connection:
         try:
             return status, json.loads(answer) if answer else None
         except ValueError:
-            raise ServiceError(f"the server at {self.service.url} is not a faas service (status {status})") from None
+            raise ServiceError(f"the server at {self.address.url} is not a faas service (status {status})") from None
 
     def exchange(
         self,
@@ -96,67 +95,84 @@ class Connection:
         away_max: float | None = None,
         answer_min: float | None = None,
         reconnects: bool = True,
-        is_wanted: Callable[[], bool] = lambda: True,
         room_max: float = math.inf,
     ) -> tuple[int, bytes]:
         """Sends a request, retries it after transient failures, and returns the status and body.
 
-        All times are in seconds. The timeout of each attempt is at least `answer_min` plus `wait`, where `wait` is how
-        long the request asks the service to wait before responding. A response with status 429 is retried for up to
-        `room_max`, and is then returned to the caller.
+        All times are in seconds. `wait` is how long the request asks the service to wait before responding, and is
+        added to the timeout of each attempt. A response with status 429 is retried for up to `room_max`, and is then
+        returned to the caller.
 
-        Raises NoServiceError once the service has been unreachable, silent or `UNAVAILABLE` for `away_max`. If
-        `reconnects` is false, NoServiceError is raised at the first network error. Raises ServiceError instead of
-        retrying if `is_wanted()` returns false. Raises TlsError at once if the TLS settings are wrong.
+        Raises NoServiceError once every address has been tried, and the service has been unreachable, silent or
+        `UNAVAILABLE` for `away_max`. If `reconnects` is false, network errors are not retried at the same address.
+        Raises ServiceError instead of retrying if `is_wanted()` returns false. Raises TlsError at once if the TLS
+        settings are wrong.
         """
+        outage = self.outage if away_max is None else None
         away_max = AWAY_SECONDS_MAX if away_max is None else away_max
         answer_min = ANSWER_SECONDS_MIN if answer_min is None else answer_min
         headers = dict(self.service.headers, **({"Idempotency-Key": key} if key else {}))
         pause, is_reported = PAUSE_SECONDS_FIRST, False
         began_at = time.monotonic()
         give_up_at = began_at + away_max
+        addresses, failures, timeouts = len(self.service.addresses), 0, 0
         while True:
+            failure = None
             try:
-                timeout = wait + max(answer_min, give_up_at - time.monotonic())
-                status, answer = self._once(method, path, body, headers, timeout)
+                timeout = self._timeout(max(answer_min, give_up_at - time.monotonic()), timeouts, body)
+                status, answer = self._once(method, path, body, headers, wait + timeout)
             except (OSError, http.client.HTTPException) as error:
                 self.close()
-                if why := permanent_failure(error):
-                    raise TlsError(f"TLS with the service at {self.service.url} failed: {why}") from None
-                if not reconnects or time.monotonic() >= give_up_at:
-                    raise self._no_service(error) from None
+                failure, is_final = self._no_service(error), not reconnects
+                timeouts += isinstance(error, socket.timeout)
             else:
-                now = time.monotonic()
                 if status in UNAVAILABLE:
-                    if now >= give_up_at:
-                        why = f"status {status}: {sentence(status, answer)}"
-                        raise NoServiceError(f"the faas service at {self.service.url} is unavailable ({why})")
-                elif status == 400 and answer.startswith(b"This port requires TLS"):
-                    raise TlsError(f"the service at {self.service.url} requires TLS: use an https:// URL")
-                elif status == 429 and now - began_at < room_max:
-                    give_up_at = now + away_max
+                    why = f"status {status}: {sentence(status, answer)}"
+                    failure = NoServiceError(f"the faas service at {self.address.url} is unavailable ({why})")
+                    is_final = False
                 else:
-                    self._check_token(status)
-                    return status, answer
-                if not is_reported:
-                    plan = "waiting until it has room" if status == 429 else f"retrying for {away_max:.0f} s"
-                    LOG.warning("%s: %s; %s", self.service.url, sentence(status, answer), plan)
+                    self._on_response(status, answer)
+                    if status != 429 or time.monotonic() - began_at >= room_max:
+                        return status, answer
+                    give_up_at = time.monotonic() + away_max
+                if not is_reported and away_max:
+                    plan = "waiting until it has room" if status == 429 else "retrying"
+                    LOG.warning("%s: %s; %s", self.address.url, sentence(status, answer), plan)
                     is_reported = True
-            if not is_wanted():
-                raise ServiceError("the request was abandoned because its futures are done")
+            if failure:
+                self.service.fail_over(self.address)
+                failures += 1
+                if failures % addresses:
+                    continue
+                if is_final or time.monotonic() >= give_up_at:
+                    if outage is None:
+                        raise failure
+                    outage.record(failure)
             time.sleep(pause)
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            if not self.is_wanted():
+                raise ServiceError("the request was abandoned because its futures are done")
+
+    def _timeout(self, seconds_max: float, timeouts: int, body: bytes | None) -> float:
+        """Returns the timeout of an attempt, after `timeouts` attempts have timed out."""
+        if len(self.service.addresses) > 1:
+            seconds_max = min(seconds_max, FAILOVER_SECONDS * 2 ** min(timeouts, 10))
+        return seconds_max + len(body or b"") / UPLOAD_BYTES_PER_SECOND
 
     def _once(
         self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float
     ) -> tuple[int, bytes]:
-        if time.monotonic() - self.used_at > IDLE_SECONDS_MAX:
+        if self.address is not self.service.current:
+            self.close()
+            self.address = self.service.current
+            self.http = self.address.connect()
+        elif time.monotonic() - self.used_at > IDLE_SECONDS_MAX:
             self.close()
         self.http.timeout = timeout
         if self.http.sock:
             self.http.sock.settimeout(self.http.timeout)
         try:
-            self.http.request(method, self.service.prefix + path, body, headers)
+            self.http.request(method, self.address.prefix + path, body, headers)
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
             if not body and not isinstance(self.http.sock, ssl.SSLSocket):
                 raise
@@ -166,15 +182,23 @@ class Connection:
         self.used_at = time.monotonic()
         return response.status, answer
 
-    def _check_token(self, status: int) -> None:
+    def _on_response(self, status: int, answer: bytes) -> None:
+        """Ends an outage, and raises an error if the response refuses the client's TLS settings or token."""
+        if self.outage:
+            self.outage.last_failure = None
+        if status == 400 and answer.startswith(b"This port requires TLS"):
+            raise TlsError(f"the service at {self.address.url} requires TLS: use an https:// URL")
         if status in (401, 403):
             if "Authorization" in self.service.headers:
-                raise TokenError(f"the service at {self.service.url} does not accept this token")
+                raise TokenError(f"the service at {self.address.url} does not accept this token")
             raise TokenError(
-                f"the service at {self.service.url} requires a token: pass Client(token=...) or set RINGWISE_TOKEN"
+                f"the service at {self.address.url} requires a token: pass Client(token=...) or set RINGWISE_TOKEN"
             )
 
     def _no_service(self, error: Exception) -> NoServiceError:
+        """Describes a network error. Raises TlsError if a retry cannot fix it."""
+        if why := permanent_failure(error):
+            raise TlsError(f"TLS with the service at {self.address.url} failed: {why}") from None
         url = self.service.url
         if isinstance(error, ConnectionRefusedError):
             return NoServiceError(f"no faas service answers at {url}: start one with `faas serve`")

@@ -5,6 +5,9 @@ mechanism of pickle protocol 5 and come first in the list. Large `bytes` objects
 persistent ID is an index from the end of the list, because the number of buffers is not known until pickling ends.
 
 If the pickle is still too large, it is sent as a buffer itself, and the payload is a small pickle that loads it.
+
+A future among the arguments is an input of the task. It is replaced by a persistent ID with its index in the call's
+list of inputs. An inner pickle is loaded without persistent IDs, so it receives each input in place of a buffer.
 """
 
 from __future__ import annotations
@@ -12,20 +15,24 @@ from __future__ import annotations
 import functools
 import hashlib
 import io
+import operator
 import pickle
 import threading
 import weakref
 from collections.abc import Iterable
 from typing import Any
 
-from .connection import Connection, Service, sentence
+from .addresses import Service
+from .connection import Connection, sentence
 from .errors import RemoteError, ServiceError
+from .futures import TaskFuture
 from .pickler import SENT_CLASSES, Pickler
 
 DATA_BYTES_MIN = 1 << 20
 # The largest pickle that the service accepts inline in a call.
 PAYLOAD_BYTES_MAX = 30 << 20
 PERSISTENT_ID = "ringwise.data"
+INPUT_ID = "ringwise.input"
 SET_CLASS_STATE = "_class_setstate"
 
 
@@ -74,11 +81,20 @@ class DataStore:
             return data, len(data.content)
 
 
-def _is_in_band(buffers: list[memoryview], buffer: pickle.PickleBuffer) -> bool:
+class _Input(bytearray):
+    """An empty buffer that stands for a future. An unpickler accepts any object in place of a writable buffer."""
+
+    future: TaskFuture[Any]
+
+
+def _is_in_band(buffers: list[Any], buffer: pickle.PickleBuffer) -> bool:
     try:
         content = buffer.raw()
     except BufferError:  # The buffer is not contiguous.
         return True
+    if isinstance(content.obj, _Input):
+        buffers.append(content.obj.future)
+        return False
     if content.nbytes >= DATA_BYTES_MIN:
         buffers.append(content)
         return False
@@ -86,27 +102,37 @@ def _is_in_band(buffers: list[memoryview], buffer: pickle.PickleBuffer) -> bool:
 
 
 class _Pickler(Pickler):
-    """Keeps large buffers out of the pickle."""
+    """Keeps large buffers and futures out of the pickle, and lists both in `buffers`."""
 
     def __init__(self, file: io.BytesIO) -> None:
-        self.buffers: list[memoryview] = []
+        self.buffers: list[Any] = []
         # A bound method would create a reference cycle, and keep all pickled objects alive until garbage collection.
         super().__init__(file, protocol=5, buffer_callback=functools.partial(_is_in_band, self.buffers))
 
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) is not TaskFuture:
+            return super().reducer_override(value)
+        placeholder = _Input()
+        placeholder.future = value
+        return operator.getitem, ((pickle.PickleBuffer(placeholder),), 0)
+
 
 class _BytesPickler(_Pickler):
-    """Also keeps large `bytes` objects out of the pickle.
+    """Replaces large `bytes` objects and futures with persistent IDs.
 
     This pickler is ten times slower than `_Pickler`, because `persistent_id` is called for every object.
     """
 
     def __init__(self, file: io.BytesIO) -> None:
         self.texts: list[bytes] = []
+        self.inputs: dict[TaskFuture[Any], int] = {}
         self.numbers: dict[int, int] = {}
         super().__init__(file)
 
     def persistent_id(self, value: Any) -> Any:
-        """Returns a persistent ID for a large `bytes` object, and None for anything else."""
+        """Returns a persistent ID for a large `bytes` object or a future, and None for anything else."""
+        if type(value) is TaskFuture:
+            return INPUT_ID, self.inputs.setdefault(value, len(self.inputs))
         if type(value) is not bytes or len(value) < DATA_BYTES_MIN:
             return None
         if id(value) not in self.numbers:
@@ -116,7 +142,7 @@ class _BytesPickler(_Pickler):
 
 
 def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
-    """Returns a value's pickle, its large buffers, and the pickler, which lists the objects pickled by value."""
+    """Returns a value's pickle, its large buffers and futures, and the pickler, which lists what it pickled by value."""
     file = io.BytesIO()
     pickler = _Pickler(file)
     pickler.dump(value)
@@ -126,28 +152,31 @@ def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
 class _Pickled:
     """A placeholder whose unpickling loads a second, large pickle and returns that pickle's value.
 
-    The large pickle is sent as an out-of-band buffer, after the `count` buffers that it uses.
+    The large pickle is sent as an out-of-band buffer, after the buffers that it uses.
     """
 
-    def __init__(self, count: int) -> None:
-        self.count = count
+    def __init__(self, payload: bytes, buffers: list[Any]) -> None:
+        self.parts = [*buffers, payload]
 
     def __reduce__(self) -> tuple[Any, ...]:
-        *buffers, payload = (pickle.PickleBuffer(bytearray()) for _ in range(self.count + 1))
+        *buffers, payload = (each if type(each) is TaskFuture else pickle.PickleBuffer(each) for each in self.parts)
         return functools.partial(pickle.loads, buffers=buffers), (payload,)
 
 
-def dumps(value: Any) -> tuple[bytes, list[Any]]:
-    """Returns a value's pickle and the large parts to send separately."""
+def dumps(value: Any, inputs: list[TaskFuture[Any]] | None = None) -> tuple[bytes, list[Any]]:
+    """Returns a value's pickle and the large parts to send separately. Appends the value's futures to `inputs`."""
     payload, buffers, _ = dumps_with_buffers(value)
-    if len(payload) < DATA_BYTES_MIN:
+    if len(payload) < DATA_BYTES_MIN and TaskFuture not in map(type, buffers):
         return payload, buffers
-    file = io.BytesIO()
-    bytes_pickler = _BytesPickler(file)
-    bytes_pickler.dump(value)
-    if file.tell() > PAYLOAD_BYTES_MAX:
-        return pickle.dumps(_Pickled(len(buffers)), 5, buffer_callback=lambda _: None), [*buffers, payload]
-    return file.getvalue(), [*bytes_pickler.buffers, *reversed(bytes_pickler.texts)]
+    for form in (value, _Pickled(payload, buffers)):
+        file = io.BytesIO()
+        pickler = _BytesPickler(file)
+        pickler.dump(form)
+        if file.tell() <= PAYLOAD_BYTES_MAX:
+            break
+    if inputs is not None:
+        inputs += pickler.inputs
+    return file.getvalue(), [*pickler.buffers, *reversed(pickler.texts)]
 
 
 class _Unpickler(pickle.Unpickler):

@@ -19,6 +19,10 @@ class TokenError(ServiceError, PermissionError):
     """The service requires a token, or rejected the one that was given."""
 
 
+class NotFoundError(ServiceError, LookupError):
+    """The service has no task with this ID, or no group with this name."""
+
+
 class PicklingError(TypeError):
     """A function or an argument cannot be pickled. The message names the variable at fault."""
 

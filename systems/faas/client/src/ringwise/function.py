@@ -7,7 +7,7 @@ import inspect
 import math
 import operator
 import types
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .futures import TaskFuture
@@ -28,15 +28,35 @@ class TaskOptions(NamedTuple):
     """The delay before the task may start, in seconds."""
     priority: int | None = None
     """The priority, from -10 to 10. Tasks with a higher priority start earlier."""
+    queue: str | None = None
+    """The label that a worker must have to run the task."""
+    env: Mapping[str, str] | None = None
+    """Environment variables that are set while the task runs."""
+    concurrency: int | None = None
+    """The maximum number of running tasks of all functions with this name."""
 
     def changed_by(self, other: TaskOptions) -> TaskOptions:
         """Returns these options, overridden by those of `other` that are not None."""
         return self._replace(**{name: value for name, value in other._asdict().items() if value is not None})
 
     def fields(self) -> dict[str, Any]:
-        """Returns the options as the JSON fields of a request."""
+        """Returns the options that belong to a call, as JSON fields."""
         names = ("retries", "retry_delay_s", "timeout_s", "delay_s", "priority")
         return {name: value for name, value in zip(names, self) if value is not None}
+
+    def settings(self) -> dict[str, Any]:
+        """Returns the options that belong to the function's registration, as JSON fields."""
+        settings = {"queue": self.queue, "env": dict(self.env) if self.env else None, "concurrency": self.concurrency}
+        return {name: value for name, value in settings.items() if value is not None}
+
+    def check(self) -> None:
+        """Raises an error for values that JSON cannot represent. The service checks the ranges."""
+        for name, value in self._asdict().items():
+            if isinstance(value, float) and not math.isfinite(value):
+                raise ValueError(f"{name}={value} is not a finite number of seconds")
+        env = self.env or {}
+        if not isinstance(env, Mapping) or not all(isinstance(each, str) for each in (*env, *env.values())):
+            raise TypeError("env must be a dict whose names and values are strings")
 
 
 class Submitter(Protocol):
@@ -52,6 +72,7 @@ class Submitter(Protocol):
         chunksize: int,
         buffersize: int | None,
         progress: bool,
+        name: str | None,
     ) -> Iterator[T]: ...
 
 
@@ -59,9 +80,7 @@ class Function(Generic[T]):
     """A decorated function. Calling it runs it locally, and `submit` and `map` run it on workers."""
 
     def __init__(self, client: Submitter, function: Callable[..., T], options: TaskOptions) -> None:
-        for name, value in options._asdict().items():
-            if isinstance(value, float) and not math.isfinite(value):
-                raise ValueError(f"{name}={value} is not a finite number of seconds")
+        options.check()
         functools.update_wrapper(self, function)
         self.function = function
         self.task_options = options
@@ -96,11 +115,12 @@ class Function(Generic[T]):
         chunksize: int = 1,
         buffersize: int | None = None,
         progress: bool = False,
+        name: str | None = None,
     ) -> Iterator[T]:
         """Runs the function on workers for each item, like `Client.map`."""
         self._check_bound()
         return self._client.map(
-            self, *iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize, progress=progress
+            self, *iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize, progress=progress, name=name
         )
 
     def options(
@@ -111,10 +131,13 @@ class Function(Generic[T]):
         timeout: float | None = None,
         delay: float | None = None,
         priority: int | None = None,
+        queue: str | None = None,
+        env: Mapping[str, str] | None = None,
+        concurrency: int | None = None,
     ) -> Function[T]:
         """Returns the same function with different options, as in `area.options(priority=5).submit(3)`."""
         self._check_bound()
-        options = TaskOptions(retries, retry_delay, timeout, delay, priority)
+        options = TaskOptions(retries, retry_delay, timeout, delay, priority, queue, env, concurrency)
         return Function(self._client, self.function, self.task_options.changed_by(options))
 
     def __set_name__(self, owner: type, name: str) -> None:

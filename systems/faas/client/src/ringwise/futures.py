@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import concurrent.futures
+import contextlib
 import os
 import threading
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 T = TypeVar("T")
-R = TypeVar("R")
+
+# How often a blocked thread, and a suspended coroutine, check for a long outage of the service.
+OUTAGE_CHECK_SECONDS, ASYNC_OUTAGE_CHECK_SECONDS = 0.5, 5.0
 
 if TYPE_CHECKING:
 
@@ -40,9 +44,51 @@ class Owner:
     def on_finished(self, future: TaskFuture[Any]) -> None:
         """Called when the future is done and its callbacks have returned."""
 
+    def _on_interrupt(self) -> None:
+        """Called when Ctrl-C interrupts a wait."""
+        self.cancel_all()
+
+    def _check_outage(self, future: TaskFuture[Any], since: float) -> None:
+        """Raises NoServiceError if a long outage has held up the future after the time `since`."""
+
+    def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
+        raise NotImplementedError
+
+    def _follow(self, future: TaskFuture[Any]) -> Iterator[str]:
+        raise NotImplementedError
+
+
+class Deferred:
+    """A large result that is downloaded when it is first read. A download that fails can be repeated."""
+
+    def __init__(self, download: Callable[[], Any]) -> None:
+        self.download: Callable[[], Any] | None = download
+        self.lock = threading.Lock()
+        self.value: Any = None
+
+    def get(self) -> Any:
+        """Returns the result."""
+        with self.lock:
+            if self.download:
+                self.value = self.download()
+                self.download = None
+            return self.value
+
 
 class TaskFuture(_Future[T]):
-    """The future result of a task."""
+    """The future result of a task. It can be awaited, and it can be an argument of another task."""
+
+    cause: str | None = None
+    """If the task failed because one of its inputs did, the ID of the task in which the failure began."""
+
+    _is_accepted = False
+    # The program has waited for the result, or a `map` will read it.
+    _has_waited = _is_mapped = False
+    _is_input = False
+    # Another process may collect the result, so only an explicit cancellation stops the task.
+    _is_detached = False
+    _inputs: Sequence[TaskFuture[Any]] = ()
+    _deferred: Deferred | None = None
 
     def __init__(self, owner: Owner) -> None:
         super().__init__()
@@ -51,15 +97,30 @@ class TaskFuture(_Future[T]):
         self._has_callbacks = False
         self._cancel_once = threading.Lock()  # Acquired once and never released, so that only one `cancel` notifies.
         self.task_id: str | None = None
-        """The task's id in the service, once it is accepted there."""
+        """The task's ID, for `Client.future`. With an older service, it is None until the task is accepted."""
         self.output = ""
         """The beginning and end of the function's printed output, available once the task has ended."""
         self.traceback_text = ""
         """The traceback on the worker, if the task failed."""
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise TypeError("a future can be pickled only as an argument of a task: use its task_id or result() instead")
+
+    def __await__(self) -> Generator[Any, None, T]:
+        """Waits for the result without blocking the event loop. Cancelling the coroutine does not cancel the task."""
+        return self._result_async().__await__()
+
+    def status(self) -> dict[str, Any]:
+        """Asks the service for the task's status. Its keys "missing" and "waiting_for" explain why a task waits."""
+        return self._owner._status(self)
+
+    def follow(self) -> Iterator[str]:
+        """Yields the task's output in pieces as the task prints it, until the task ends."""
+        return self._owner._follow(self)
+
     def running(self) -> bool:
         """Whether a worker has the task now. This asks the service."""
-        return self.task_id is not None and not self.done() and self._owner.is_task_running(self) and not self.done()
+        return self._is_accepted and not self.done() and self._owner.is_task_running(self) and not self.done()
 
     def add_done_callback(self, fn: Callable[[concurrent.futures.Future[T]], object]) -> None:
         """Calls `fn` with the future when it is done. At exit, the program waits until the callback has run."""
@@ -83,21 +144,82 @@ class TaskFuture(_Future[T]):
         return True
 
     def result(self, timeout: float | None = None) -> T:
-        """Returns the function's result or raises its exception. Ctrl-C cancels all of the client's tasks."""
-        return self._interruptible(super().result, timeout)
+        """Returns the function's result or raises its exception. Ctrl-C cancels the client's tasks, except groups.
+
+        Without a timeout, raises NoServiceError once the service has been unavailable for a minute. The future then
+        stays pending, and still gets its result when the service is back.
+        """
+        if not self.done():
+            self._wait(timeout)
+        value = super().result(0)
+        return self._deferred.get() if self._deferred else value
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Returns the function's exception, or None. Ctrl-C cancels all of the client's tasks."""
-        return self._interruptible(super().exception, timeout)
+        """Returns the function's exception, or None. It waits like `result`."""
+        if not self.done():
+            self._wait(timeout)
+        return super().exception(0)
 
-    def _interruptible(self, wait: Callable[[float | None], R], timeout: float | None) -> R:
-        was_done = self.done()
-        if not was_done and self._process != os.getpid():
+    def _observe(self, callback: Callable[[Any], object]) -> None:
+        """Adds a callback for which the program does not wait at exit."""
+        super().add_done_callback(callback)
+
+    def _is_awaited(self) -> bool:
+        return self._has_waited or bool(self._waiters)  # `wait` and `as_completed` add themselves to `_waiters`.
+
+    def _will_be_read(self) -> bool:
+        """Whether a large result should be downloaded as soon as it is ready."""
+        return self._is_mapped or (self._has_callbacks and not self._is_input)
+
+    def _detach(self) -> None:
+        """Protects this task, and the unfinished tasks that it depends on, from implicit cancellation."""
+        pending: list[TaskFuture[Any]] = [self]
+        while pending:
+            future = pending.pop()
+            if not future._is_detached:
+                future._is_detached = True
+                pending += future._inputs
+
+    def _begin_wait(self) -> float:
+        if self._process != os.getpid():
             raise RuntimeError("this future was submitted before the fork, and only the parent process gets its result")
+        self._has_waited = True
+        return time.monotonic()
+
+    def _wait(self, timeout: float | None) -> None:
+        """Blocks until the future is done or the timeout expires."""
+        began_at = self._begin_wait()
+        while not self._is_done_within(OUTAGE_CHECK_SECONDS if timeout is None else timeout):
+            self._owner._check_outage(self, began_at)
+            if timeout is not None:
+                return
+
+    def _is_done_within(self, seconds: float) -> bool:
         try:
-            return wait(timeout)
-        except KeyboardInterrupt as error:
-            # The remote function may itself have raised KeyboardInterrupt.
-            if not was_done and getattr(self, "_exception", None) is not error:
-                self._owner.cancel_all()
+            super().exception(seconds)
+        except (concurrent.futures.TimeoutError, concurrent.futures.CancelledError):
+            return self.done()
+        except KeyboardInterrupt:
+            self._owner._on_interrupt()
             raise
+        return True
+
+    async def _result_async(self) -> T:
+        import asyncio  # Most programs do not need this module, which is slow to import.
+
+        loop = asyncio.get_running_loop()
+        if not self.done():
+            began_at = self._begin_wait()
+            ended = loop.create_future()
+
+            def wake(_: object) -> None:
+                with contextlib.suppress(RuntimeError):  # The loop has been closed.
+                    loop.call_soon_threadsafe(ended.set_result, None)
+
+            self._observe(wake)
+            while not self.done():
+                self._owner._check_outage(self, began_at)
+                await asyncio.wait([ended], timeout=ASYNC_OUTAGE_CHECK_SECONDS)
+        if self.cancelled():
+            raise asyncio.CancelledError()
+        return await loop.run_in_executor(None, self.result) if self._deferred else self.result()

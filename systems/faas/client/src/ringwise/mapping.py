@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import collections
 import concurrent.futures
-import contextlib
 import functools
 import itertools
 import math
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sized
-from typing import Any
+from collections.abc import Callable, Generator, Iterable, Iterator, Sized
+from typing import Any, NamedTuple
 
+from .errors import NoServiceError
 from .futures import TaskFuture
 from .progress import DRAW_SECONDS, Progress
 
@@ -74,24 +74,40 @@ class Calls:
     def submit_next(self, count: int) -> None:
         """Submits up to `count` more tasks."""
         for args in itertools.islice(self.items, 0 if self.is_late else count):
-            future = self.submit(*args)
+            try:
+                future = self.submit(*args)
+            except NoServiceError:
+                self.items = itertools.chain([args], self.items)
+                raise
             if future is None:
                 self.is_late = True
                 return
-            self.futures.append(future)
-            if self.progress:
-                size = len(args) if self.size > 1 else 1
-                future.add_done_callback(functools.partial(self.progress.add, size))
-                self.progress.draw()
+            self.add(future, len(args) if self.size > 1 else 1)
 
-    def results(self, on_first_read: Callable[[Calls], None]) -> Iterator[Any]:
-        """Yields the results in order. Each time a task's result is read, one more task is submitted."""
+    def add(self, future: TaskFuture[Any], items: int) -> None:
+        """Appends a task, which counts as this many items in the progress line."""
+        self.futures.append(future)
+        if self.progress:
+            future._observe(functools.partial(self.progress.add, items))
+            self.progress.draw()
+
+    def results(self, on_first_read: Callable[[Calls], None] = lambda _: None) -> Iterator[Any]:
+        """Returns the results in order. Each time a task's result is read, one more task is submitted."""
+        return _Results(self._results(on_first_read))
+
+    def _results(self, on_first_read: Callable[[Calls], None]) -> Generator[Any, None, None]:
         on_first_read(self)
         try:
             while self.futures:
-                result = self._first_result()
+                try:
+                    result = self._first_result()
+                    self.submit_next(1)
+                except NoServiceError as error:
+                    if error is self.futures[0]._exception:
+                        raise
+                    yield _Interruption(error)
+                    continue
                 self.futures.popleft()
-                self.submit_next(1)
                 if self.size > 1:
                     yield from result
                 else:
@@ -105,20 +121,47 @@ class Calls:
         """Cancels the remaining tasks, which are unwanted after an error, a timeout or a `break` by the caller."""
         # Cancel the last task first. If a running task were cancelled first, its slot would start the next queued task.
         for future in reversed(self.futures):
-            future.cancel()
+            if not future._is_detached:
+                future.cancel()
         if self.progress:
             self.progress.finish()
 
     def _first_result(self) -> Any:
         future = self.futures[0]
-        while self.progress and not future.done() and self._seconds_left() > 0:
-            self.progress.draw()
-            with contextlib.suppress(concurrent.futures.TimeoutError, concurrent.futures.CancelledError):
-                future.exception(min(DRAW_SECONDS, self._seconds_left()))
+        if self.progress and not future.done():
+            began_at = future._begin_wait()
+            while self._seconds_left() > 0 and not future._is_done_within(min(DRAW_SECONDS, self._seconds_left())):
+                self.progress.draw()
+                if self.until is None:
+                    future._owner._check_outage(future, began_at)
         return future.result(None if self.until is None else self._seconds_left())
 
     def _seconds_left(self) -> float:
         return math.inf if self.until is None else max(0.0, self.until - time.monotonic())
+
+
+class _Interruption(NamedTuple):
+    error: NoServiceError
+
+
+class _Results:
+    """The iterator of a `map`. Unlike a generator, it can continue after it has raised NoServiceError."""
+
+    def __init__(self, results: Generator[Any, None, None]) -> None:
+        self._results = results
+
+    def __iter__(self) -> _Results:
+        return self
+
+    def __next__(self) -> Any:
+        result = next(self._results)
+        if type(result) is _Interruption:
+            raise result.error
+        return result
+
+    def close(self) -> None:
+        """Ends the iteration, like the `close` method of a generator."""
+        self._results.close()
 
 
 def _chunks(items: Iterator[tuple[Any, ...]], size: int) -> Iterator[tuple[Any, ...]]:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import linecache
 import pickle
 import re
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from . import data, pickler
 from .data import DATA_BYTES_MIN, Data, DataStore
 from .errors import PicklingError, RemoteError, RemoteTraceback
+from .futures import TaskFuture
 from .modules import by_value
 from .unchanged import names
 
@@ -21,38 +23,44 @@ from .unchanged import names
 _SIMPLE = {int, float, str, bytes, bool, complex, type(None)}
 # The newest protocol that every supported Python 3 can read.
 _PROTOCOL = 4
+# The size of an input's task ID in a request.
+_INPUT_BYTES = 39
 # Limits on the depth and the number of parts in the search for an unpicklable part.
 _DEPTH_MAX, _PARTS_MAX = 6, 2000
 
 
 class PickledFunction:
-    """A pickled function, and the ID that the service assigns to it on registration."""
+    """A pickled function, its settings as JSON fields, and the ID that the service assigns to it on registration."""
 
-    __slots__ = ("code", "digest", "function_id", "name")
+    __slots__ = ("code", "digest", "function_id", "name", "settings")
 
-    def __init__(self, name: str, code: bytes) -> None:
-        self.name, self.code = name, code
-        self.digest = hashlib.sha256(name.encode("utf-8", "replace") + b"\0" + code).digest()
+    def __init__(self, name: str, code: bytes, settings: dict[str, Any] | None = None) -> None:
+        self.name, self.code, self.settings = name, code, settings or {}
+        suffix = json.dumps(settings, sort_keys=True).encode() if settings else b""
+        self.digest = hashlib.sha256(name.encode("utf-8", "replace") + b"\0" + code + suffix).digest()
         self.function_id: str | None = None
 
 
 class PickledCall:
     """The pickled arguments of a call. `size` is the memory that they use, in bytes."""
 
-    __slots__ = ("data", "payload", "size")
+    __slots__ = ("data", "inputs", "payload", "size")
 
     def __init__(self, args: tuple[Any, ...], kwargs: dict[str, Any], store: DataStore) -> None:
         self.data: list[Data] = []
+        self.inputs: Sequence[TaskFuture[Any]] = ()
         if not kwargs and all(type(value) in _SIMPLE for value in args):
             self.payload = pickle.dumps((args, kwargs), _PROTOCOL)
             self.size = len(self.payload)
             if self.size < DATA_BYTES_MIN:
                 return
         value = (args, kwargs)
-        self.payload, contents = guarded(data.dumps, value, "an argument")
+        inputs: list[TaskFuture[Any]] = []
+        self.payload, contents = guarded(lambda value: data.dumps(value, inputs), value, "an argument")
+        self.inputs = inputs
         if contents and not store.is_supported():
             self.payload, contents = guarded(pickler.dumps, value, "an argument"), []
-        self.size = len(self.payload)
+        self.size = len(self.payload) + _INPUT_BYTES * len(inputs)
         for content in contents:
             each, added = store.add(content)
             self.data.append(each)
@@ -80,7 +88,7 @@ def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:
             continue
         seen[id(part)] = part  # Keep the part alive, so that no other object reuses its id.
         try:
-            pickler.dumps(part)
+            data.dumps_with_buffers(part)
         except Exception:  # noqa: BLE001 (pickling can run arbitrary code)
             inner = _culprit(part, depth - 1, seen) if depth else ""
             return f"{inner} in {name}" if inner else f"{name} ({type(part).__name__})"

@@ -1,6 +1,6 @@
 """Sends functions to the service. Small functions are registered once, and the others are sent with each call.
 
-A function is sent with each call if its variables hold large data, which is then transferred like a large argument.
+A function is sent with each call if its variables hold large data or futures, which are then treated like arguments.
 Once a program has registered a hundred functions, each further function is also sent with each call. A loop that
 changes a function's variables creates a new function on every iteration, and would otherwise register all of them.
 """
@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from .data import DATA_BYTES_MIN, Data, DataStore, dumps_with_buffers
+from .futures import TaskFuture
 from .inner_imports import UNSHOWN, sources_of, with_sources
 from .pickler import dumps
 from .pickling import PickledCall, PickledFunction, guarded
@@ -38,7 +39,7 @@ def _caller() -> Callable[..., Any]:
         import pickle
 
         # Large parts arrive as read-only views, so unwrap them to get the writable memory.
-        code, *buffers = (getattr(part, "obj", part) for part in parts)
+        code, *buffers = (part.obj if type(part) is memoryview else part for part in parts)
         function = pickle.loads(code, buffers=buffers)
         if type(function) is not tuple:
             return function(*args, **kwargs)
@@ -62,13 +63,14 @@ class Prepared(NamedTuple):
     """A function that can be called on workers."""
 
     registered: PickledFunction
-    parts: tuple[Data, ...] = ()
-    """The data that is sent with each call: the function's pickle and its buffers."""
+    parts: tuple[Data | TaskFuture[Any], ...] = ()
+    """The data that is sent with each call: the function's pickle, and its buffers and futures."""
 
     def call(self, args: tuple[Any, ...], kwargs: dict[str, Any], store: DataStore) -> PickledCall:
         """Pickles a call of this function with these arguments."""
         if self.parts:
-            args, kwargs = (tuple(pickle.PickleBuffer(part.content) for part in self.parts), args, kwargs), {}
+            parts = (pickle.PickleBuffer(part.content) if isinstance(part, Data) else part for part in self.parts)
+            args, kwargs = (tuple(parts), args, kwargs), {}
         return PickledCall(args, kwargs, store)
 
 
@@ -81,11 +83,11 @@ class Functions:
         self.registered: dict[bytes, PickledFunction] = {}
         self.last: tuple[list[Any], Prepared | None] = ([], None)
 
-    def prepare(self, function: Callable[..., Any]) -> Prepared:
+    def prepare(self, function: Callable[..., Any], settings: dict[str, Any] | None = None) -> Prepared:
         """Pickles the function, unless it is unchanged since the last call."""
         used = used_by(function)
         last_used, last = self.last
-        if used and last and is_same(used, last_used):
+        if used and last and is_same(used, last_used) and last.registered.settings == (settings or {}):
             return last
         name = str(getattr(function, "__name__", type(function).__name__))
         code, buffers, pickler = guarded(dumps_with_buffers, function, f"the function {name}")
@@ -93,17 +95,17 @@ class Functions:
         if sources:
             function = with_sources(function, sources)
             code, buffers, _ = guarded(dumps_with_buffers, function, f"the function {name}")
-        pickled = PickledFunction(name, code)
+        pickled = PickledFunction(name, code, settings)
         is_one_too_many = len(self.registered) >= REGISTERED_MAX and pickled.digest not in self.registered
         if (buffers or len(code) >= DATA_BYTES_MIN or is_one_too_many) and self.store.is_supported():
             if pickler.generators:
                 code, buffers, _ = guarded(dumps_with_buffers, (function, pickler.generators), f"the function {name}")
-            parts = tuple(self.store.add(part)[0] for part in (code, *buffers))
-            pickled = PickledFunction(name, dumps(_caller()))
+            parts = tuple(part if type(part) is TaskFuture else self.store.add(part)[0] for part in (code, *buffers))
+            pickled = PickledFunction(name, dumps(_caller()), settings)
         else:
             parts = ()
             if buffers:
-                pickled = PickledFunction(name, guarded(dumps, function, f"the function {name}"))
+                pickled = PickledFunction(name, guarded(dumps, function, f"the function {name}"), settings)
         with self.lock:
             prepared = Prepared(self.registered.setdefault(pickled.digest, pickled), parts)
             # Do not cache a function that has source files attached, because they may change.

@@ -7,7 +7,8 @@ import threading
 import time
 from typing import Any
 
-from .connection import Connection, Service
+from .addresses import Service
+from .connection import Connection
 from .errors import ServiceError
 from .futures import TaskFuture
 from .tasks import Cancellations

@@ -1,0 +1,60 @@
+"""The addresses of a service, and the choice of the address that requests go to."""
+
+from __future__ import annotations
+
+import http.client
+import urllib.parse
+from collections.abc import Iterable
+
+from ._version import __version__
+from .errors import ServiceError
+from .tls import TlsConnection, TlsSettings
+
+
+class Address:
+    """One URL of the service, with its TLS settings."""
+
+    def __init__(self, url: str, given: TlsSettings) -> None:
+        self.tls = given.with_environment()
+        scheme = "https" if any(self.tls) else "http"
+        parts = urllib.parse.urlsplit(url if "://" in url else f"{scheme}://{url}")
+        if parts.scheme not in ("http", "https") or not parts.hostname:
+            raise ValueError(f"{url!r} is not a service URL such as http://127.0.0.1:8000")
+        if any(given) and parts.scheme == "http":
+            raise ValueError(f"the tls_* arguments need an https:// URL, not {url!r}")
+        self.context = self.tls.context() if parts.scheme == "https" else None
+        self.host, self.port = parts.hostname, parts.port
+        self.prefix = parts.path.rstrip("/")
+        self.url = urllib.parse.urlunsplit((parts.scheme, parts.netloc, self.prefix, "", ""))
+
+    def connect(self) -> http.client.HTTPConnection:
+        """Returns a new HTTP connection. Its socket is opened by the first request."""
+        if self.context:
+            return TlsConnection(self.host, self.port, self.context, self.tls.server_name)
+        return http.client.HTTPConnection(self.host, self.port)
+
+
+class Service:
+    """The service's addresses and token. All connections use `current`, so only one has to detect its failure."""
+
+    def __init__(self, url: str | Iterable[str], token: str | None, tls: TlsSettings | None = None) -> None:
+        urls = [each.strip() for each in (url if isinstance(url, str) else ",".join(url)).split(",")]
+        self.addresses = [Address(each, tls or TlsSettings()) for each in dict.fromkeys(urls) if each]
+        if not self.addresses:
+            raise ValueError(f"{url!r} has no service URL such as http://127.0.0.1:8000")
+        self.current = self.addresses[0]
+        self.url = ",".join(address.url for address in self.addresses)
+        self.features: frozenset[str] = frozenset()
+        self.headers = {"Content-Type": "application/json", "User-Agent": f"ringwise/{__version__}"}
+        if token:
+            self.headers["Authorization"] = f"Bearer {token}"
+
+    def fail_over(self, failed: Address) -> None:
+        """Selects the next address, unless another connection has already left `failed`."""
+        if self.current is failed:
+            self.current = self.addresses[(self.addresses.index(failed) + 1) % len(self.addresses)]
+
+    def require(self, feature: str, description: str) -> None:
+        """Raises ServiceError if the service lacks a feature. An older service would ignore the feature's fields."""
+        if feature not in self.features:
+            raise ServiceError(f"the faas service at {self.url} is too old for {description}: upgrade it")

@@ -1,0 +1,52 @@
+"""A call of a function, as the background threads pass it on and as the service receives it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from .errors import RemoteError
+from .futures import TaskFuture
+from .outcomes import fail
+from .pickling import PickledCall, PickledFunction, text
+
+
+class Call:
+    """A submitted call, from queueing until its result arrives. `fields` are its options, as JSON fields."""
+
+    __slots__ = ("fields", "function", "future", "pickled", "sends", "size")
+
+    def __init__(
+        self, future: TaskFuture[Any], function: PickledFunction, pickled: PickledCall, fields: dict[str, Any]
+    ) -> None:
+        self.future, self.function, self.fields = future, function, fields
+        self.pickled: PickledCall | None = pickled
+        self.size = pickled.size
+        self.sends = 0
+
+    def task(self) -> dict[str, Any]:
+        """Returns the JSON object that describes the call to the service."""
+        assert self.pickled is not None
+        task = {
+            "function_id": self.function.function_id,
+            "payload": text(self.pickled.payload),
+            # Send this field even if it is empty, to signal that this client can fetch large results.
+            "data": [each.sha256 for each in self.pickled.data],
+            **self.fields,
+        }
+        if self.future.task_id:
+            task["task_id"] = self.future.task_id
+        if self.pickled.inputs:
+            task["inputs"] = [each.task_id for each in self.pickled.inputs]
+        return task
+
+    def fail(self, error: BaseException) -> None:
+        """Fails the future, unless it is already done."""
+        fail(self.future, error)
+
+    def check_inputs(self) -> None:
+        """Propagates the failure of an input that the service never accepted, and therefore cannot propagate."""
+        for each in self.future._inputs:
+            if each.done() and not each._is_accepted:
+                self.future.cause = each.cause or each.task_id
+                error = None if each.cancelled() else each.exception()
+                return self.fail(error or RemoteError(f"the input task {each.task_id} was cancelled"))

@@ -1,0 +1,40 @@
+"""Task IDs that the client chooses, so that `submit` needs no round trip and a resent call cannot run twice.
+
+Another process can receive an ID before the service receives the call. The last 32 bits of an ID therefore hold its
+creation time, from which that process can tell whether an unknown task is worth waiting for. 90 bits are random.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+import uuid
+
+# How long a call may take to reach the service, for example behind a large upload or a failover.
+ARRIVAL_SECONDS_MAX = 60
+# How long any unknown task is waited for, in case the clocks of the two processes differ.
+ARRIVAL_SECONDS_MIN = 1
+
+_VARIANTS = dict(zip("0123456789abcdef", "89ab" * 4))
+
+
+def new() -> str:
+    """Returns a new ID in the format of a version 4 UUID."""
+    bits = os.urandom(12).hex()
+    return (
+        f"{bits[:8]}-{bits[8:12]}-4{bits[13:16]}-{_VARIANTS[bits[16]]}{bits[17:20]}-{bits[20:]}{int(time.time()):08x}"
+    )
+
+
+def parse(task_id: str | uuid.UUID) -> str:
+    """Returns an ID as the service spells it. Raises ValueError if it is not a UUID."""
+    try:
+        return str(uuid.UUID(str(task_id).strip()))
+    except ValueError:
+        raise ValueError(f"{task_id!r} is not a task ID, which is a UUID") from None
+
+
+def arrival_seconds(task_id: str) -> float:
+    """Returns how much longer the call with this ID may take to reach the service."""
+    age = abs(time.time() - int(task_id[-8:], 16))
+    return max(ARRIVAL_SECONDS_MIN, ARRIVAL_SECONDS_MAX - age)

@@ -1,0 +1,218 @@
+"""Tracks a client's unfinished futures, and decides what happens to them on Ctrl-C, at shutdown and at exit."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import contextlib
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Iterator
+from typing import Any
+
+from . import inspection, notebook
+from .addresses import Service
+from .background import RECHECK_SECONDS, current_queue
+from .calls import Call
+from .connection import LOG, Connection
+from .errors import NoServiceError, RemoteError, ServiceError
+from .futures import Owner, TaskFuture
+from .mapping import Calls
+from .outcomes import fail
+from .states import States
+from .tasks import SENDS_MAX, Cancellations, Results, Submissions
+
+# How long cancellation waits for the service to confirm.
+CANCEL_FLUSH_SECONDS_MAX = 3.0
+
+
+class Tracker(Owner):
+    """The part of `Client` that owns the futures and the background queues."""
+
+    _service: Service
+
+    def _start(self) -> None:
+        self._all_finished = threading.Condition()
+        self._is_shut = False
+        # A dict keeps the order of submission. The futures of `Client.future` and `Client.group` have no call.
+        self._unfinished: dict[TaskFuture[Any], Call | None] = {}
+        # The completed calls of `submit` whose large results were left in the service.
+        self._deferred: weakref.WeakSet[TaskFuture[Any]] = weakref.WeakSet()
+        # The `map` calls that still have items to submit, and whose results the program has not started to read.
+        self._unread: set[Calls] = set()
+        self._states = States(self._service)
+        self._results = Results(self._service, self._resubmit)
+        self._submissions = Submissions(self._service, self._on_accepted)
+        self._cancellations = Cancellations(self._service)
+
+    def flush(self) -> None:
+        """Waits until the service has accepted or refused every call so far. Raises NoServiceError in a long outage."""
+        for future in list(self._unfinished):
+            self._submissions.wait_until_sent(future)
+
+    def cancel_all(self) -> None:
+        """Cancels every unfinished task that this client has submitted, and waits for the service to confirm."""
+        self._cancel([future for future, call in self._unfinished.copy().items() if call])
+
+    def is_task_running(self, future: TaskFuture[Any]) -> bool:
+        """Whether a worker has the task of a future. False if the service does not answer."""
+        return self._states.is_running(future)
+
+    def on_finished(self, future: TaskFuture[Any]) -> None:
+        """Called by a future when it is done and its callbacks have returned."""
+        with self._all_finished:
+            future._inputs = ()
+            if self._unfinished.pop(future, None) and future._deferred and not future._is_detached:
+                self._deferred.add(future)
+            if not self._unfinished:
+                self._all_finished.notify_all()
+
+    def cancel_task(self, future: TaskFuture[Any]) -> None:
+        """Asks the service to cancel the task of a cancelled future."""
+        if future._is_accepted:
+            self._cancellations.put([str(future.task_id)])
+
+    def _cancel(self, futures: list[TaskFuture[Any]]) -> None:
+        self._unread.clear()
+        for future in reversed(futures):
+            future.cancel()
+        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
+        self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)
+
+    def _on_interrupt(self) -> None:
+        if notebook.is_closing():
+            self._detach_all()
+        self._cancel([future for future in list(self._unfinished) if not future._is_detached])
+
+    def _detach_all(self) -> None:
+        """Keeps the end of the program, which closes the iterators of its maps, from cancelling their tasks."""
+        for future in list(self._unfinished):
+            future._is_detached = True
+
+    def _check_outage(self, future: TaskFuture[Any], since: float) -> None:
+        (self._results if future._is_accepted else self._submissions).outage.check(since)
+
+    def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
+        self._wait_until_accepted(future)
+        with contextlib.closing(Connection(self._service)) as connection:
+            return inspection.get(connection, f"/status/{future.task_id}")
+
+    def _follow(self, future: TaskFuture[Any]) -> Iterator[str]:
+        self._service.require("output", "following output")
+        self._wait_until_accepted(future)
+        future._has_waited = True
+        return inspection.follow_output(self._service, str(future.task_id))
+
+    def _wait_until_accepted(self, future: TaskFuture[Any], until: float | None = None) -> None:
+        """Waits until the service has the task. Raises the future's error if the call was refused or cancelled."""
+        if future in self._unfinished and not self._submissions.wait_until_sent(future, until):
+            raise concurrent.futures.TimeoutError()
+        if not future._is_accepted:
+            future.result(0)
+
+    def _foreign_future(self, task_id: str) -> TaskFuture[Any]:
+        future: TaskFuture[Any] = TaskFuture(self)
+        future.task_id = task_id
+        future._is_accepted = future._is_detached = True
+        return future
+
+    def _attach(self, task_ids: list[str]) -> list[TaskFuture[Any]]:
+        """Returns futures for tasks that the service already has, and starts to poll for their results."""
+        futures = [self._foreign_future(task_id) for task_id in task_ids]
+        self._unfinished.update(dict.fromkeys(futures))
+        self._results.put(futures)
+        return futures
+
+    def _on_accepted(self, calls: list[Call]) -> None:
+        # If a future was cancelled before its task was accepted, the cancellation could not be sent. Send it now.
+        cancelled = [str(call.future.task_id) for call in calls if call.future.cancelled()]
+        if cancelled:
+            self._cancellations.put(cancelled)
+        self._results.put([call.future for call in calls if not call.future.done()])
+
+    def _resubmit(self, future: TaskFuture[Any]) -> bool:
+        call = self._unfinished.get(future)
+        if call is None or call.pickled is None or call.sends >= SENDS_MAX:
+            return False
+        future._is_accepted = False
+        self._submissions.submit(call)
+        return True
+
+    def _submit_unread(self) -> None:
+        """Submits the remaining items of unread maps, because every call must run even if its result is never read."""
+        while self._unread:
+            self._unread.pop().submit_next(sys.maxsize)
+
+    def _cancel_pending(self) -> None:
+        self._unread.clear()
+        for unsent in self._submissions.drain():
+            unsent.future.cancel()
+        # Wait until the batch that is being sent is accepted, so that the service can decide which tasks have started.
+        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
+        accepted = []
+        for future, call in reversed(self._unfinished.copy().items()):
+            if not future._is_accepted:
+                future.cancel()
+            elif call:
+                accepted.append(future)
+        try:
+            self._states.cancel_queued(accepted)
+        except ServiceError as error:
+            LOG.warning("%d tasks could not be cancelled: %s", len(accepted), error)
+
+    def _wait_for(self, futures: list[TaskFuture[Any]]) -> None:
+        """Waits until the futures are done and their callbacks have returned. Raises NoServiceError in an outage."""
+        began_at = time.monotonic()
+        if current_queue() is not None:
+            # The caller is a callback in a background thread. Waiting for that same callback would deadlock.
+            return
+        for future in futures:
+            # The callbacks of a cancelled future run in the thread that cancelled it, which may be this one.
+            while future in self._unfinished and not future.cancelled():
+                for queue in (self._submissions, self._results):
+                    queue.outage.check(began_at)
+                    queue.help_out()
+                with self._all_finished:
+                    self._all_finished.wait_for(lambda: not self._unfinished, RECHECK_SECONDS)
+
+    def _download_unread(self) -> None:
+        """Downloads large results that no task has used, so that they are still readable when the service is gone."""
+        with self._all_finished:
+            futures = [future for future in self._deferred if not future._is_input]
+        for future in futures:
+            with contextlib.suppress(RemoteError):  # The error is raised again when the program reads the result.
+                future.result()
+
+    def _give_up(self, error: NoServiceError) -> None:
+        """Fails the unfinished futures. Tasks that the service has accepted still run."""
+        futures = list(self._unfinished)
+        if unsent := sum(not future._is_accepted for future in futures):
+            LOG.error("%d calls could not be sent: %s", unsent, error)
+        for future in futures:
+            fail(future, error)
+
+    def _awaited_at_exit(self) -> list[TaskFuture[Any]]:
+        calls = self._unfinished.copy().items()
+        return [
+            each for each, call in calls if (each._has_callbacks or (call and self._is_shut)) and not each.cancelled()
+        ]
+
+    def _finish(self) -> None:
+        """Sends all pending calls when the program exits.
+
+        It waits for a result only if `shutdown` was called or the future has a callback.
+        """
+        if hasattr(sys, "last_type"):
+            self._unread.clear()  # The program has failed, and the input of a map may be endless.
+        try:
+            self._submit_unread()
+            # Callbacks may submit further calls.
+            while awaited := self._awaited_at_exit():
+                self._wait_for(awaited)
+            self.flush()
+        except NoServiceError as error:
+            return self._give_up(error)
+        self._detach_all()
+        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
+        self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)
