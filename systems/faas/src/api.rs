@@ -7,8 +7,10 @@ mod broadcast_query;
 mod data;
 mod execute;
 mod execute_batch;
+mod groups;
 mod many_results;
 mod register_function;
+mod requests;
 mod responses;
 mod routes;
 mod task_requests;
@@ -53,6 +55,7 @@ pub(crate) struct Api {
     /// cores that have not confirmed the function yet.
     registrations: BTreeMap<Uuid, (Vec<Requester>, u16)>,
     queries: BTreeMap<u64, BroadcastQuery>,
+    group_queries: BTreeMap<u64, groups::GroupQuery>,
     last_query: u64,
     questions: Questions,
     /// Responses that must be forwarded to the cores that received their requests.
@@ -71,6 +74,7 @@ impl Api {
             waiters: Waiters::default(),
             registrations: BTreeMap::new(),
             queries: BTreeMap::new(),
+            group_queries: BTreeMap::new(),
             last_query: 0,
             questions: Questions::default(),
             replies: VecDeque::new(),
@@ -148,8 +152,10 @@ impl Api {
             Endpoint::PutData => self.put_data(request, &mut dispatcher.store, cx)?,
             Endpoint::GetData => self.get_data(request, &mut dispatcher.store, cx)?,
             Endpoint::Tasks => self.list_tasks(request, cx)?,
-            Endpoint::Workers => self.query_cores(request.id, broadcast_query::WORKERS, 0, cx),
-            Endpoint::Summary => self.query_cores(request.id, broadcast_query::SUMMARY, 0, cx),
+            Endpoint::Workers => self.query_cores(request.id, broadcast_query::WORKERS, cx),
+            Endpoint::Summary => self.query_cores(request.id, broadcast_query::SUMMARY, cx),
+            Endpoint::Groups | Endpoint::Group => self.query_groups(request, cx)?,
+            Endpoint::ForgetGroup => self.forget_group(request, cx),
             Endpoint::Functions => {
                 self.respond_here(request.id, 200, responses::functions(&dispatcher.store.functions), cx);
             }
@@ -168,7 +174,7 @@ impl Api {
                 }
                 AfterCommit::FunctionStored(id) => self.on_function_added(id, cx),
                 AfterCommit::DataStored(id, core) => self.on_data_stored(id, core, cx),
-                AfterCommit::Cancelled { core, query: number, count, ids } => {
+                AfterCommit::Changed { core, query: number, count, ids } => {
                     cx.send_to_core(core, Message::QueryPart { number, count, text: ids });
                 }
                 AfterCommit::TaskEnded(id) => {
@@ -209,7 +215,7 @@ impl Api {
                     self.respond(requester, refusal(503, DISK_FULL), cx);
                 }
             }
-            AfterCommit::Cancelled { core, query: number, count, .. } => {
+            AfterCommit::Changed { core, query: number, count, .. } => {
                 cx.send_to_core(core, Message::QueryPart { number, count, text: DISK_FULL.to_owned() });
             }
             AfterCommit::TaskEnded(id) => {

@@ -73,3 +73,10 @@ impl<'a> BodyReader<'a> {
         if self.0.is_empty() { Ok(()) } else { Err("it has trailing bytes") }
     }
 }
+
+/// Writes text of less than 64 KiB for [`BodyReader::text`].
+pub(crate) fn write_text(text: &str, into: &mut Vec<u8>) {
+    let length = u16::try_from(text.len()).expect("the text's length should have been validated");
+    into.extend_from_slice(&length.to_le_bytes());
+    into.extend_from_slice(text.as_bytes());
+}

@@ -1,9 +1,47 @@
 //! Registered functions. Every core knows all of them, because there are few and each is called often.
 
+use crate::encoding::{BodyReader, InvalidBody, write_text};
 use crate::pickle;
 use crate::uuid::Uuid;
 use machine::{Blob, CoreId, Instant};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Where and how a function's tasks run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FunctionSettings {
+    /// The label that a worker must have.
+    pub queue: Option<Box<str>>,
+    /// Environment variables, sorted by name. The API never returns their values.
+    pub env: Arc<[(Box<str>, Box<str>)]>,
+    /// The maximum number of running tasks. Functions with the same name share the count.
+    pub concurrency: Option<u32>,
+}
+
+impl FunctionSettings {
+    /// Encodes the settings. Stored data uses this encoding, so it must not change.
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = self.concurrency.unwrap_or(0).to_le_bytes().to_vec();
+        write_text(self.queue.as_deref().unwrap_or_default(), &mut bytes);
+        for (name, value) in &*self.env {
+            write_text(name, &mut bytes);
+            write_text(value, &mut bytes);
+        }
+        bytes
+    }
+
+    /// Reverses `to_bytes`.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidBody> {
+        let mut rest = BodyReader(bytes);
+        let limit = rest.u32()?;
+        let queue = non_empty(rest.text()?);
+        let mut env = Vec::new();
+        while !rest.0.is_empty() {
+            env.push((rest.text()?.into(), rest.text()?.into()));
+        }
+        Ok(Self { queue, env: env.into(), concurrency: (limit > 0).then_some(limit) })
+    }
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Function {
@@ -14,6 +52,7 @@ pub(crate) struct Function {
     /// The Python version that pickled the function by value, such as `3.11`. It is `None` if any version can load the
     /// function, or if the client gave no version.
     pub python: Option<Box<str>>,
+    pub settings: FunctionSettings,
     /// The pickle protocol version, or `None` if the code is not a valid pickle.
     pub protocol: Option<u8>,
     /// A moving average of its run time on this core's workers, in microseconds.
@@ -24,14 +63,35 @@ pub(crate) struct Function {
     pub retired_by: Option<CoreId>,
 }
 
+impl Function {
+    /// Creates a function. `python` is empty if any version can load it.
+    pub(crate) fn new(
+        name: &str,
+        python: &str,
+        code: Blob,
+        settings: FunctionSettings,
+        now: Instant,
+    ) -> Self {
+        let protocol = pickle::inspect(&code).ok().map(|pickle| pickle.protocol);
+        let python = non_empty(python);
+        Self {
+            name: name.into(),
+            code,
+            python,
+            settings,
+            protocol,
+            run_us: None,
+            used: now,
+            retired_by: None,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Functions(BTreeMap<Uuid, Function>);
 
 impl Functions {
-    pub(crate) fn add(&mut self, id: Uuid, name: &str, python: &str, code: Blob, now: Instant) {
-        let protocol = pickle::inspect(&code).ok().map(|pickle| pickle.protocol);
-        let (name, python) = (name.into(), version(python));
-        let function = Function { name, code, python, protocol, run_us: None, used: now, retired_by: None };
+    pub(crate) fn add(&mut self, id: Uuid, function: Function) {
         self.0.insert(id, function);
     }
 
@@ -42,17 +102,23 @@ impl Functions {
     /// Restores a function's Python version during recovery.
     pub(crate) fn set_python(&mut self, id: Uuid, python: &str) {
         if let Some(function) = self.0.get_mut(&id) {
-            function.python = version(python);
+            function.python = non_empty(python);
         }
     }
 
-    /// Finds a registered function with the same name, Python version and code.
-    pub(crate) fn find(&self, name: &str, python: &str, code: &[u8]) -> Option<Uuid> {
+    /// Returns the function's name, which is empty if the function has been evicted.
+    pub(crate) fn name(&self, id: Uuid) -> &str {
+        self.get(id).map_or("", |function| &function.name)
+    }
+
+    /// Finds a registered function with the same name, Python version, code and settings.
+    pub(crate) fn find(&self, wanted: &Function) -> Option<Uuid> {
         let is_match = |function: &Function| {
             function.retired_by.is_none()
-                && *function.code == *code
-                && *function.name == *name
-                && function.python == version(python)
+                && function.code == wanted.code
+                && function.name == wanted.name
+                && function.python == wanted.python
+                && function.settings == wanted.settings
         };
         self.iter().find(|(_, function)| is_match(function)).map(|(id, _)| id)
     }
@@ -101,6 +167,6 @@ impl Functions {
     }
 }
 
-fn version(python: &str) -> Option<Box<str>> {
-    Some(python).filter(|python| !python.is_empty()).map(Box::from)
+fn non_empty(text: &str) -> Option<Box<str>> {
+    (!text.is_empty()).then(|| text.into())
 }

@@ -26,7 +26,7 @@ pub enum Message {
     /// The response to an HTTP request that arrived on the receiving core, which sends it on to the client.
     Response { requester: Requester, status: u16, body: Vec<u8> },
     /// Announces a newly registered function. The receiver replies with `FunctionAdded`.
-    AddFunction { id: u128, name: String, python: String, code: Vec<u8> },
+    AddFunction { id: u128, name: String, python: String, settings: Vec<u8>, code: Vec<u8> },
     /// Confirms an `AddFunction`.
     FunctionAdded { id: u128 },
     /// The sender proposes to evict these functions. None of them has been used on the sending core after the time
@@ -89,7 +89,7 @@ pub enum Message {
     /// Lists the kinds of the sender's workers.
     Workers { kinds: Vec<WorkerKind> },
     /// Asks for the results of these tasks, which the receiver owns. See `api/many_results.rs`.
-    Results { number: u64, bytes_max: u64, tasks: Vec<u128> },
+    Results { number: u64, bytes_max: u64, inline_max: Option<u64>, tasks: Vec<u128> },
     /// The reply to `Results`. `results` holds comma-separated JSON objects. `is_stalled` means that a result cannot be
     /// stored because the disk is full.
     ResultsPart { number: u64, is_stalled: bool, results: Vec<u8> },
@@ -98,7 +98,15 @@ pub enum Message {
     /// Cancels these tasks, which the receiver owns, or only the queued ones among them. The reply is a `QueryPart`.
     CancelTasks { number: u64, only_queued: bool, tasks: Vec<u128> },
     /// A query to all cores. See `api/broadcast_query.rs`.
-    Query { number: u64, topic: u8, limit: u32 },
+    Query { number: u64, topic: u8 },
+    /// Asks for the receiver's tasks that match the filter. The reply is a `QueryPart`.
+    ListTasks { number: u64, filter: TaskFilter },
+    /// Asks for the receiver's part of one group, or of all groups. See `api/groups.rs`.
+    QueryGroups { number: u64, name: Option<String>, members_max: u64 },
+    /// The reply to `QueryGroups`.
+    GroupParts { number: u64, parts: Vec<GroupPart> },
+    /// Removes the receiver's tasks from a group. The reply is a `QueryPart`.
+    ForgetGroup { number: u64, name: String },
     /// The sender's part of the reply to a query. `text` holds the formatted items, and `count` is the number of tasks
     /// that matched or were cancelled.
     QueryPart { number: u64, count: u64, text: String },
@@ -126,7 +134,34 @@ pub struct PackedCall {
     pub timeout_ms: u32,
     pub options: CallOptions,
     pub data: Vec<[u8; 32]>,
+    /// The encoded `Links`. It is empty if the call has none.
+    pub links: Vec<u8>,
+    /// The length and the data of each input's value. The values follow the arguments in `payload`.
+    pub values: Vec<(u32, Vec<[u8; 32]>)>,
     pub payload: Vec<u8>,
+}
+
+/// The tasks that `GET /tasks` lists.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub struct TaskFilter {
+    /// The sum of `StateName::bit` over the wanted states.
+    pub states: u8,
+    /// The name of the function.
+    pub function: Option<String>,
+    pub group: Option<String>,
+    pub limit: u32,
+}
+
+/// One core's members of a group.
+#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupPart {
+    pub name: String,
+    pub size: Option<u64>,
+    pub chunksize: Option<u64>,
+    /// The number of members for each `StateName`.
+    pub counts: [u64; 8],
+    /// The index and the ID of the first members.
+    pub members: Vec<(u64, u128)>,
 }
 
 /// The scheduling and retry options of a call.

@@ -16,13 +16,13 @@ pub(crate) use data_files::Loaded;
 pub(crate) use log::AfterCommit;
 
 use crate::config::{Config, Workers};
-use crate::data::{DataId, DataStore, hashes, ids};
-use crate::functions::Functions;
+use crate::data::{DataId, DataStore, ids};
+use crate::functions::{Function, FunctionSettings, Functions};
 use crate::message::Cx;
 use crate::ownership::Ownership;
 use crate::tasks::{
-    Attempt, AttemptResult, Call, CallOptions, LeaseHolder, LeasedTask, Outcome, Task, TaskOutput,
-    TaskResult, TaskState, Tasks, Times, failure,
+    Attempt, AttemptResult, Call, CallOptions, LeaseHolder, LeasedTask, Links, Outcome, Task, TaskOutput,
+    TaskResult, TaskState, Tasks, Times, failure, given_up,
 };
 use crate::uuid::{Uuid, UuidMap};
 use crate::worker_kinds::{Needs, WorkerKinds};
@@ -75,6 +75,9 @@ pub(crate) struct Store {
     /// Recovery holds each `Options` or `Output` record here until it reads the `Task` or `Ended` record that follows.
     options: UuidMap<(CallOptions, Arc<[DataId]>)>,
     outputs: UuidMap<(TaskOutput, Arc<[DataId]>)>,
+    /// The `Links` and `Cause` records are held in the same way, with their times.
+    links: UuidMap<(u64, Arc<Links>)>,
+    causes: UuidMap<(u64, Uuid)>,
 }
 
 impl Store {
@@ -97,6 +100,8 @@ impl Store {
             snapshot: Snapshot::default(),
             options: UuidMap::default(),
             outputs: UuidMap::default(),
+            links: UuidMap::default(),
+            causes: UuidMap::default(),
             config,
         }
     }
@@ -115,13 +120,24 @@ impl Store {
         let tasks = &mut self.tasks;
         match record {
             Record::Function { id, name, code } => {
-                self.functions.add(id, name, "", Blob::from(code.to_vec()), Instant::ZERO)
+                let code = Blob::from(code.to_vec());
+                self.functions
+                    .add(id, Function::new(name, "", code, FunctionSettings::default(), Instant::ZERO));
+            }
+            Record::Settings { id, settings } => {
+                if let (Some(function), Ok(settings)) =
+                    (self.functions.get_mut(id), FunctionSettings::from_bytes(settings))
+                {
+                    function.settings = settings;
+                }
             }
             Record::Task { id, function, timeout_ms, accepted, key, payload } => {
                 if is_own(id) {
                     let payload = Blob::from(payload.to_vec());
                     let (options, data) = self.options.remove(&id).unwrap_or_default();
-                    tasks.accept(id, Call { function, payload, timeout_ms, options, data }, accepted);
+                    let links =
+                        self.links.remove(&id).and_then(|(at, links)| (at == accepted).then_some(links));
+                    tasks.accept(id, Call { function, payload, timeout_ms, options, data, links }, accepted);
                 }
                 if !key.is_empty() && self.ownership.owner_of_key(key) == self.core {
                     self.idempotency_keys.put(key, id, WallTime::from_micros(accepted));
@@ -131,7 +147,9 @@ impl Store {
                 let accepted = tasks.find(id).map_or(at, |(task, _)| task.times.accepted);
                 let value = Blob::from(value.to_vec());
                 let (output, data) = self.outputs.remove(&id).unwrap_or_default();
-                let result = TaskResult { outcome, value, at, output, data };
+                let cause =
+                    self.causes.remove(&id).and_then(|(time, cause)| (time == at).then(|| cause.into()));
+                let result = TaskResult { outcome, value, at, output, data, cause };
                 tasks.recover_end(id, result, Times { accepted, ..times }, attempts);
             }
             Record::Sent { id, attempt } => tasks.recover_attempt(id, attempt, None),
@@ -154,7 +172,12 @@ impl Store {
             Record::Options { id, options, data } if is_own(id) => {
                 self.options.insert(id, (options, ids(data)));
             }
-            Record::Output { .. } | Record::Options { .. } => {}
+            Record::Links { id, accepted, links } if is_own(id) => {
+                self.links.extend(Links::from_bytes(links).map(|links| (id, (accepted, Arc::new(links)))));
+            }
+            Record::Cause { id, at, cause } if is_own(id) => drop(self.causes.insert(id, (at, cause))),
+            Record::Output { .. } | Record::Options { .. } | Record::Links { .. } | Record::Cause { .. } => {}
+            Record::LeftGroup { id } => tasks.leave_group(id),
             Record::RetryLater { id, retried, not_before } => tasks.recover_retry(id, retried, not_before),
             Record::Python { id, python } => self.functions.set_python(id, python),
             Record::Data { id, length, offset, bytes } => self.recover_data(id, length, offset, bytes),
@@ -190,11 +213,11 @@ impl Store {
         cx: &mut impl Context,
     ) {
         let accepted = cx.wall_time().micros();
-        let Call { function, timeout_ms, ref payload, options, ref data } = call;
-        if let Some(record) = Record::options(id, options, &hashes(data)) {
-            self.log.append(&record, None, cx);
+        let Call { function, options, .. } = call;
+        record::of_call(id, &call, accepted, key, |record| self.log.append(record, None, cx));
+        if let Some(then) = then {
+            self.log.after_all(then);
         }
-        self.log.append(&Record::Task { id, function, timeout_ms, accepted, key, payload }, then, cx);
         if !key.is_empty() {
             self.idempotency_keys.put(key, id, cx.wall_time());
         }
@@ -324,9 +347,7 @@ impl Store {
             Some((Lost::Again(_), attempts)) => self.log.append(&Record::Lost { id, attempts }, None, cx),
             Some((Lost::Dead, attempts)) => {
                 let limit = self.config.limits.retries.attempts_max;
-                let message = format!(
-                    "given up after {attempts} attempts (--max-attempts {limit}); in the last one, {reason}"
-                );
+                let message = given_up(attempts, limit, reason);
                 self.end(id, Outcome::Dead, "RuntimeError", &message, cx);
             }
         }
@@ -347,7 +368,14 @@ impl Store {
     ) -> Option<State<LeaseHolder>> {
         let value = failure(self.config.compatibility.failure_format, class, message);
         let output = TaskOutput { error: message.into(), ..TaskOutput::default() };
-        let result = TaskResult { outcome, value, at: cx.wall_time().micros(), output, data: Arc::default() };
+        let result = TaskResult {
+            outcome,
+            value,
+            at: cx.wall_time().micros(),
+            output,
+            data: Arc::default(),
+            cause: None,
+        };
         let state = self.tasks.end(id, result)?;
         self.log_end(id, cx);
         Some(state)
@@ -355,11 +383,24 @@ impl Store {
 
     fn log_end(&mut self, id: Uuid, cx: &mut impl Context) {
         if let Some((task, result)) = self.tasks.ending(id) {
-            if let Some(record) = Record::output(task, result, &hashes(&result.data)) {
-                self.log.append(&record, None, cx);
-            }
-            self.log.append(&Record::end(task, result), Some(AfterCommit::TaskEnded(id)), cx);
+            record::of_result(task, result, |record| self.log.append(record, None, cx));
+            self.log.after_all(AfterCommit::TaskEnded(id));
         }
+    }
+
+    /// Removes this core's tasks from a group. `core` gets their number once the change is durable.
+    pub(crate) fn forget_group(&mut self, (core, query): (CoreId, u64), name: &str, cx: &mut impl Context) {
+        let members: Vec<Uuid> = self.tasks.members(name).map(|(task, _)| task.id).collect();
+        for &id in &members {
+            self.tasks.leave_group(id);
+            self.log.append(&Record::LeftGroup { id }, None, cx);
+        }
+        self.log.after_all(AfterCommit::Changed {
+            core,
+            query,
+            count: members.len() as u64,
+            ids: String::new(),
+        });
     }
 
     /// Whether the task has ended but its result cannot be published, because the disk is full.

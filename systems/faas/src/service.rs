@@ -7,6 +7,7 @@ use crate::api::Api;
 use crate::config::{Config, Workers};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
+use crate::functions::{Function, FunctionSettings};
 use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpack};
 use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder};
 use crate::uuid::Uuid;
@@ -266,8 +267,11 @@ impl Faas {
                 let body = blob.map_or(ResponseBody::Bytes(body), ResponseBody::Blob);
                 api.respond_with(Requester::from(requester).id(), status.to_native(), body, cx);
             }
-            ArchivedMessage::AddFunction { id, name, python, code } => {
-                dispatcher.store.functions.add(uuid(id), name, python, unpack(code, blob), cx.now());
+            ArchivedMessage::AddFunction { id, name, python, settings, code } => {
+                let settings =
+                    FunctionSettings::from_bytes(settings).expect("another core encoded the settings");
+                let function = Function::new(name, python, unpack(code, blob), settings, cx.now());
+                dispatcher.store.functions.add(uuid(id), function);
                 cx.send_to_core(from, Message::FunctionAdded { id: id.to_native() });
             }
             ArchivedMessage::FunctionAdded { id } => api.on_function_added(uuid(id), cx),
@@ -303,9 +307,9 @@ impl Faas {
             ArchivedMessage::CancelAttempt { task, attempt: number } => {
                 dispatcher.cancel_attempt(attempt(task, number), cx);
             }
-            ArchivedMessage::Results { number, bytes_max, tasks } => {
+            ArchivedMessage::Results { number, bytes_max, inline_max, tasks } => {
                 let tasks = tasks.iter().map(uuid).collect();
-                let question = (tasks, bytes_max.to_native());
+                let question = (tasks, bytes_max.to_native(), inline_max.as_ref().map(|max| max.to_native()));
                 api.on_results(from, number.to_native(), question, &mut dispatcher.store, cx);
             }
             ArchivedMessage::ResultsPart { number, is_stalled, results } => {
@@ -353,9 +357,27 @@ impl Faas {
                 let kinds = kinds.iter().map(WorkerKind::from).collect();
                 dispatcher.store.worker_kinds.set(from, kinds, cx.now());
             }
-            ArchivedMessage::Query { number, topic, limit } => {
-                let query = (number.to_native(), *topic, limit.to_native());
-                api.on_query(from, query, dispatcher, cx);
+            ArchivedMessage::Query { number, topic } => {
+                api.on_query(from, (number.to_native(), *topic), dispatcher, cx)
+            }
+            ArchivedMessage::ListTasks { number, filter } => {
+                api.on_list_tasks((from, number.to_native()), filter, &dispatcher.store, cx);
+            }
+            ArchivedMessage::QueryGroups { number, name, members_max } => {
+                let query = (from, number.to_native());
+                Api::on_query_groups(
+                    query,
+                    name.as_deref(),
+                    members_max.to_native(),
+                    &dispatcher.store.tasks,
+                    cx,
+                );
+            }
+            ArchivedMessage::GroupParts { number, parts } => {
+                api.on_group_parts(number.to_native(), parts, cx)
+            }
+            ArchivedMessage::ForgetGroup { number, name } => {
+                dispatcher.store.forget_group((from, number.to_native()), name, cx);
             }
             ArchivedMessage::QueryPart { number, count, text } => {
                 api.on_query_part(number.to_native(), count.to_native(), text, &dispatcher.store, cx);

@@ -3,17 +3,23 @@
 //! A task waits in the queue until a worker takes it under a lease. When a lease is lost, the task is retried until its
 //! attempts are used up. A result is accepted only if it comes from the current holder of the lease.
 
+mod groups;
+mod links;
 mod queue;
 mod results;
 mod retries;
 mod task;
 mod waiters;
 
+use groups::Groups;
+pub(crate) use links::{Links, Membership, TaskInput};
+pub(crate) use queue::at_concurrency_limit;
 use results::EndedTasks;
 pub(crate) use results::failure;
+pub(crate) use retries::given_up;
 pub(crate) use task::{
-    Attempt, AttemptResult, Call, CallOptions, LeaseHolder, LeasedTask, Outcome, Stage, Task, TaskOutput,
-    TaskResult, TaskState, Times,
+    Attempt, AttemptResult, Call, CallOptions, LeaseHolder, LeasedTask, Outcome, Stage, StateName,
+    Submission, Task, TaskOutput, TaskResult, TaskState, Times,
 };
 pub(crate) use waiters::Waiters;
 
@@ -82,7 +88,8 @@ pub(crate) struct Tasks {
     tasks: Slab<Task>,
     queue: Queue<LeaseHolder>,
     /// The queue's group number for each function. The groups are served round-robin.
-    groups: UuidMap<u32>,
+    lines: UuidMap<u32>,
+    groups: Groups,
     ended: EndedTasks,
     bytes: Bytes,
     /// The counts since this process started.

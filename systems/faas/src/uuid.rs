@@ -54,11 +54,10 @@ impl fmt::Display for Uuid {
     }
 }
 
-/// A map keyed by IDs that this service generated.
+/// A map keyed by IDs.
 pub(crate) type UuidMap<V> = HashMap<Uuid, V, BuildHasherDefault<UuidHasher>>;
 
-/// A trivial hasher. IDs are already random, and clients cannot cause collisions because they never choose the IDs that
-/// are inserted.
+/// A deterministic hasher. It mixes all bits, because clients may choose IDs that are not random.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UuidHasher(u64);
 
@@ -67,12 +66,8 @@ impl Hasher for UuidHasher {
         self.0
     }
     fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
-        }
-    }
-    fn write_u128(&mut self, id: u128) {
-        self.0 = id as u64 ^ (id >> 64) as u64;
+        // The ring uses the seed 0. With the same seed, the IDs that one core owns would have similar hashes.
+        self.0 = state::hash::hash64(bytes, !self.0);
     }
 }
 

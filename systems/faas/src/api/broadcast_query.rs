@@ -1,51 +1,39 @@
 //! Queries that need an answer from every core: the task list, the worker list and the summary. Each core formats its
 //! own part, and the core that received the request joins the parts.
 
+use super::responses::{self, TaskView};
 use super::routes::Endpoint;
-use super::{Api, responses, validation};
+use super::{Api, requests};
 use crate::dispatch::Dispatcher;
-use crate::message::{Cx, Message, Response};
+use crate::message::{ArchivedTaskFilter, Cx, Message, Response};
 use crate::persistence::Store;
-use crate::tasks::{Counts, Outcome, TaskState};
+use crate::tasks::{Counts, Task, TaskState};
 use core::cmp::Reverse;
 use core::fmt::Write as _;
 use machine::{Context, CoreId};
 use web::{Request, RequestId};
 
-/// The default and maximum number of tasks in a listing.
-const LIST_DEFAULT: u32 = 100;
-const LIST_MAX: u32 = 10_000;
-
-/// The task filters, each with its name in the `state` parameter. A query that lists tasks uses the index of its filter
-/// as its `topic`.
-const TASKS: [(&str, fn(TaskState<'_>) -> bool); 10] = [
-    ("", |_| true),
-    ("QUEUED", |state| matches!(state, TaskState::Queued | TaskState::Delayed)),
-    ("DELAYED", |state| state == TaskState::Delayed),
-    ("RUNNING", |state| state == TaskState::Running),
-    ("COMPLETED", |state| ended(state, |outcome| outcome == Outcome::Completed)),
-    ("COMPLETE", |state| ended(state, |outcome| outcome == Outcome::Completed)),
-    ("FAILED", |state| ended(state, |outcome| outcome != Outcome::Completed)),
-    ("DEAD", |state| ended(state, |outcome| outcome == Outcome::Dead)),
-    ("CANCELLED", |state| ended(state, |outcome| outcome == Outcome::Cancelled)),
-    ("READY", |state| state == TaskState::Queued),
-];
-
-fn ended(state: TaskState<'_>, is_wanted: fn(Outcome) -> bool) -> bool {
-    matches!(state, TaskState::Ended(result) if is_wanted(result.outcome))
-}
-
-/// The topics of the queries that do not list tasks.
+/// The topics of `Message::Query`.
 pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
-/// The topic of a bulk cancellation, whose answers are collected like those of a query. Each core answers with the
-/// number of tasks that it cancelled.
-pub(super) const CANCELLED: u8 = 102;
-/// Like `CANCELLED`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
-pub(super) const CANCELLED_QUEUED: u8 = 103;
+
+/// The response that the parts of a query are joined into.
+#[derive(Debug)]
+pub(super) enum Topic {
+    Summary,
+    Workers,
+    /// A list of at most this many tasks.
+    Tasks(u32),
+    /// A bulk cancellation. Each core answers with the number of tasks that it cancelled.
+    Cancelled,
+    /// Like `Cancelled`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
+    CancelledQueued,
+    /// The deletion of this group. Each core answers with its number of members.
+    ForgottenGroup(String),
+}
 
 /// In a core's answer, this character separates the list of workers from the reason why the core's local worker is not
-/// running. Compact JSON never contains a newline.
+/// running. It also ends each task. Compact JSON never contains a newline.
 const SEPARATOR: char = '\n';
 
 /// In a core's part, each task is prefixed with its acceptance time (Unix microseconds), padded to this many digits.
@@ -55,48 +43,35 @@ const TIME_DIGITS: usize = 20;
 #[derive(Debug)]
 pub(super) struct BroadcastQuery {
     request: RequestId,
-    topic: u8,
-    limit: u32,
+    topic: Topic,
     count: u64,
     parts: Vec<String>,
     missing_parts: u16,
 }
 
 impl Api {
-    /// `GET /tasks?state=&limit=`.
+    /// `GET /tasks`.
     pub(super) fn list_tasks(
         &mut self,
         request: &Request<'_, Endpoint>,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let state = request.query().get("state").unwrap_or_default().to_uppercase();
-        let topic = TASKS.iter().position(|(name, _)| *name == state).ok_or_else(|| {
-            let known = "QUEUED, DELAYED, READY, RUNNING, COMPLETED, FAILED, DEAD, CANCELLED";
-            validation::query_word("state", known)
-        })?;
-        let limit = match request.query().get("limit") {
-            None => LIST_DEFAULT,
-            Some(text) => validation::query_integer(&text, "limit")?.min(LIST_MAX.into()) as u32,
-        };
-        self.query_cores(request.id, topic as u8, limit, cx);
+        let filter = requests::task_filter(request)?;
+        let number = self.begin_query(request.id, Topic::Tasks(filter.limit), cx.shard().cores);
+        cx.send_to_all_cores(Message::ListTasks { number, filter });
         Ok(())
     }
 
-    pub(super) fn query_cores(&mut self, request: RequestId, topic: u8, limit: u32, cx: &mut impl Cx) {
-        let number = self.begin_query(request, topic, limit, cx.shard().cores);
-        cx.send_to_all_cores(Message::Query { number, topic, limit });
+    pub(super) fn query_cores(&mut self, request: RequestId, topic: u8, cx: &mut impl Cx) {
+        let joined = if topic == SUMMARY { Topic::Summary } else { Topic::Workers };
+        let number = self.begin_query(request, joined, cx.shard().cores);
+        cx.send_to_all_cores(Message::Query { number, topic });
     }
 
     /// Registers a query that expects `missing_parts` answers, and returns its number.
-    pub(super) fn begin_query(
-        &mut self,
-        request: RequestId,
-        topic: u8,
-        limit: u32,
-        missing_parts: u16,
-    ) -> u64 {
+    pub(super) fn begin_query(&mut self, request: RequestId, topic: Topic, missing_parts: u16) -> u64 {
         self.last_query += 1;
-        let query = BroadcastQuery { request, topic, limit, count: 0, parts: Vec::new(), missing_parts };
+        let query = BroadcastQuery { request, topic, count: 0, parts: Vec::new(), missing_parts };
         self.queries.insert(self.last_query, query);
         self.last_query
     }
@@ -104,22 +79,35 @@ impl Api {
     pub(crate) fn on_query(
         &self,
         from: CoreId,
-        (number, topic, limit): (u64, u8, u32),
+        (number, topic): (u64, u8),
         dispatcher: &Dispatcher,
         cx: &mut impl Cx,
     ) {
-        let (count, text) = match topic {
-            SUMMARY => (0, summary(dispatcher)),
-            WORKERS => (0, self.workers(cx.core(), dispatcher)),
-            _ => self.tasks(topic, limit, &dispatcher.store),
-        };
-        cx.send_to_core(from, Message::QueryPart { number, count, text });
+        let text = if topic == SUMMARY { summary(dispatcher) } else { self.workers(cx.core(), dispatcher) };
+        cx.send_to_core(from, Message::QueryPart { number, count: 0, text });
     }
 
-    fn tasks(&self, topic: u8, limit: u32, store: &Store) -> (u64, String) {
-        let (_, is_wanted) = TASKS[usize::from(topic)];
-        let mut found: Vec<_> = store.tasks.iter().filter(|(_, state)| is_wanted(*state)).collect();
-        let (count, limit) = (found.len(), limit as usize);
+    /// Sends the newest of this core's tasks that match the filter.
+    pub(crate) fn on_list_tasks(
+        &self,
+        (from, number): (CoreId, u64),
+        filter: &ArchivedTaskFilter,
+        store: &Store,
+        cx: &mut impl Cx,
+    ) {
+        let is_wanted = |(task, state): &(&Task, TaskState<'_>)| {
+            filter.states & state.name().bit() != 0
+                && filter
+                    .function
+                    .as_deref()
+                    .is_none_or(|name| store.functions.name(task.call.function) == name)
+        };
+        let mut found: Vec<_> = match filter.group.as_deref() {
+            Some(name) => store.tasks.members(name).filter(is_wanted).collect(),
+            None => store.tasks.iter().filter(is_wanted).collect(),
+        };
+        let count = found.len();
+        let limit = filter.limit.to_native() as usize;
         if count > limit {
             found.select_nth_unstable_by_key(limit, |(task, _)| Reverse((task.times.accepted, task.id)));
             found.truncate(limit);
@@ -128,9 +116,11 @@ impl Api {
         for (task, state) in found {
             // The core that joins the parts sorts by this prefix.
             let _ = write!(text, "{:0TIME_DIGITS$}", task.times.accepted);
-            responses::write_task(&self.config.compatibility, task, state, &mut text);
+            let view = TaskView::new(task, state, &store.functions);
+            responses::write_task(&self.config.compatibility, &view, &mut text);
+            text.push(SEPARATOR);
         }
-        (count as u64, text)
+        cx.send_to_core(from, Message::QueryPart { number, count: count as u64, text });
     }
 
     fn workers(&self, core: CoreId, dispatcher: &Dispatcher) -> String {
@@ -168,37 +158,27 @@ impl Api {
             let Response { status, body } = responses::refusal(503, responses::DISK_FULL);
             return self.respond_here(query.request, status, body, cx);
         }
-        let text = match query.topic {
-            CANCELLED => format!("{{\"cancelled\":{}}}", query.count),
-            CANCELLED_QUEUED => {
+        let text = match &query.topic {
+            Topic::Cancelled => format!("{{\"cancelled\":{}}}", query.count),
+            Topic::CancelledQueued => {
                 format!("{{\"cancelled\":{},\"task_ids\":[{}]}}", query.count, query.parts.join(","))
             }
-            SUMMARY => self.joined_summary(&query.parts, store, cx),
-            WORKERS => joined_workers(&query.parts),
-            _ => joined_tasks(&query),
+            Topic::Summary => self.joined_summary(&query.parts, store, cx),
+            Topic::Workers => joined_workers(&query.parts),
+            Topic::Tasks(limit) => joined_tasks(&query, *limit),
+            Topic::ForgottenGroup(name) => responses::group_forgotten(name, query.count),
         };
         self.respond_here(query.request, 200, text.into_bytes(), cx);
     }
 
     fn joined_summary(&self, parts: &[String], store: &Store, cx: &impl Context) -> String {
-        let mut sums = [0u64; 9];
+        let mut sums = [0u64; 10];
         for part in parts {
             for (sum, number) in sums.iter_mut().zip(part.split(' ')) {
                 *sum += number.parse::<u64>().unwrap_or(0);
             }
         }
-        let [accepted, queued, running, completed, failed, workers, slots, task_bytes, result_bytes] = sums;
-        format!(
-            "{{\"name\":\"faas\",\"version\":\"{}\",\"mode\":\"{}\",\"cores\":{},\"functions\":{},\
-             \"tasks\":{{\"accepted\":{accepted},\"queued\":{queued},\"running\":{running},\
-             \"completed\":{completed},\"failed\":{failed}}},\"workers\":{workers},\"slots\":{slots},\"bytes\":{},\
-             \"task_bytes\":{task_bytes},\"result_bytes\":{result_bytes}}}",
-            env!("CARGO_PKG_VERSION"),
-            self.config.mode.name(),
-            cx.shard().cores,
-            store.functions.len(),
-            task_bytes + result_bytes,
-        )
+        responses::summary(self.config.mode, cx.shard().cores, store.functions.len(), sums)
     }
 }
 
@@ -209,7 +189,7 @@ fn summary(dispatcher: &Dispatcher) -> String {
     let total =
         |count: fn(Counts) -> u64| count(store.tasks.recovered_counts()) + count(store.tasks.counts());
     format!(
-        "{} {} {} {} {} {} {} {} {}",
+        "{} {} {} {} {} {} {} {} {} {}",
         total(|counts| counts.accepted),
         queued.ready + queued.delayed,
         queued.leased,
@@ -219,6 +199,7 @@ fn summary(dispatcher: &Dispatcher) -> String {
         dispatcher.workers().map(|(_, info)| info.slots).sum::<u32>(),
         store.tasks.bytes().open,
         store.tasks.bytes().ended,
+        total(|counts| counts.cancelled),
     )
 }
 
@@ -239,11 +220,10 @@ fn joined_workers(parts: &[String]) -> String {
     }
 }
 
-/// Returns the newest `query.limit` tasks, newest first. Each core has sent up to `query.limit` tasks.
-fn joined_tasks(query: &BroadcastQuery) -> String {
-    // IDs and status names contain no braces, so a closing brace always ends a task.
-    let mut tasks: Vec<&str> = query.parts.iter().flat_map(|part| part.split_inclusive('}')).collect();
+/// Returns the newest `limit` tasks, newest first. Each core has sent up to `limit` tasks.
+fn joined_tasks(query: &BroadcastQuery, limit: u32) -> String {
+    let mut tasks: Vec<&str> = query.parts.iter().flat_map(|part| part.split_terminator(SEPARATOR)).collect();
     tasks.sort_unstable_by(|one, other| other.cmp(one));
-    let tasks: Vec<&str> = tasks.iter().take(query.limit as usize).map(|task| &task[TIME_DIGITS..]).collect();
+    let tasks: Vec<&str> = tasks.iter().take(limit as usize).map(|task| &task[TIME_DIGITS..]).collect();
     format!("{{\"count\":{},\"tasks\":[{}]}}", query.count, tasks.join(","))
 }

@@ -3,15 +3,13 @@
 use super::Api;
 use super::responses::{DISK_FULL, created, missing_data, refusal};
 use super::routes::Endpoint;
-use super::validation::{self, Execute};
-use crate::base64;
+use super::{requests, validation};
 use crate::data::DataId;
-use crate::dispatch::PAYLOAD_MAX;
 use crate::message::{Cx, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
 use crate::tasks::{Call, Full};
 use crate::uuid::Uuid;
-use machine::{Blob, Peer};
+use machine::Peer;
 use std::collections::BTreeSet;
 use web::Request;
 
@@ -25,9 +23,9 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let form = validation::execute(&request.body)?;
-        check_data(form.data.iter().copied(), store)?;
-        let call = self.call(&form, store)?;
+        let call = requests::call(&request.body, &self.config)?.call;
+        check_data(call.data.iter().copied(), store)?;
+        self.check_function(call.function, store)?;
         let wait_ms = self.wait_ms(request)?;
         let requester = Requester::new(request.id, cx);
         if let Some(key) = request.head.fields.get("idempotency-key") {
@@ -38,20 +36,7 @@ impl Api {
         Ok(())
     }
 
-    /// Builds the call that a request describes.
-    pub(super) fn call(&self, form: &Execute<'_>, store: &Store) -> Result<Call, Response> {
-        self.check_function(form.function, store)?;
-        // A payload that is not valid base64 is passed on unchanged, and fails on the worker.
-        let payload = base64::decode(form.payload.as_bytes());
-        let payload = payload.unwrap_or_else(|_| form.payload.as_bytes().to_vec());
-        check_length(&payload)?;
-        let usual = u32::try_from(self.config.limits.task_timeout.as_millis()).unwrap_or(u32::MAX);
-        let timeout_ms = form.timeout_ms.unwrap_or(usual);
-        let (function, payload) = (form.function, Blob::from(payload));
-        Ok(Call { function, payload, timeout_ms, options: form.options, data: form.data.clone() })
-    }
-
-    fn check_function(&self, id: Uuid, store: &Store) -> Result<(), Response> {
+    pub(super) fn check_function(&self, id: Uuid, store: &Store) -> Result<(), Response> {
         if store.functions.can_be_called(id) {
             return Ok(());
         }
@@ -186,12 +171,4 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
 pub(super) fn check_data(named: impl Iterator<Item = DataId>, store: &Store) -> Result<(), Response> {
     let missing: BTreeSet<DataId> = named.filter(|id| !store.data.has(id)).collect();
     if missing.is_empty() { Ok(()) } else { Err(missing_data(&missing)) }
-}
-
-/// Checks that the payload is small enough to send to a worker.
-pub(super) fn check_length(payload: &[u8]) -> Result<(), Response> {
-    if payload.len() <= PAYLOAD_MAX {
-        return Ok(());
-    }
-    Err(refusal(413, &format!("a payload may have at most {PAYLOAD_MAX} bytes")))
 }

@@ -5,9 +5,9 @@
 
 use super::Api;
 use super::execute::{check_data, check_key};
+use super::requests;
 use super::responses::created_batch;
 use super::routes::Endpoint;
-use super::validation;
 use crate::message::{Cx, Message, Requester, Response, pack};
 use crate::persistence::{AfterCommit, Store};
 use crate::tasks::Call;
@@ -63,14 +63,14 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let forms = validation::batch(body, self.config.limits.batch_max)?;
+        let forms = requests::batch(body, &self.config)?;
         let known = if key.is_empty() { None } else { store.task_of_key(key, cx.wall_time()) };
         let ids = if let Some(first) = known {
             store.ownership.batch(first, forms.len())
         } else {
-            check_data(forms.iter().flat_map(|form| form.data.iter().copied()), store)?;
-            let calls: Vec<Call> =
-                forms.iter().map(|form| self.call(form, store)).collect::<Result<_, _>>()?;
+            check_data(forms.iter().flat_map(|form| form.call.data.iter().copied()), store)?;
+            let calls: Vec<Call> = forms.into_iter().map(|form| form.call).collect();
+            calls.iter().try_for_each(|call| self.check_function(call.function, store))?;
             let bytes = calls.iter().map(|call| call.payload.len()).sum();
             self.check_room(calls.len(), bytes, store)?;
             store.accept_batch(calls, key, cx)

@@ -10,7 +10,6 @@ use super::routes::Endpoint;
 use super::{Api, Reader, validation};
 use crate::message::{Cx, Message, Response, pack};
 use crate::persistence::Store;
-use crate::tasks::TaskState;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Blob, CoreId, Instant, Peer, TimerId, Timers};
@@ -78,6 +77,9 @@ struct Asked {
 struct Received {
     tasks: Vec<Uuid>,
     bytes_max: usize,
+    /// The size in bytes above which a completed task is reported without its value.
+    inline_max: Option<u64>,
+    is_answered: bool,
     /// Tasks whose results were sent.
     sent: Vec<Uuid>,
 }
@@ -89,7 +91,7 @@ impl Api {
         store: &Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let (tasks, wait_s) = validation::task_ids(&request.body, TASKS_MAX)?;
+        let (tasks, wait_s, inline_max) = validation::results(&request.body, TASKS_MAX)?;
         if tasks.is_empty() {
             self.respond_here(request.id, 200, b"{\"results\":[]}".to_vec(), cx);
             return Ok(());
@@ -111,7 +113,7 @@ impl Api {
         questions.deadlines.set(TimerId(number), Some(cx.now() + Duration::from_secs_f64(wait_s)));
         let bytes_max = (RESPONSE_BYTES / by_owner.len()) as u64;
         for (owner, tasks) in by_owner {
-            cx.send_to_core(owner, Message::Results { number, bytes_max, tasks });
+            cx.send_to_core(owner, Message::Results { number, bytes_max, inline_max, tasks });
         }
         Ok(())
     }
@@ -121,12 +123,18 @@ impl Api {
         &mut self,
         from: CoreId,
         number: u64,
-        (tasks, bytes_max): (Vec<Uuid>, u64),
+        (tasks, bytes_max, inline_max): (Vec<Uuid>, u64, Option<u64>),
         store: &mut Store,
         cx: &mut impl Cx,
     ) {
         let id = (from, number);
-        let received = Received { tasks, bytes_max: bytes_max as usize, sent: Vec::new() };
+        let received = Received {
+            tasks,
+            bytes_max: bytes_max as usize,
+            inline_max,
+            is_answered: false,
+            sent: Vec::new(),
+        };
         self.questions.received.insert(id, received);
         if !self.answer(id, store, cx) {
             cx.send_to_core(from, Message::ResultsPart { number, is_stalled: false, results: Vec::new() });
@@ -145,9 +153,25 @@ impl Api {
         let Some(question) = self.questions.received.get_mut(&id) else { return false };
         let (mut results, mut is_stalled) = (Vec::new(), false);
         for task in &question.tasks {
-            if store.tasks.find(*task).is_some_and(|(_, state)| !matches!(state, TaskState::Ended(_))) {
-                is_stalled |= store.is_stalled(*task);
-                continue;
+            if results.len() >= question.bytes_max {
+                break;
+            }
+            match store.tasks.find(*task).map(|(_, state)| state.result()) {
+                Some(None) => {
+                    is_stalled |= store.is_stalled(*task);
+                    continue;
+                }
+                Some(Some(result)) if responses::is_deferred(result, question.inline_max) => {
+                    results.extend((!results.is_empty()).then_some(b','));
+                    responses::write_deferred(
+                        &self.config.compatibility,
+                        *task,
+                        &result.output.output,
+                        &mut results,
+                    );
+                    continue;
+                }
+                Some(Some(_)) | None => {}
             }
             let value = match store.result_value(*task) {
                 Ok(value) => value,
@@ -162,16 +186,14 @@ impl Api {
             }
             match (store.tasks.find(*task), value) {
                 (Some((task, state)), Ok(value)) => {
-                    responses::write_result(&self.config.compatibility, task, state, &value, &mut results);
+                    responses::write_result(&self.config.compatibility, task.id, state, &value, &mut results);
                 }
                 (Some(_), Err(why)) => responses::write_unreadable(*task, &why, &mut results),
                 (None, _) => responses::write_unknown(*task, &mut results),
             }
             question.sent.push(*task);
-            if results.len() >= question.bytes_max {
-                break;
-            }
         }
+        question.is_answered = !results.is_empty();
         if results.is_empty() && !is_stalled {
             return false;
         }
@@ -253,7 +275,7 @@ impl Api {
         for _ in 0..ANSWERS_MAX {
             let Some(id) = self.questions.answerable.pop_first() else { break };
             // Skip a question that was already answered: its `ResultsEnd` is on the way.
-            if self.questions.received.get(&id).is_some_and(|question| question.sent.is_empty()) {
+            if self.questions.received.get(&id).is_some_and(|question| !question.is_answered) {
                 self.answer(id, store, cx);
             }
         }

@@ -1,14 +1,12 @@
 //! `POST /register_function`. Registration completes once the function is durable on this core and known to all others.
 
-use super::execute::check_length;
 use super::responses::{created, refusal};
 use super::routes::Endpoint;
-use super::{Api, validation};
+use super::{Api, requests};
 use crate::message::{Cx, Message, Requester, Response, pack};
 use crate::persistence::{AfterCommit, Store};
 use crate::uuid::Uuid;
-use crate::{base64, pickle};
-use machine::{Blob, Peer};
+use machine::Peer;
 use web::Request;
 
 impl Api {
@@ -18,23 +16,11 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let form = validation::register(&request.body)?;
-        check_runtime(form.runtime.as_deref())?;
-        let decoded = base64::decode(form.payload.as_bytes());
-        let code = if self.config.compatibility.checks_functions {
-            let code = decoded.map_err(|why| format!("as base64, {why}")).and_then(|code| {
-                pickle::inspect_function(&code).map(|_| code).map_err(|error| error.to_string())
-            });
-            code.map_err(|why| refusal(400, &format!("the payload cannot be a function: {why}")))?
-        } else {
-            decoded.unwrap_or_else(|_| form.payload.as_bytes().to_vec())
-        };
-        check_length(&code)?;
-        let (name, python) = (form.name.clone().into_owned(), form.python.clone().unwrap_or_default());
+        let function = requests::registration(&request.body, &self.config, cx.now())?;
         // A program that runs regularly registers the same functions each time, so reuse an identical function if one
         // exists.
         if request.head.fields.get("idempotency-key").is_some()
-            && let Some(id) = store.functions.find(&name, &python, &code)
+            && let Some(id) = store.functions.find(&function)
         {
             let (requester, owner) = (Requester::new(request.id, cx), store.ownership.owner(id));
             if owner == cx.core() {
@@ -44,7 +30,7 @@ impl Api {
             }
             return Ok(());
         }
-        self.check_room(0, code.len(), store)?;
+        self.check_room(0, function.code.len(), store)?;
         if !store.has_room_for_function(cx) {
             let sentence = format!(
                 "too many functions are in use: try again, or start the service with a larger --functions-max (now {})",
@@ -52,14 +38,20 @@ impl Api {
             );
             return Err(refusal(429, &sentence));
         }
-        let (id, code) = (store.new_id(), Blob::from(code));
-        let (packed, blob) = pack(&code);
-        let message = Message::AddFunction { id: id.0, name, python: python.clone(), code: packed };
+        let id = store.new_id();
+        let (code, blob) = pack(&function.code);
+        let message = Message::AddFunction {
+            id: id.0,
+            name: function.name.to_string(),
+            python: function.python.as_deref().unwrap_or_default().to_owned(),
+            settings: function.settings.to_bytes(),
+            code,
+        };
         for core in cx.shard().other_cores() {
             cx.send_with_blob(Peer::Core(core), &message, blob.clone());
         }
         self.registrations.insert(id, (vec![Requester::new(request.id, cx)], cx.shard().cores));
-        store.register_function(id, &form.name, &python, code, cx);
+        store.register_function(id, function, cx);
         Ok(())
     }
 
@@ -85,14 +77,5 @@ impl Api {
                 store.log.after_all(AfterCommit::Respond(requester, response));
             }
         }
-    }
-}
-
-/// Checks that the runtime is supported. The default is Python.
-fn check_runtime(runtime: Option<&str>) -> Result<(), Response> {
-    match runtime {
-        None | Some("python") => Ok(()),
-        Some("wasm") => Err(refusal(400, "WebAssembly functions are not supported yet")),
-        Some(_) => Err(refusal(400, "the runtime is unknown: only \"python\" is supported")),
     }
 }

@@ -1,5 +1,9 @@
 //! JSON responses. They consist mostly of IDs, fixed names and base64, so they are formatted without a serializer.
 
+mod groups;
+
+pub(super) use groups::{GroupSummary, group, group_forgotten, groups, unknown_group};
+
 use super::validation::ValidationError;
 use crate::base64;
 use crate::config::{ApiCompatibility, Mode};
@@ -7,12 +11,74 @@ use crate::data::DataId;
 use crate::dispatch::{Worker, WorkerInfo, WorkerMode, restrictions_of};
 use crate::functions::Functions;
 use crate::message::Response;
-use crate::tasks::{Outcome, Task, TaskOutput, TaskState};
+use crate::tasks::{Outcome, Task, TaskOutput, TaskResult, TaskState, Times};
 use crate::uuid::Uuid;
 use core::fmt::Write as _;
 use machine::CoreId;
 use std::collections::BTreeSet;
 use std::io::Write as _;
+
+/// The maximum number of IDs in the fields `inputs`, `waiting_for` and `missing_inputs`.
+pub(super) const LISTED_INPUTS_MAX: usize = 100;
+
+/// In a status or a listing, a name or an error is truncated to this many characters.
+const TEXT_MAX: usize = 1000;
+
+/// The fields of a task that a status or a listing shows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TaskView<'a> {
+    pub id: Uuid,
+    pub function_id: Uuid,
+    /// The function's name.
+    pub function: &'a str,
+    pub state: TaskState<'a>,
+    pub attempts: u32,
+    pub times: Times,
+    pub group: Option<&'a str>,
+    pub inputs: &'a [Uuid],
+}
+
+impl<'a> TaskView<'a> {
+    pub(super) fn new(task: &'a Task, state: TaskState<'a>, functions: &'a Functions) -> Self {
+        let Task { id, ref call, attempts, times, .. } = *task;
+        let function = functions.name(call.function);
+        let group = call.group().map(|group| &*group.name);
+        Self {
+            id,
+            function_id: call.function,
+            function,
+            state,
+            attempts,
+            times,
+            group,
+            inputs: call.inputs(),
+        }
+    }
+
+    /// Begins a JSON object with the fields that a status and a listing share.
+    fn begin(&self, compatibility: &ApiCompatibility, into: &mut String) {
+        let Self { id, function_id, state, attempts, .. } = *self;
+        let quoted = |text: &str| serde_json::Value::from(text.chars().take(TEXT_MAX).collect::<String>());
+        let _ = write!(
+            into,
+            "{{\"task_id\":\"{id}\",\"status\":\"{}\",\"function_id\":\"{function_id}\",\"attempts\":{attempts},\
+             \"state\":\"{}\",\"function\":{}",
+            status_word(compatibility, state),
+            state.name().word(),
+            quoted(self.function)
+        );
+        if let Some(group) = self.group {
+            let _ = write!(into, ",\"group\":{}", quoted(group));
+        }
+        let Some(result) = state.result() else { return };
+        if !result.output.error.is_empty() {
+            let _ = write!(into, ",\"error\":{}", quoted(&result.output.error));
+        }
+        if let Some(cause) = &result.cause {
+            let _ = write!(into, ",\"cause\":\"{cause}\"");
+        }
+    }
+}
 
 impl From<ValidationError> for Response {
     fn from(error: ValidationError) -> Self {
@@ -32,6 +98,30 @@ pub(super) fn refusal(status: u16, sentence: &str) -> Response {
 /// The response for a task that does not exist.
 pub(super) fn unknown_task(compatibility: &ApiCompatibility, id: Uuid) -> Response {
     refusal(compatibility.unknown_status, &format!("there is no task {id}"))
+}
+
+pub(super) fn unknown_function(compatibility: &ApiCompatibility, id: Uuid) -> Response {
+    refusal(compatibility.unknown_status, &format!("there is no function {id}"))
+}
+
+/// The response to calls whose inputs do not exist.
+pub(super) fn unknown_input(compatibility: &ApiCompatibility, ids: &[Uuid]) -> Response {
+    let first = ids.first().map(Uuid::to_string).unwrap_or_default();
+    let detail = format!(
+        "there is no task {first} to use as an input: it was not submitted, or its result has expired"
+    );
+    let ids = id_list(ids.iter().copied().take(LISTED_INPUTS_MAX));
+    let body = format!("{{\"detail\":\"{detail}\",\"missing_inputs\":{ids}}}").into_bytes();
+    Response { status: compatibility.unknown_status, body }
+}
+
+/// Formats IDs as a JSON array.
+fn id_list(ids: impl Iterator<Item = Uuid>) -> String {
+    let mut text = String::from("[");
+    for (index, id) in ids.enumerate() {
+        let _ = write!(text, "{}\"{id}\"", if index == 0 { "" } else { "," });
+    }
+    text + "]"
 }
 
 /// The response `{"NAME":"ID"}` for a new function or task.
@@ -55,7 +145,7 @@ pub(super) fn created_batch(compatibility: &ApiCompatibility, ids: &[Uuid]) -> R
 /// Returns the status name that clients see for a task's state.
 fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'static str {
     match state {
-        TaskState::Queued | TaskState::Delayed => "QUEUED",
+        TaskState::Queued | TaskState::Delayed | TaskState::Waiting => "QUEUED",
         TaskState::Running => "RUNNING",
         TaskState::Ended(result) => match result.outcome {
             Outcome::Completed => compatibility.completed_word,
@@ -68,14 +158,19 @@ fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'stat
 /// a reason.
 pub(super) fn status(
     compatibility: &ApiCompatibility,
-    task: &Task,
-    state: TaskState<'_>,
+    task: &TaskView<'_>,
+    waiting_for: &[Uuid],
     missing: Option<String>,
 ) -> Response {
     let times = task.times;
-    let mut body = Vec::with_capacity(256);
-    begin(&mut body, task, status_word(compatibility, state));
-    let _ = write!(body, ",\"function_id\":\"{}\",\"attempts\":{}", task.call.function, task.attempts);
+    let mut text = String::with_capacity(384);
+    task.begin(compatibility, &mut text);
+    let mut body = text.into_bytes();
+    for (name, ids) in [("inputs", task.inputs), ("waiting_for", waiting_for)] {
+        if !ids.is_empty() {
+            let _ = write!(body, ",\"{name}\":{}", id_list(ids.iter().copied().take(LISTED_INPUTS_MAX)));
+        }
+    }
     let mut spans = Vec::new();
     if times.sent > 0 {
         spans.push(("queued", times.sent.saturating_sub(times.accepted)));
@@ -93,7 +188,7 @@ pub(super) fn status(
         let _ = write!(body, "{comma}\"{name}\":{micros}");
     }
     body.push(b'}');
-    if let (Some(why), TaskState::Queued | TaskState::Delayed) = (missing, state) {
+    if let (Some(why), TaskState::Queued | TaskState::Delayed | TaskState::Waiting) = (missing, task.state) {
         let _ = write!(body, ",\"missing\":{}", serde_json::Value::from(why));
     }
     body.push(b'}');
@@ -103,34 +198,33 @@ pub(super) fn status(
 /// `GET /result/{id}`.
 pub(super) fn result(
     compatibility: &ApiCompatibility,
-    task: &Task,
+    id: Uuid,
     state: TaskState<'_>,
     value: &[u8],
 ) -> Response {
     let status = if matches!(state, TaskState::Ended(_)) { 200 } else { compatibility.pending_status };
     let mut body = Vec::new();
-    write_result(compatibility, task, state, value, &mut body);
+    write_result(compatibility, id, state, value, &mut body);
     Response { status, body }
 }
 
 /// Writes a task's status and result. The `output`, `traceback` and `error` fields are omitted when they are empty.
 pub(super) fn write_result(
     compatibility: &ApiCompatibility,
-    task: &Task,
+    id: Uuid,
     state: TaskState<'_>,
     value: &[u8],
     into: &mut Vec<u8>,
 ) {
-    let result = match state {
-        TaskState::Ended(result) => Some(result),
-        TaskState::Queued | TaskState::Delayed | TaskState::Running => None,
-    };
     into.reserve(128 + value.len().div_ceil(3) * 4);
-    begin(into, task, status_word(compatibility, state));
+    begin(into, id, status_word(compatibility, state));
     into.extend_from_slice(b",\"result\":\"");
     base64::encode(value, into);
     into.push(b'"');
-    if let Some(result) = result {
+    if let Some(result) = state.result() {
+        if let Some(cause) = &result.cause {
+            let _ = write!(into, ",\"cause\":\"{cause}\"");
+        }
         let TaskOutput { output, traceback, error } = &result.output;
         for (name, text) in [("output", output), ("traceback", traceback), ("error", error)] {
             if !text.is_empty() {
@@ -143,6 +237,21 @@ pub(super) fn write_result(
         into.extend_from_slice(if result.referred_data().is_empty() { b"" } else { b"]" });
     }
     into.push(b'}');
+}
+
+/// Whether `POST /results` leaves out the value of this result.
+pub(super) fn is_deferred(result: &TaskResult, inline_max: Option<u64>) -> bool {
+    result.outcome == Outcome::Completed
+        && inline_max.is_some_and(|max| result.value.len() as u64 > max || !result.data.is_empty())
+}
+
+/// Writes the entry of a `POST /results` response for a completed task, without its value.
+pub(super) fn write_deferred(compatibility: &ApiCompatibility, id: Uuid, output: &str, into: &mut Vec<u8>) {
+    begin(into, id, compatibility.completed_word);
+    if !output.is_empty() {
+        let _ = write!(into, ",\"output\":{}", serde_json::Value::from(output));
+    }
+    into.extend_from_slice(b",\"deferred\":true}");
 }
 
 /// Writes the entry of a `POST /results` response for a task that does not exist.
@@ -167,42 +276,18 @@ pub(super) fn missing_data(missing: &BTreeSet<DataId>) -> Response {
     Response { status: 409, body: body.into_bytes() }
 }
 
-fn begin(body: &mut Vec<u8>, task: &Task, status: &str) {
+fn begin(body: &mut Vec<u8>, id: Uuid, status: &str) {
     body.extend_from_slice(b"{\"task_id\":\"");
-    body.extend_from_slice(&task.id.text());
+    body.extend_from_slice(&id.text());
     body.extend_from_slice(b"\",\"status\":\"");
     body.extend_from_slice(status.as_bytes());
     body.push(b'"');
 }
 
 /// Writes the entry for one task in the response to `GET /tasks`.
-pub(super) fn write_task(
-    compatibility: &ApiCompatibility,
-    task: &Task,
-    state: TaskState<'_>,
-    into: &mut String,
-) {
-    let word = match state {
-        TaskState::Queued => "queued",
-        TaskState::Delayed => "delayed",
-        TaskState::Running => "running",
-        TaskState::Ended(result) => match result.outcome {
-            Outcome::Completed => "completed",
-            Outcome::Failed => "failed",
-            Outcome::Cancelled => "cancelled",
-            Outcome::Dead => "dead",
-        },
-    };
-    let _ = write!(
-        into,
-        "{{\"task_id\":\"{}\",\"function_id\":\"{}\",\"status\":\"{}\",\"state\":\"{word}\",\"attempts\":{},\
-         \"accepted_at\":{:.6}}}",
-        task.id,
-        task.call.function,
-        status_word(compatibility, state),
-        task.attempts,
-        task.times.accepted as f64 / 1e6
-    );
+pub(super) fn write_task(compatibility: &ApiCompatibility, task: &TaskView<'_>, into: &mut String) {
+    task.begin(compatibility, into);
+    let _ = write!(into, ",\"accepted_at\":{:.6}}}", task.times.accepted as f64 / 1e6);
 }
 
 /// Writes one entry of `GET /workers`, for a worker that is connected to `core`.
@@ -244,13 +329,33 @@ pub(super) fn functions(functions: &Functions) -> Vec<u8> {
         let _ = write!(
             text,
             "{comma}{{\"function_id\":\"{id}\",\"name\":{name},\"bytes\":{},\"protocol\":{},\"python\":{},\
-             \"ran_us\":{}}}",
+             \"ran_us\":{},\"queue\":{},\"concurrency\":{},\"env\":{}}}",
             function.code.len(),
             number(function.protocol.map(u64::from)),
             serde_json::Value::from(function.python.as_deref()),
             number(function.run_us),
+            serde_json::Value::from(function.settings.queue.as_deref()),
+            number(function.settings.concurrency.map(u64::from)),
+            function.settings.env.iter().map(|(name, _)| &**name).collect::<serde_json::Value>(),
         );
     }
     text.push_str("]}");
     text.into_bytes()
+}
+
+/// `GET /`. The count of failed tasks includes the cancelled ones.
+pub(super) fn summary(mode: Mode, cores: u16, functions: usize, sums: [u64; 10]) -> String {
+    let [accepted, queued, running, completed, failed, workers, slots, task_bytes, result_bytes, cancelled] =
+        sums;
+    format!(
+        "{{\"name\":\"faas\",\"version\":\"{}\",\"mode\":\"{}\",\"cores\":{cores},\"functions\":{functions},\
+         \"tasks\":{{\"accepted\":{accepted},\"queued\":{queued},\"running\":{running},\
+         \"completed\":{completed},\"failed\":{failed},\"cancelled\":{cancelled}}},\
+         \"workers\":{workers},\"slots\":{slots},\"bytes\":{},\
+         \"task_bytes\":{task_bytes},\"result_bytes\":{result_bytes},\
+         \"features\":[\"task_id\",\"inputs\",\"groups\",\"routing\",\"output\"]}}",
+        env!("CARGO_PKG_VERSION"),
+        mode.name(),
+        task_bytes + result_bytes,
+    )
 }

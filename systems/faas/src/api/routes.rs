@@ -22,6 +22,9 @@ pub(crate) enum Endpoint {
     Tasks,
     Workers,
     Functions,
+    Groups,
+    Group,
+    ForgetGroup,
 }
 
 /// The maximum size of a request body that contains only task IDs, in bytes.
@@ -56,6 +59,9 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/tasks", Endpoint::Tasks).read_only(),
         Route::get("/workers", Endpoint::Workers).read_only(),
         Route::get("/functions", Endpoint::Functions).read_only(),
+        Route::get("/groups", Endpoint::Groups).read_only(),
+        Route::get("/groups/{name}", Endpoint::Group).read_only(),
+        Route::delete("/groups/{name}", Endpoint::ForgetGroup),
     ];
     let host_names = config.host_names.clone();
     let http =

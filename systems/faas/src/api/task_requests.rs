@@ -1,9 +1,10 @@
 //! Requests about existing tasks: status, result, cancellation and retry. The core that owns the task answers.
 
+use super::broadcast_query::Topic;
 use super::many_results::by_owner;
-use super::responses::{self, DISK_FULL, refusal};
+use super::responses::{self, DISK_FULL, TaskView, refusal};
 use super::routes::Endpoint;
-use super::{Api, Reader, broadcast_query, validation};
+use super::{Api, Reader, validation};
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
@@ -59,7 +60,8 @@ impl Api {
         let response = match wanted {
             TaskRequest::Status => {
                 let missing = dispatcher.missing_worker().or_else(|| dispatcher.store.missing_kind(task));
-                responses::status(compatibility, task, state, missing)
+                let view = TaskView::new(task, state, &dispatcher.store.functions);
+                responses::status(compatibility, &view, &[], missing)
             }
             TaskRequest::Result(wait_ms) => {
                 return self.respond_or_wait(id, requester, wait_ms, &mut dispatcher.store, cx);
@@ -87,8 +89,8 @@ impl Api {
             .flat_map(|(owner, tasks)| tasks.chunks(CANCEL_STEP).map(move |step| (*owner, step.to_vec())))
             .collect();
         let only_queued = request.to == Endpoint::CancelQueued;
-        let topic = if only_queued { broadcast_query::CANCELLED_QUEUED } else { broadcast_query::CANCELLED };
-        let number = self.begin_query(request.id, topic, 0, steps.len().max(1) as u16);
+        let topic = if only_queued { Topic::CancelledQueued } else { Topic::Cancelled };
+        let number = self.begin_query(request.id, topic, steps.len().max(1) as u16);
         if steps.is_empty() {
             self.on_query_part(number, 0, "", store, cx);
         }
@@ -117,7 +119,7 @@ impl Api {
         }
         let count = cancelled.len() as u64;
         let ids = if only_queued { cancelled.join(",") } else { String::new() };
-        dispatcher.store.log.after_all(AfterCommit::Cancelled { core, query, count, ids });
+        dispatcher.store.log.after_all(AfterCommit::Changed { core, query, count, ids });
     }
 
     /// Responds with a task's result, or lets the client wait up to `wait_ms` for it.
@@ -155,7 +157,7 @@ impl Api {
         };
         let compatibility = &self.config.compatibility;
         let response = match store.tasks.find(id) {
-            Some((task, state)) => responses::result(compatibility, task, state, &value),
+            Some((_, state)) => responses::result(compatibility, id, state, &value),
             None => responses::unknown_task(compatibility, id),
         };
         store.tasks.set_fetched(id);

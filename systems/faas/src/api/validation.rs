@@ -5,8 +5,11 @@
 
 mod calls;
 mod field_errors;
+mod settings;
 
+pub(crate) use calls::{CallForm, call_form, call_forms};
 pub use calls::{Execute, batch, execute};
+pub(crate) use settings::function_settings;
 
 use crate::uuid::Uuid;
 use core::ops::Bound;
@@ -74,34 +77,31 @@ struct TaskIds<'b> {
     task_ids: Vec<&'b str>,
     #[serde(default)]
     wait_s: Option<f64>,
+    #[serde(default)]
+    inline_max: Option<u64>,
 }
 
 /// Parses a list of at most `ids_max` task IDs, and the number of seconds to wait for the tasks.
 pub fn task_ids(body: &[u8], ids_max: usize) -> Result<(Vec<Uuid>, f64), ValidationError> {
-    if let Ok(TaskIds { task_ids, wait_s }) = serde_json::from_slice(body)
+    results(body, ids_max).map(|(ids, wait_s, _)| (ids, wait_s))
+}
+
+/// Like [`task_ids`], but also returns the size in bytes above which a result is left out of the response.
+pub(crate) fn results(body: &[u8], ids_max: usize) -> Result<(Vec<Uuid>, f64, Option<u64>), ValidationError> {
+    if let Ok(TaskIds { task_ids, wait_s, inline_max }) = serde_json::from_slice(body)
         && task_ids.len() <= ids_max
         && wait_s.is_none_or(|seconds| seconds >= 0.0)
         && let Some(ids) = task_ids.into_iter().map(Uuid::parse).collect::<Option<Vec<_>>>()
     {
-        return Ok((ids, wait_s.unwrap_or(0.0)));
+        return Ok((ids, wait_s.unwrap_or(0.0), inline_max));
     }
     let value = field_errors::json(body)?;
     let mut errors = FieldErrors::default();
-    let (mut ids, mut wait_s) = (Vec::new(), 0.0);
-    if let Some(fields) = errors.fields(&value, &["body"]) {
-        for (at, id) in errors.list(fields, &["body", "task_ids"], ids_max).iter().enumerate() {
-            match id.as_str().and_then(Uuid::parse) {
-                Some(id) => ids.push(id),
-                None => {
-                    let place = ["body", "task_ids", &at.to_string()];
-                    errors.add(&place, "value is not a valid uuid", "type_error.uuid");
-                }
-            }
-        }
-        let bounds = (Bound::Included(0.0), f64::MAX);
-        wait_s = errors.number(fields, &["body", "wait_s"], bounds).unwrap_or(0.0);
-    }
-    if errors.is_empty() { Ok((ids, wait_s)) } else { Err(errors.finish()) }
+    let Some(fields) = errors.fields(&value, &["body"]) else { return Err(errors.finish()) };
+    let ids = errors.uuids(fields, &["body", "task_ids"], ids_max);
+    let wait_s = errors.number(fields, &["body", "wait_s"], (Bound::Included(0.0), f64::MAX)).unwrap_or(0.0);
+    let inline_max = errors.integer(fields, &["body", "inline_max"], (0, i64::MAX)).map(|bytes| bytes as u64);
+    if errors.is_empty() { Ok((ids, wait_s, inline_max)) } else { Err(errors.finish()) }
 }
 
 /// Parses the ID in the path parameter `name`.

@@ -5,13 +5,14 @@
 //! proposed functions that it still needs. Until a core learns which functions were evicted, it rejects calls to the
 //! proposed functions that it did not claim. No task is ever left without its function.
 
-use super::record::Record;
+use super::record::{self, Record};
 use super::{AfterCommit, Store};
+use crate::functions::Function;
 use crate::message::{Cx, Message};
 use crate::tasks::{Outcome, TaskState};
 use crate::uuid::Uuid;
 use core::time::Duration;
-use machine::{Blob, Context, CoreId, Instant};
+use machine::{Context, CoreId, Instant};
 use std::collections::BTreeSet;
 
 /// One eviction round proposes `1 / STEP_PART` of `functions_max`. A round starts before that limit is reached, so that
@@ -30,20 +31,10 @@ pub(super) struct Removal {
 }
 
 impl Store {
-    pub(crate) fn register_function(
-        &mut self,
-        id: Uuid,
-        name: &str,
-        python: &str,
-        code: Blob,
-        cx: &mut impl Context,
-    ) {
-        self.log.append(&Record::Function { id, name, code: &code }, None, cx);
-        if !python.is_empty() {
-            self.log.append(&Record::Python { id, python }, None, cx);
-        }
+    pub(crate) fn register_function(&mut self, id: Uuid, function: Function, cx: &mut impl Context) {
+        record::of_function(id, &function, |record| self.log.append(record, None, cx));
         self.log.after_all(AfterCommit::FunctionStored(id));
-        self.functions.add(id, name, python, code, cx.now());
+        self.functions.add(id, function);
     }
 
     /// Whether another function can be registered now. Starts an eviction round when the limit is near.

@@ -23,9 +23,9 @@ pub(crate) enum AfterCommit {
     FunctionStored(Uuid),
     /// Data that arrived on the given core has been stored.
     DataStored(DataId, CoreId),
-    /// `count` tasks were cancelled for the bulk cancellation `query`, which arrived on `core`. If the response must
+    /// `count` tasks were cancelled or left their group for `query`, which arrived on `core`. If the response must
     /// list the tasks, `ids` holds their IDs as comma-separated JSON strings.
-    Cancelled { core: CoreId, query: u64, count: u64, ids: String },
+    Changed { core: CoreId, query: u64, count: u64, ids: String },
 }
 
 impl AfterCommit {
@@ -33,7 +33,7 @@ impl AfterCommit {
     /// and the action is dropped.
     fn is_response(&self) -> bool {
         match self {
-            Self::Respond(..) | Self::Wait(..) | Self::Cancelled { .. } => true,
+            Self::Respond(..) | Self::Wait(..) | Self::Changed { .. } => true,
             Self::TaskEnded(_) | Self::FunctionStored(_) | Self::DataStored(..) => false,
         }
     }

@@ -3,9 +3,10 @@
 //! Optional details of a task or its result go in a separate record that precedes the main one. Earlier versions skip
 //! record kinds that they do not know, so they can still read the main record.
 
-use crate::data::DataId;
+use crate::data::{DataId, hashes};
 use crate::encoding::{BodyReader, InvalidBody};
-use crate::tasks::{CallOptions, Outcome, Task, TaskOutput, TaskResult, Times};
+use crate::functions::{Function, FunctionSettings};
+use crate::tasks::{Call, CallOptions, Outcome, Task, TaskOutput, TaskResult, Times};
 use crate::uuid::Uuid;
 
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +39,14 @@ pub(crate) enum Record<'a> {
     RetryLater { id: Uuid, retried: u16, not_before: u64 },
     /// The Python version that pickled a function. It follows the `Function` record.
     Python { id: Uuid, python: &'a str },
+    /// A function's encoded `FunctionSettings`. It follows the `Function` record.
+    Settings { id: Uuid, settings: &'a [u8] },
+    /// A task's encoded `Links`. It precedes the `Task` record that has the same time.
+    Links { id: Uuid, accepted: u64, links: &'a [u8] },
+    /// The task in which a task's failure began. It precedes the `Ended` record that has the same time.
+    Cause { id: Uuid, at: u64, cause: Uuid },
+    /// A task has left its group.
+    LeftGroup { id: Uuid },
     /// The piece at `offset` of data that is `length` bytes long.
     Data { id: DataId, length: u64, offset: u64, bytes: &'a [u8] },
     /// Data was removed.
@@ -46,26 +55,44 @@ pub(crate) enum Record<'a> {
     DataInFile { id: DataId, length: u64 },
 }
 
-impl<'a> Record<'a> {
-    /// Returns the `Ended` record of a task.
-    pub(super) fn end(task: &Task, result: &'a TaskResult) -> Self {
-        let TaskResult { outcome, ref value, at, .. } = *result;
-        Self::Ended { id: task.id, outcome, at, times: task.times, attempts: task.attempts, value }
+/// Passes the records of a registration to `write`.
+pub(super) fn of_function(id: Uuid, function: &Function, mut write: impl FnMut(&Record<'_>)) {
+    write(&Record::Function { id, name: &function.name, code: &function.code });
+    if let Some(python) = &function.python {
+        write(&Record::Python { id, python });
     }
-
-    /// Returns the `Output` record of a task, or `None` if it would be empty.
-    pub(super) fn output(task: &Task, result: &'a TaskResult, data: &'a [[u8; 32]]) -> Option<Self> {
-        let TaskOutput { output, traceback, error } = &result.output;
-        let is_empty = output.is_empty() && traceback.is_empty() && error.is_empty() && data.is_empty();
-        (!is_empty).then_some(Self::Output { id: task.id, output, traceback, error, data })
+    if function.settings != FunctionSettings::default() {
+        write(&Record::Settings { id, settings: &function.settings.to_bytes() });
     }
+}
 
-    /// Returns the `Options` record of a task, or `None` if the task has default options and no data.
-    pub(super) fn options(id: Uuid, options: CallOptions, data: &'a [[u8; 32]]) -> Option<Self> {
-        let is_empty = options == CallOptions::default() && data.is_empty();
-        (!is_empty).then_some(Self::Options { id, options, data })
+/// Passes the records of an accepted call to `write`.
+pub(super) fn of_call(id: Uuid, call: &Call, accepted: u64, key: &[u8], mut write: impl FnMut(&Record<'_>)) {
+    let Call { function, timeout_ms, ref payload, options, ref data, ref links } = *call;
+    if options != CallOptions::default() || !data.is_empty() {
+        write(&Record::Options { id, options, data: &hashes(data) });
     }
+    if let Some(links) = links {
+        write(&Record::Links { id, accepted, links: &links.to_bytes() });
+    }
+    write(&Record::Task { id, function, timeout_ms, accepted, key, payload });
+}
 
+/// Passes the records of a task's end to `write`.
+pub(super) fn of_result(task: &Task, result: &TaskResult, mut write: impl FnMut(&Record<'_>)) {
+    let Task { id, times, attempts, .. } = *task;
+    let TaskResult { outcome, ref value, at, ref data, .. } = *result;
+    let TaskOutput { output, traceback, error } = &result.output;
+    if !(output.is_empty() && traceback.is_empty() && error.is_empty() && data.is_empty()) {
+        write(&Record::Output { id, output, traceback, error, data: &hashes(data) });
+    }
+    if let Some(&cause) = result.cause.as_deref() {
+        write(&Record::Cause { id, at, cause });
+    }
+    write(&Record::Ended { id, outcome, at, times, attempts, value });
+}
+
+impl Record<'_> {
     pub(crate) fn write(&self, into: &mut Vec<u8>) {
         let mut put = |kind: u8, id: &[u8], parts: &[&[u8]]| {
             into.push(kind);
@@ -111,6 +138,10 @@ impl<'a> Record<'a> {
                 put(11, &uuid(id), &[&retried.to_le_bytes(), &not_before.to_le_bytes()]);
             }
             Self::Python { id, python } => put(12, &uuid(id), &[python.as_bytes()]),
+            Self::Settings { id, settings } => put(17, &uuid(id), &[settings]),
+            Self::Links { id, accepted, links } => put(18, &uuid(id), &[&accepted.to_le_bytes(), links]),
+            Self::Cause { id, at, cause } => put(19, &uuid(id), &[&at.to_le_bytes(), &uuid(cause)]),
+            Self::LeftGroup { id } => put(20, &uuid(id), &[]),
             Self::Data { id, length, offset, bytes } => {
                 put(13, &id.0, &[&length.to_le_bytes(), &offset.to_le_bytes(), bytes]);
             }
@@ -189,6 +220,10 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         11 => Record::RetryLater { id, retried: rest.u16()?, not_before: rest.u64()? },
         12 => Record::Python { id, python: text(rest.0)? },
         16 => Record::Returned { id, attempt: rest.u32()? },
+        17 => Record::Settings { id, settings: rest.0 },
+        18 => Record::Links { id, accepted: rest.u64()?, links: rest.0 },
+        19 => Record::Cause { id, at: rest.u64()?, cause: read_id(&mut rest)? },
+        20 => Record::LeftGroup { id },
         _ => return Err("unknown record kind"),
     })
 }
@@ -216,6 +251,10 @@ mod tests {
             Record::Options { id, options, data: &[[9; 32]] },
             Record::RetryLater { id, retried: 3, not_before: 1 << 50 },
             Record::Python { id: function, python: "3.11" },
+            Record::Settings { id: function, settings: b"settings" },
+            Record::Links { id, accepted: 4, links: b"links" },
+            Record::Cause { id, at: 8, cause: function },
+            Record::LeftGroup { id },
             Record::Data { id: DataId([7; 32]), length: 9, offset: 4, bytes: b"bytes" },
             Record::DataRemoved { id: DataId([7; 32]) },
             Record::DataInFile { id: DataId([7; 32]), length: 9 },

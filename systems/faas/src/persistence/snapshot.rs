@@ -5,8 +5,7 @@
 //! task is not accepted again, an ended task does not end again, and a removed task stays removed.
 
 use super::Store;
-use super::record::Record;
-use crate::data::hashes;
+use super::record::{self, Record};
 use crate::tasks::Stage;
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -86,10 +85,7 @@ impl Store {
         self.begin_data_snapshot();
         let Self { ownership, core, functions, idempotency_keys, snapshot, .. } = self;
         for (id, function) in functions.iter().filter(|(id, _)| ownership.owner(*id) == *core) {
-            snapshot.write(&Record::Function { id, name: &function.name, code: &function.code }, cx);
-            if let Some(python) = &function.python {
-                snapshot.write(&Record::Python { id, python }, cx);
-            }
+            record::of_function(id, function, |record| snapshot.write(record, cx));
         }
         for (at, key, id) in idempotency_keys.iter() {
             snapshot.write(&Record::Key { id, at: at.micros(), key }, cx);
@@ -104,18 +100,10 @@ impl Store {
     fn write_task(&mut self, id: Uuid, cx: &mut impl Context) {
         let Self { tasks, snapshot, .. } = self;
         let Some((task, _)) = tasks.find(id) else { return };
-        let (call, accepted) = (&task.call, task.times.accepted);
-        let (function, timeout_ms, payload) = (call.function, call.timeout_ms, &call.payload);
-        if let Some(record) = Record::options(id, call.options, &hashes(&call.data)) {
-            snapshot.write(&record, cx);
-        }
-        snapshot.write(&Record::Task { id, function, timeout_ms, accepted, key: b"", payload }, cx);
+        record::of_call(id, &task.call, task.times.accepted, b"", |record| snapshot.write(record, cx));
         match &task.stage {
             Stage::Ending(result) | Stage::Ended(result) => {
-                if let Some(record) = Record::output(task, result, &hashes(&result.data)) {
-                    snapshot.write(&record, cx);
-                }
-                snapshot.write(&Record::end(task, result), cx);
+                record::of_result(task, result, |record| snapshot.write(record, cx));
             }
             Stage::Queued(_) => {
                 let (attempt, attempts) = (task.attempts, tasks.attempts_used(id));

@@ -23,14 +23,15 @@ impl Tasks {
         let times = Times { accepted, ..Times::default() };
         let task = Task { id, call, attempts: 0, retried: 0, not_before, stage, end: 0, times };
         self.bytes.add(&task);
+        self.groups.add(&task);
         self.tasks.insert(task);
         self.by_id.insert(id, key);
     }
 
     /// Adds a task to the queue, and returns its key in the queue.
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
-        let next = self.groups.len() as u32;
-        let group = *self.groups.entry(call.function).or_insert(next);
+        let next = self.lines.len() as u32;
+        let group = *self.lines.entry(call.function).or_insert(next);
         let item = self.queue.add(group, key.to_bits());
         if call.options.priority != 0 {
             self.queue.prioritize(item, call.options.priority);
@@ -91,7 +92,7 @@ impl Tasks {
         };
         (task.times.queued_us, task.times.run_us) = (result.queued_us, result.run_us);
         let AttemptResult { outcome, value, output, data, .. } = result.clone();
-        self.set_ending(id, TaskResult { outcome, value, at: wall.micros(), output, data });
+        self.set_ending(id, TaskResult { outcome, value, at: wall.micros(), output, data, cause: None });
         true
     }
 
@@ -123,4 +124,9 @@ impl Tasks {
         task.attempts = starts;
         self.queue.resume(item, starts, self.queue.tried(item));
     }
+}
+
+/// Returns the reason why a task of a function with a concurrency limit is not running.
+pub(crate) fn at_concurrency_limit(function: &str, limit: u32) -> String {
+    format!("the function {function} has reached its concurrency limit of {limit}")
 }

@@ -164,6 +164,7 @@ impl Tasks {
     pub(crate) fn remove(&mut self, id: Uuid) {
         let Some(task) = self.by_id.remove(&id).and_then(|key| self.tasks.remove(key)) else { return };
         self.bytes.remove(&task);
+        self.groups.remove(&task);
         let (uses, arguments) = (&mut self.data_uses, &task.call.data);
         match &task.stage {
             Stage::Queued(item) => {

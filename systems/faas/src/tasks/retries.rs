@@ -125,3 +125,8 @@ impl Tasks {
         self.queue.resume(item, attempts, used.unwrap_or(self.queue.tried(item)));
     }
 }
+
+/// Returns the error of a task that has used up its attempts.
+pub(crate) fn given_up(attempts: u32, limit: u32, reason: &str) -> String {
+    format!("given up after {attempts} attempts (--max-attempts {limit}); in the last one, {reason}")
+}

@@ -1,5 +1,6 @@
 //! One task: a call of a function, from its acceptance to its end.
 
+use super::links::{Links, Membership, TaskInput};
 use crate::data::{self, DataId};
 pub(crate) use crate::message::CallOptions;
 use crate::message::{ArchivedMessage, ArchivedPackedCall, Message, PackedCall, pack, unpack};
@@ -19,24 +20,77 @@ pub(crate) struct Call {
     pub options: CallOptions,
     /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
+    pub links: Option<Arc<Links>>,
+}
+
+/// A call, and the task ID that the client has chosen for it, if any.
+#[derive(Clone, Debug)]
+pub(crate) struct Submission {
+    pub id: Option<Uuid>,
+    pub call: Call,
 }
 
 impl Call {
+    pub(crate) fn inputs(&self) -> &[Uuid] {
+        self.links.as_ref().map_or(&[], |links| &links.inputs)
+    }
+
+    pub(crate) fn group(&self) -> Option<&Membership> {
+        self.links.as_ref()?.group.as_ref()
+    }
+
+    fn values(&self) -> &[TaskInput] {
+        self.links.as_ref().map_or(&[], |links| &links.values)
+    }
+
+    /// Prepares the call for a worker, by replacing its links with the results of its inputs.
+    pub(crate) fn with_values(self, values: Vec<TaskInput>) -> Self {
+        Self { links: (!values.is_empty()).then(|| Arc::new(Links { values, ..Links::default() })), ..self }
+    }
+
+    /// Returns the bytes that the call counts towards the limits.
+    pub(crate) fn bytes(&self) -> usize {
+        self.payload.len() + self.links.as_deref().map_or(0, Links::bytes)
+    }
+
     /// Converts the call to its form in messages between cores, and returns the message's blob.
     pub(crate) fn pack(&self) -> (PackedCall, Option<Blob>) {
-        let (payload, blob) = pack(&self.payload);
-        let (function, data) = (self.function.0, data::hashes(&self.data));
-        (PackedCall { function, timeout_ms: self.timeout_ms, options: self.options, data, payload }, blob)
+        let values = self.values().iter();
+        let (payload, blob) = if self.values().is_empty() {
+            pack(&self.payload)
+        } else {
+            let parts = core::iter::once(&*self.payload).chain(values.clone().map(|input| &*input.value));
+            pack(&Blob::from(parts.collect::<Vec<_>>().concat()))
+        };
+        let call = PackedCall {
+            function: self.function.0,
+            timeout_ms: self.timeout_ms,
+            options: self.options,
+            data: data::hashes(&self.data),
+            links: self.links.as_deref().map(Links::to_bytes).unwrap_or_default(),
+            values: values.map(|input| (input.value.len() as u32, data::hashes(&input.data))).collect(),
+            payload,
+        };
+        (call, blob)
     }
 
     /// Reverses `pack`.
     pub(crate) fn unpack(call: &ArchivedPackedCall, blob: Option<Blob>) -> Self {
+        let mut payload = unpack(&call.payload, blob);
+        let mut values = Vec::with_capacity(call.values.len());
+        for input in call.values.iter().rev() {
+            let start = payload.len() - input.0.to_native() as usize;
+            values.push(TaskInput { value: payload.slice(start..payload.len()), data: data::ids(&input.1) });
+            payload = payload.slice(0..start);
+        }
+        values.reverse();
         Self {
             function: Uuid(call.function.to_native()),
-            payload: unpack(&call.payload, blob),
+            payload,
             timeout_ms: call.timeout_ms.to_native(),
             options: CallOptions::from(&call.options),
             data: data::ids(&call.data),
+            links: Links::from_bytes(&call.links).ok().map(|links| Arc::new(Links { values, ..links })),
         }
     }
 }
@@ -67,7 +121,7 @@ impl Task {
             Stage::Queued(_) => 0,
             Stage::Ending(result) | Stage::Ended(result) => result.bytes(),
         };
-        self.call.payload.len() + result + TASK_BYTES
+        self.call.bytes() + result + TASK_BYTES
     }
 }
 
@@ -89,10 +143,72 @@ pub(crate) enum TaskState<'a> {
     Queued,
     /// The task is waiting for its start time, or for the backoff after an attempt.
     Delayed,
+    /// The task is waiting for its inputs.
+    Waiting,
     /// The task is leased to a worker.
     Running,
     /// The task has ended.
     Ended(&'a TaskResult),
+}
+
+impl<'a> TaskState<'a> {
+    pub(crate) fn result(self) -> Option<&'a TaskResult> {
+        match self {
+            Self::Ended(result) => Some(result),
+            Self::Queued | Self::Delayed | Self::Waiting | Self::Running => None,
+        }
+    }
+
+    pub(crate) fn name(self) -> StateName {
+        match self {
+            Self::Queued => StateName::Queued,
+            Self::Delayed => StateName::Delayed,
+            Self::Waiting => StateName::Waiting,
+            Self::Running => StateName::Running,
+            Self::Ended(result) => match result.outcome {
+                Outcome::Completed => StateName::Completed,
+                Outcome::Failed => StateName::Failed,
+                Outcome::Cancelled => StateName::Cancelled,
+                Outcome::Dead => StateName::Dead,
+            },
+        }
+    }
+}
+
+/// A task's state or outcome, by which tasks are filtered and counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StateName {
+    Queued,
+    Delayed,
+    Waiting,
+    Running,
+    Completed,
+    Failed,
+    Cancelled,
+    Dead,
+}
+
+impl StateName {
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Queued,
+        Self::Delayed,
+        Self::Waiting,
+        Self::Running,
+        Self::Completed,
+        Self::Failed,
+        Self::Cancelled,
+        Self::Dead,
+    ];
+
+    /// Returns the state's bit in a set of states.
+    pub(crate) fn bit(self) -> u8 {
+        1 << self as u8
+    }
+
+    /// Returns the value of the field `state` in responses.
+    pub(crate) fn word(self) -> &'static str {
+        ["queued", "delayed", "waiting", "running", "completed", "failed", "cancelled", "dead"][self as usize]
+    }
 }
 
 /// How a task ended.
@@ -106,9 +222,25 @@ pub(crate) struct TaskResult {
     pub output: TaskOutput,
     /// The large data that the value refers to.
     pub data: Arc<[DataId]>,
+    /// If the task failed because of an input, the task in which the failure began. The box keeps other results small.
+    pub cause: Option<Box<Uuid>>,
 }
 
 impl TaskResult {
+    /// Returns this result of the task `id` as its dependents receive it. A failure keeps its exception and traceback,
+    /// and names the task in which it began.
+    pub(crate) fn for_dependents(&self, id: Uuid, function: &str) -> Self {
+        let mut result = self.clone();
+        result.output.output = Box::default();
+        if self.outcome != Outcome::Completed && self.cause.is_none() {
+            result.output.error =
+                format!("input task {id} ({function}) failed: {}", self.output.error).into();
+            result.outcome = Outcome::Failed;
+            result.cause = Some(Box::new(id));
+        }
+        result
+    }
+
     /// If the value is so large that it is stored as data, returns the ID of that data. Such a result has an empty
     /// `value`, and the last ID in `data` identifies the value. An empty `value` cannot mean anything else, because a
     /// pickle is never empty.
@@ -202,6 +334,13 @@ pub(crate) struct LeasedTask {
     pub attempt: Attempt,
     pub owner: CoreId,
     pub call: Call,
+}
+
+impl LeasedTask {
+    /// Returns the results of the task's inputs, in order.
+    pub(crate) fn inputs(&self) -> &[TaskInput] {
+        self.call.values()
+    }
 }
 
 /// The result of one attempt, on its way to the owner of the task.

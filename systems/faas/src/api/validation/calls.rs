@@ -4,6 +4,7 @@ use super::ValidationError;
 use super::field_errors::{self, FieldErrors, Fields};
 use crate::data::DataId;
 use crate::message::CallOptions;
+use crate::tasks::{Links, Membership};
 use crate::uuid::Uuid;
 use core::ops::Bound;
 use serde::Deserialize;
@@ -23,6 +24,15 @@ const PRIORITY_MAX: i8 = 10;
 /// The maximum number of large arguments in one call.
 const DATA_MAX: usize = 1000;
 
+/// The maximum number of inputs of one call.
+const INPUTS_MAX: usize = 1_000_000;
+
+/// The longest name of a group, in bytes.
+const GROUP_NAME_MAX: usize = 255;
+
+/// The highest index and size of a group. JSON parsers that use floating point represent it exactly.
+const GROUP_NUMBER_MAX: u64 = (1 << 53) - 1;
+
 /// The body of `POST /execute_function`.
 #[derive(Debug, PartialEq)]
 pub struct Execute<'b> {
@@ -36,6 +46,14 @@ pub struct Execute<'b> {
     pub options: CallOptions,
     /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
+}
+
+/// A call, including the fields that the public [`Execute`] does not have.
+#[derive(Debug)]
+pub(crate) struct CallForm<'b> {
+    pub execute: Execute<'b>,
+    pub id: Option<Uuid>,
+    pub links: Option<Arc<Links>>,
 }
 
 #[derive(Deserialize)]
@@ -56,6 +74,14 @@ struct ExecuteBody<'b> {
     priority: Option<i8>,
     #[serde(default)]
     data: Option<Vec<String>>,
+    #[serde(borrow)]
+    task_id: Option<&'b str>,
+    #[serde(borrow)]
+    inputs: Option<Vec<&'b str>>,
+    group: Option<String>,
+    group_index: Option<u64>,
+    group_size: Option<u64>,
+    group_chunksize: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -66,7 +92,14 @@ struct BatchBody<'b> {
 
 impl<'b> ExecuteBody<'b> {
     /// Returns `None` if a value is invalid.
-    fn parse(self) -> Option<Execute<'b>> {
+    fn parse(self) -> Option<CallForm<'b>> {
+        let id = match self.task_id {
+            Some(text) => Some(Uuid::parse(text)?),
+            None => None,
+        };
+        let inputs: Vec<Uuid> = self.inputs.into_iter().flatten().map(Uuid::parse).collect::<Option<_>>()?;
+        let (index, size, chunksize) = (self.group_index, self.group_size, self.group_chunksize);
+        let group = self.group.map(|name| Membership { name: name.into(), index, size, chunksize });
         let timeout_ms = match self.timeout_s {
             None => None,
             Some(seconds) if seconds > 0.0 => Some(milliseconds(seconds)?.max(1)),
@@ -82,7 +115,10 @@ impl<'b> ExecuteBody<'b> {
         let data = self.data.unwrap_or_default();
         let is_valid = options.retries <= RETRIES_MAX
             && (-PRIORITY_MAX..=PRIORITY_MAX).contains(&options.priority)
-            && data.len() <= DATA_MAX;
+            && data.len() <= DATA_MAX
+            && inputs.len() <= INPUTS_MAX
+            && index.max(size).max(chunksize) <= Some(GROUP_NUMBER_MAX)
+            && group.as_ref().is_none_or(|group| is_group_name(&group.name));
         if !is_valid {
             return None;
         }
@@ -92,8 +128,13 @@ impl<'b> ExecuteBody<'b> {
             data.iter().map(|id| DataId::parse(id)).collect::<Option<_>>()?
         };
         let function = Uuid::parse(&self.function_id)?;
-        Some(Execute { function, payload: self.payload, timeout_ms, options, data })
+        let execute = Execute { function, payload: self.payload, timeout_ms, options, data };
+        Some(CallForm { execute, id, links: Links::new(inputs, group) })
     }
+}
+
+fn is_group_name(name: &str) -> bool {
+    (1..=GROUP_NAME_MAX).contains(&name.len())
 }
 
 fn milliseconds(seconds: f64) -> Option<u32> {
@@ -102,6 +143,10 @@ fn milliseconds(seconds: f64) -> Option<u32> {
 
 /// Parses the body of `POST /execute_function`.
 pub fn execute(body: &[u8]) -> Result<Execute<'_>, ValidationError> {
+    call_form(body).map(|form| form.execute)
+}
+
+pub(crate) fn call_form(body: &[u8]) -> Result<CallForm<'_>, ValidationError> {
     if let Some(execute) = serde_json::from_slice(body).ok().and_then(ExecuteBody::parse) {
         return Ok(execute);
     }
@@ -115,6 +160,10 @@ pub fn execute(body: &[u8]) -> Result<Execute<'_>, ValidationError> {
 
 /// Parses a batch of at most `calls_max` calls.
 pub fn batch(body: &[u8], calls_max: usize) -> Result<Vec<Execute<'_>>, ValidationError> {
+    Ok(call_forms(body, calls_max)?.into_iter().map(|form| form.execute).collect())
+}
+
+pub(crate) fn call_forms(body: &[u8], calls_max: usize) -> Result<Vec<CallForm<'_>>, ValidationError> {
     if let Ok(BatchBody { tasks }) = serde_json::from_slice::<BatchBody<'_>>(body)
         && tasks.len() <= calls_max
     {
@@ -138,7 +187,7 @@ pub fn batch(body: &[u8], calls_max: usize) -> Result<Vec<Execute<'_>>, Validati
 }
 
 /// Parses one call from generic JSON, or adds its errors to `errors`.
-fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Execute<'static>> {
+fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<CallForm<'static>> {
     let under = |name: &'static str| -> Vec<&str> { place.iter().copied().chain([name]).collect() };
     let before = errors.len();
     let function = errors.uuid(fields, &under("function_id"));
@@ -153,6 +202,8 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Exe
         None | Some(Value::Null) => Vec::new(),
         Some(_) => errors.hashes(fields, &under("data"), DATA_MAX),
     };
+    let id = has(fields, "task_id").then(|| errors.uuid(fields, &under("task_id"))).flatten();
+    let links = links(fields, place, errors);
     if errors.len() > before {
         return None;
     }
@@ -164,11 +215,34 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Exe
         priority: priority.unwrap_or(0) as i8,
         reads_data: fields.get("data").is_some_and(Value::is_array),
     };
-    Some(Execute {
+    let execute = Execute {
         function: function?,
         payload: payload?.to_owned().into(),
         timeout_ms: timeout.map(|timeout| milliseconds(Some(timeout)).max(1)),
         options,
         data: data.into(),
-    })
+    };
+    Some(CallForm { execute, id, links })
+}
+
+/// Parses a call's inputs and group from generic JSON, and adds their errors to `errors`.
+fn links(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Arc<Links>> {
+    let under = |name| [place, &[name]].concat();
+    let inputs = has(fields, "inputs").then(|| errors.uuids(fields, &under("inputs"), INPUTS_MAX));
+    let name = errors.optional_text(fields, &under("group"));
+    if !name.is_none_or(is_group_name) {
+        let message = format!("a group's name must have 1 to {GROUP_NAME_MAX} bytes");
+        errors.add(&under("group"), &message, "value_error.group");
+    }
+    let [index, size, chunksize] = ["group_index", "group_size", "group_chunksize"].map(|name| {
+        errors.integer(fields, &under(name), (0, GROUP_NUMBER_MAX as i64)).map(|number| number as u64)
+    });
+    Links::new(
+        inputs.unwrap_or_default(),
+        name.map(|name| Membership { name: name.into(), index, size, chunksize }),
+    )
+}
+
+fn has(fields: &Fields, name: &str) -> bool {
+    fields.get(name).is_some_and(|value| !value.is_null())
 }

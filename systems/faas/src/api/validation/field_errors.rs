@@ -6,6 +6,9 @@ use crate::uuid::Uuid;
 use core::ops::Bound;
 use serde_json::{Value, json};
 
+/// Once a request has this many errors, further invalid items of its lists are not reported.
+const ERRORS_MAX: usize = 10_000;
+
 /// Parses the body as generic JSON.
 pub(super) fn json(body: &[u8]) -> Result<Value, ValidationError> {
     let mut errors = FieldErrors::default();
@@ -174,14 +177,37 @@ impl FieldErrors {
 
     /// Reads a required list of at most `items_max` SHA-256 hashes.
     pub(super) fn hashes(&mut self, fields: &Fields, place: &[&str], items_max: usize) -> Vec<DataId> {
+        self.items(
+            fields,
+            place,
+            items_max,
+            DataId::parse,
+            ("value is not a SHA-256 in hexadecimal", "value_error.sha256"),
+        )
+    }
+
+    /// Reads a required list of at most `items_max` IDs.
+    pub(super) fn uuids(&mut self, fields: &Fields, place: &[&str], items_max: usize) -> Vec<Uuid> {
+        self.items(fields, place, items_max, Uuid::parse, ("value is not a valid uuid", "type_error.uuid"))
+    }
+
+    fn items<T>(
+        &mut self,
+        fields: &Fields,
+        place: &[&str],
+        items_max: usize,
+        parse: fn(&str) -> Option<T>,
+        (message, kind): (&str, &str),
+    ) -> Vec<T> {
         let mut found = Vec::new();
         for (at, value) in self.list(fields, place, items_max).iter().enumerate() {
-            match value.as_str().and_then(DataId::parse) {
+            match value.as_str().and_then(parse) {
                 Some(id) => found.push(id),
+                None if self.len() >= ERRORS_MAX => break,
                 None => {
                     let at = at.to_string();
                     let place: Vec<&str> = place.iter().copied().chain([&*at]).collect();
-                    self.add(&place, "value is not a SHA-256 in hexadecimal", "value_error.sha256");
+                    self.add(&place, message, kind);
                 }
             }
         }

@@ -1,0 +1,133 @@
+//! `GET /groups`, and `GET` and `DELETE /groups/{name}`. The members of a group are spread over all cores, so each core
+//! summarizes its own, and the core that received the request merges the parts.
+
+use super::responses::{self, GroupSummary};
+use super::routes::Endpoint;
+use super::{Api, broadcast_query, requests};
+use crate::message::{ArchivedGroupPart, Cx, GroupPart, Message, Response};
+use crate::tasks::{StateName, Tasks};
+use crate::uuid::Uuid;
+use machine::CoreId;
+use std::collections::BTreeMap;
+use web::{Request, RequestId};
+
+/// The maximum number of groups in a listing. Groups whose names sort later are left out.
+pub(super) const GROUPS_MAX: usize = 10_000;
+
+/// A query that some cores have not answered yet.
+#[derive(Debug)]
+pub(super) struct GroupQuery {
+    request: RequestId,
+    /// The requested group, or `None` for a listing.
+    name: Option<String>,
+    offset: usize,
+    limit: usize,
+    groups: BTreeMap<String, GroupSummary>,
+    /// The index and the ID of each core's first `offset + limit` members.
+    members: Vec<(u64, Uuid)>,
+    missing_parts: u16,
+}
+
+impl Api {
+    pub(super) fn query_groups(
+        &mut self,
+        request: &Request<'_, Endpoint>,
+        cx: &mut impl Cx,
+    ) -> Result<(), Response> {
+        let name = (request.to == Endpoint::Group).then(|| requests::group_name(request));
+        let (offset, limit) = if name.is_some() { requests::group_page(request)? } else { (0, 0) };
+        self.last_query += 1;
+        let members_max = offset.saturating_add(limit) as u64;
+        cx.send_to_all_cores(Message::QueryGroups {
+            number: self.last_query,
+            name: name.clone(),
+            members_max,
+        });
+        let query = GroupQuery {
+            request: request.id,
+            name,
+            offset,
+            limit,
+            groups: BTreeMap::new(),
+            members: Vec::new(),
+            missing_parts: cx.shard().cores,
+        };
+        self.group_queries.insert(self.last_query, query);
+        Ok(())
+    }
+
+    pub(super) fn forget_group(&mut self, request: &Request<'_, Endpoint>, cx: &mut impl Cx) {
+        let name = requests::group_name(request);
+        let topic = broadcast_query::Topic::ForgottenGroup(name.clone());
+        let number = self.begin_query(request.id, topic, cx.shard().cores);
+        cx.send_to_all_cores(Message::ForgetGroup { number, name });
+    }
+
+    /// Sends this core's part of one group, or of all groups.
+    pub(crate) fn on_query_groups(
+        (from, number): (CoreId, u64),
+        name: Option<&str>,
+        members_max: u64,
+        tasks: &Tasks,
+        cx: &mut impl Cx,
+    ) {
+        let names = name.map_or_else(|| tasks.group_names().take(GROUPS_MAX).collect(), |name| vec![name]);
+        let parts = names.into_iter().filter_map(|name| part(name, members_max as usize, tasks)).collect();
+        cx.send_to_core(from, Message::GroupParts { number, parts });
+    }
+
+    /// Records one core's answer, and responds to the client once all answers have arrived.
+    pub(crate) fn on_group_parts(&mut self, number: u64, parts: &[ArchivedGroupPart], cx: &mut impl Cx) {
+        let Some(mut query) = self.group_queries.remove(&number) else { return };
+        parts.iter().for_each(|part| query.merge(part));
+        query.missing_parts -= 1;
+        if query.missing_parts > 0 {
+            self.group_queries.insert(number, query);
+            return;
+        }
+        let Response { status, body } = match (&query.name, query.groups.values().next()) {
+            (None, _) => responses::groups(query.groups.values().take(GROUPS_MAX)),
+            (Some(name), None) => responses::unknown_group(&self.config.compatibility, name),
+            (Some(_), Some(group)) => {
+                // Each core's members are already sorted, and the stable sort merges such runs quickly.
+                query.members.sort();
+                responses::group(
+                    group,
+                    query.members.iter().skip(query.offset).take(query.limit).map(|(_, id)| *id),
+                )
+            }
+        };
+        self.respond_here(query.request, status, body, cx);
+    }
+}
+
+impl GroupQuery {
+    fn merge(&mut self, part: &ArchivedGroupPart) {
+        let new = |name: &String| GroupSummary { name: name.clone(), ..GroupSummary::default() };
+        let group = self.groups.entry(part.name.to_string()).or_insert_with_key(new);
+        group.size = group.size.max(part.size.as_ref().map(|size| size.to_native()));
+        group.chunksize = group.chunksize.max(part.chunksize.as_ref().map(|size| size.to_native()));
+        for (state, count) in StateName::ALL.into_iter().zip(part.counts) {
+            group.add(state, count.to_native());
+        }
+        self.members
+            .extend(part.members.iter().map(|member| (member.0.to_native(), Uuid(member.1.to_native()))));
+    }
+}
+
+/// Summarizes this core's members of a group. Returns `None` if there are none.
+fn part(name: &str, members_max: usize, tasks: &Tasks) -> Option<GroupPart> {
+    let mut members = tasks.members(name).peekable();
+    members.peek()?;
+    let mut part = GroupPart { name: name.to_owned(), ..GroupPart::default() };
+    for (task, state) in members {
+        let group = task.call.group()?;
+        part.size = part.size.max(group.size);
+        part.chunksize = part.chunksize.max(group.chunksize);
+        part.counts[state.name() as usize] += 1;
+        if part.members.len() < members_max {
+            part.members.push((group.index.unwrap_or(0), task.id.0));
+        }
+    }
+    Some(part)
+}

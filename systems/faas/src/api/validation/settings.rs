@@ -1,0 +1,72 @@
+//! The fields `queue`, `env` and `concurrency` of `POST /register_function`.
+
+use super::ValidationError;
+use super::field_errors::{self, FieldErrors};
+use crate::functions::FunctionSettings;
+use serde_json::Value;
+
+/// The longest label, in bytes.
+const LABEL_MAX: usize = 255;
+
+/// The maximum number of environment variables, and the maximum bytes of all their names and values.
+const VARIABLES_MAX: usize = 1000;
+const ENV_BYTES_MAX: usize = 64 * 1024 - 1;
+
+/// The highest concurrency limit.
+const CONCURRENCY_MAX: i64 = 1_000_000;
+
+/// Parses the settings in the body of a registration.
+pub(crate) fn function_settings(body: &[u8]) -> Result<FunctionSettings, ValidationError> {
+    let value = field_errors::json(body)?;
+    let mut errors = FieldErrors::default();
+    let Some(fields) = errors.fields(&value, &["body"]) else { return Err(errors.finish()) };
+    let queue = errors.optional_text(fields, &["body", "queue"]);
+    if !queue.is_none_or(is_label) {
+        let message =
+            format!("a label must have 1 to {LABEL_MAX} bytes, and no comma, space or control character");
+        errors.add(&["body", "queue"], &message, "value_error.label");
+    }
+    let env = fields.get("env").filter(|env| !env.is_null()).map(|env| variables(env, &mut errors));
+    let concurrency = errors.integer(fields, &["body", "concurrency"], (1, CONCURRENCY_MAX));
+    if !errors.is_empty() {
+        return Err(errors.finish());
+    }
+    Ok(FunctionSettings {
+        queue: queue.map(Box::from),
+        env: env.unwrap_or_default().into(),
+        concurrency: concurrency.map(|limit| limit as u32),
+    })
+}
+
+fn is_label(text: &str) -> bool {
+    (1..=LABEL_MAX).contains(&text.len())
+        && !text.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control())
+}
+
+/// Returns the variables, sorted by name. An error never contains a value, which may be a secret.
+fn variables(env: &Value, errors: &mut FieldErrors) -> Vec<(Box<str>, Box<str>)> {
+    let mut found: Vec<(Box<str>, Box<str>)> = Vec::new();
+    let Some(fields) = errors.fields(env, &["body", "env"]) else { return found };
+    let bytes: usize =
+        fields.iter().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len)).sum();
+    if fields.len() > VARIABLES_MAX || bytes > ENV_BYTES_MAX {
+        let message =
+            format!("ensure this value has at most {VARIABLES_MAX} variables and {ENV_BYTES_MAX} bytes");
+        errors.add(&["body", "env"], &message, "value_error.env");
+        return found;
+    }
+    for name in fields.keys() {
+        let place = ["body", "env", name];
+        let Some(value) = errors.text(fields, &place) else { continue };
+        if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+            errors.add(
+                &place,
+                "a variable needs a name without `=`, and must not contain NUL",
+                "value_error.env",
+            );
+        }
+        found.push((name.as_str().into(), value.into()));
+    }
+    found.sort_unstable();
+    found
+}
