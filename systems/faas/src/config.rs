@@ -1,7 +1,11 @@
 //! The configuration of the service.
 
+pub(crate) mod redis_url;
+
+use core::ops::Deref;
 use core::time::Duration;
 use machine::Address;
+pub use redis_url::RedisUrl;
 pub use state::queue::RetryPolicy;
 pub use web::Tokens;
 
@@ -35,6 +39,77 @@ impl Config {
     pub(crate) fn reloaded(&self, new: &Self) -> Self {
         let tokens = new.tokens.clone();
         Self { limits: new.limits, compatibility: new.compatibility, tokens, ..self.clone() }
+    }
+}
+
+/// A [`Config`] with further settings. Create it with `Settings::from`, and run it with `Faas<Settings>`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The basic configuration.
+    pub config: Config,
+    /// The store that this service shares with others, or `None` for the embedded store. With a shared store,
+    /// `is_durable` must be false, and the limits apply to the whole store instead of each core.
+    pub shared_store: Option<SharedStore>,
+    /// Which connections the service accepts. Any role other than the default needs a shared store.
+    pub role: Role,
+    /// Writes a warning to the operator's log.
+    pub log_warning: fn(&str),
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self { shared_store: None, role: Role::Both, log_warning: config.log_line, config }
+    }
+}
+
+impl Deref for Settings {
+    type Target = Config;
+
+    fn deref(&self) -> &Config {
+        &self.config
+    }
+}
+
+/// A Redis, Valkey or `dht` that holds the functions, tasks and results of several services.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SharedStore {
+    /// The location of the store.
+    pub url: RedisUrl,
+    /// How long a dispatcher may be out of contact with the store before others take over its tasks.
+    pub lease: Duration,
+    /// Called once by each core, when the core has first connected or has found every host unreachable.
+    pub on_first_attempt: fn(),
+}
+
+impl SharedStore {
+    /// Returns the settings for `url`, with a lease of 3 seconds.
+    #[must_use]
+    pub fn new(url: RedisUrl) -> Self {
+        Self { url, lease: Duration::from_secs(3), on_first_attempt: || () }
+    }
+}
+
+/// Which connections a service accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// The service accepts clients and workers. This is the default.
+    Both,
+    /// The service accepts only clients, and does not listen at [`Config::workers`].
+    Api,
+    /// The service accepts only workers, and does not listen at [`Config::http`].
+    Dispatcher,
+}
+
+impl Role {
+    pub(crate) fn has_api(self) -> bool {
+        self != Self::Dispatcher
+    }
+
+    pub(crate) fn has_dispatcher(self) -> bool {
+        self != Self::Api
     }
 }
 

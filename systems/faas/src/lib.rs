@@ -19,6 +19,7 @@
 //! | the task queue, retries, results, and clients that wait for results | `tasks` |
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
 //! | log, snapshots, recovery | `persistence` |
+//! | the connection to a shared store | `redis` |
 //! | large arguments and results | `data` |
 //! | the worker program: connection to the service, process pool | [`worker`] |
 //! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |
@@ -37,6 +38,7 @@ mod ownership;
 mod persistence;
 pub mod pickle;
 pub mod python;
+mod redis;
 mod restrictions;
 mod service;
 mod tasks;

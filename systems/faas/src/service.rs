@@ -4,7 +4,7 @@
 //! `persistence` stores tasks and functions, and `dispatch` serves workers.
 
 use crate::api::Api;
-use crate::config::{Config, Workers};
+use crate::config::{Config, Settings, Workers};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::functions::{Function, FunctionSettings};
@@ -12,6 +12,7 @@ use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpac
 use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
+use core::marker::PhantomData;
 use core::time::Duration;
 use machine::{
     Address, Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant,
@@ -29,9 +30,12 @@ const TIMER: TimerId = TimerId(1);
 /// Clients that are still waiting for a result get a "pending" response this long before the shutdown deadline.
 const ANSWER_BEFORE_END: Duration = Duration::from_millis(200);
 
-/// One core of the service.
+/// One core of the service. Its configuration `C` is either [`Config`] or [`Settings`].
 #[derive(Debug)]
-pub struct Faas {
+pub struct Faas<C = Config> {
+    config_type: PhantomData<fn(C)>,
+    /// The settings at startup. A reload changes only `config`.
+    settings: Settings,
     core: CoreId,
     config: Arc<Config>,
     dispatcher: Dispatcher,
@@ -41,12 +45,13 @@ pub struct Faas {
     is_shutting_down: bool,
 }
 
-impl Service for Faas {
-    type Config = Config;
+impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
+    type Config = C;
     type Message = Message;
 
-    fn start(config: &Config, cx: &mut impl Cx) -> Self {
-        let config = Arc::new(config.clone());
+    fn start(config: &C, cx: &mut impl Cx) -> Self {
+        let settings: Settings = config.clone().into();
+        let config = Arc::new(settings.config.clone());
         Self {
             core: cx.core(),
             dispatcher: Dispatcher::new(config.clone(), cx),
@@ -55,6 +60,8 @@ impl Service for Faas {
             worker_listener: None,
             timer_at: None,
             is_shutting_down: false,
+            config_type: PhantomData,
+            settings,
         }
     }
 
@@ -64,12 +71,14 @@ impl Service for Faas {
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
         self.dispatcher.store.on_ready(cx);
-        cx.listen(self.config.http.clone());
+        if self.settings.role.has_api() {
+            cx.listen(self.config.http.clone());
+        }
         let at = match &self.config.workers {
             Workers::External(at) => at.clone(),
             Workers::Local(local) => Address::Unix(format!("{}-{}", local.socket_path, self.core.0).into()),
         };
-        self.worker_listener = Some(cx.listen(at));
+        self.worker_listener = self.settings.role.has_dispatcher().then(|| cx.listen(at));
         self.after_event(cx);
     }
 
@@ -159,8 +168,8 @@ impl Service for Faas {
         self.api.http.on_metrics(ticket, cores, cx);
     }
 
-    fn on_reload(&mut self, config: &Config, cx: &mut impl Cx) {
-        self.config = Arc::new(self.config.reloaded(config));
+    fn on_reload(&mut self, config: &C, cx: &mut impl Cx) {
+        self.config = Arc::new(self.config.reloaded(&config.clone().into().config));
         self.dispatcher.reload(self.config.clone());
         self.api.reload(self.config.clone());
         self.after_event(cx);
@@ -241,7 +250,7 @@ impl Service for Faas {
     }
 }
 
-impl Faas {
+impl<C> Faas<C> {
     fn receive(&mut self, from: Peer, message: &ArchivedMessage, blob: Option<Blob>, cx: &mut impl Cx) {
         let Peer::Core(from) = from else { unreachable!("the service runs on one node") };
         let uuid = |id: &ArchivedU128| Uuid(id.to_native());

@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 use serve::doctor::{self, Start};
-use serve::faas::serve::Serve;
+use serve::faas::serve::{Dispatcher, Serve};
 use serve::faas::worker::{Python, Worker};
 use serve::{faas, options};
 
@@ -20,7 +20,9 @@ struct Cli {
 enum Action {
     /// Serve in the foreground until SIGTERM
     Serve(Box<Serve>),
-    /// Connect to a `faas serve` process and run its tasks until SIGTERM
+    /// Dispatch the tasks in a shared store (--store redis://HOST:PORT) to workers until SIGTERM, without the REST API
+    Dispatcher(Box<Dispatcher>),
+    /// Connect to a `faas serve` or `faas dispatcher` process and run its tasks until SIGTERM
     Worker(Box<Worker>),
     /// Check that this machine meets the requirements, run a trial task, and print the command that fixes each problem
     Doctor {
@@ -34,6 +36,7 @@ enum Action {
 fn main() -> ! {
     options::run("faas", |cli: Cli| match cli.what {
         Action::Serve(args) => faas::serve::serve(&args),
+        Action::Dispatcher(args) => faas::serve::dispatch(&args),
         Action::Worker(args) => faas::worker::work(&args),
         Action::Doctor { python, certificates } => {
             let mut findings = certificates.findings::<Cli>()?;

@@ -1,4 +1,8 @@
-//! The options and startup of `faas serve`, which accepts tasks from clients and dispatches them to workers.
+//! The options and startup of `faas serve`, which accepts tasks from clients and dispatches them to workers, and of
+//! `faas dispatcher`, which only dispatches.
+
+mod readiness;
+mod store;
 
 use crate::auth;
 use crate::doctor;
@@ -12,36 +16,47 @@ use crate::tls_options::AcceptOptions;
 use crate::values::{self, one_of};
 use clap::Args;
 use faas::config::{
-    ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Workers,
+    ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Role, Settings, Workers,
 };
 use faas::{Faas, dispatch};
 use reactor::{ExitError, ProcessSupervisor, RecoveryScope};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use store::StoreOptions;
+use tls::TlsConfig;
 
 /// The options of `faas serve`.
 #[derive(Args)]
 pub struct Serve {
-    #[command(flatten)]
-    common: Common,
     /// Port for clients; 0 picks a free port, shown in the READY line; none leaves only --tls-port
     #[arg(long, env = "RINGWISE_PORT", default_value = "8000")]
     port: MainPort,
+    /// Serve only the REST API, and leave the tasks to the `faas dispatcher` processes on the same shared store
+    #[arg(long, env = "RINGWISE_NO_DISPATCHER")]
+    no_dispatcher: bool,
+    #[command(flatten)]
+    dispatcher: Dispatcher,
+}
+
+/// The options of `faas dispatcher`, all of which `faas serve` accepts too.
+#[derive(Args)]
+pub struct Dispatcher {
+    #[command(flatten)]
+    common: Common,
     /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and
     /// tasks wait until a `faas worker` connects. That worker requests tasks in pull mode, and is sent tasks in push mode
-    #[arg(long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
+    #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
     /// Number of tasks that run at once in local mode, which is the total number of slots of all local workers [default: the
     /// number of cores]
-    #[arg(long, env = "RINGWISE_WORKERS")]
+    #[arg(short, long, env = "RINGWISE_WORKERS")]
     workers: Option<u16>,
     /// Port for workers in pull and push mode [default: 5555, or a free port with --port 0]
-    #[arg(long, env = "RINGWISE_DISPATCH_PORT")]
+    #[arg(short = 'p', long, env = "RINGWISE_DISPATCH_PORT")]
     dispatch_port: Option<u16>,
-    /// Storage: memory (nothing is persisted), log (a write-ahead log in --data) or log:DIR
-    #[arg(long, env = "RINGWISE_STORE", default_value = "log", value_parser = store)]
-    store: Store,
+    #[command(flatten)]
+    store: StoreOptions,
     /// File of tokens, one per line. Clients (Authorization: Bearer TOKEN) and workers must send one of them
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
@@ -69,6 +84,10 @@ pub struct Serve {
     /// directories, repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
+    /// Label of the local workers, which lets them run the functions that ask for this queue. For several, repeat the option or
+    /// separate them with commas
+    #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME")]
+    label: Vec<String>,
     /// Let functions of local workers use the network
     #[arg(long, env = "RINGWISE_ALLOW_NETWORK")]
     allow_network: bool,
@@ -136,7 +155,7 @@ struct LimitOptions {
     /// Maximum number of tasks in one batch
     #[arg(long, env = "RINGWISE_BATCH_MAX", default_value_t = 10_000, value_name = "COUNT")]
     batch_max: usize,
-    /// How long a result is kept after its task has ended. A restart of the service starts this period again
+    /// How long a result is kept after its task has ended. With the log, a restart of the service starts this period again
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
     /// Maximum number of stored results. At the limit, the oldest are evicted, starting with results that were already fetched
@@ -161,26 +180,7 @@ const FAILURES: &[(&str, &str, FailureFormat)] =
     &[("exception", "", FailureFormat::Exception), ("string", "", FailureFormat::Text)];
 const COMPLETED: &[(&str, &str, &str)] = &[("COMPLETED", "", "COMPLETED"), ("COMPLETE", "", "COMPLETE")];
 
-/// The value of `--store`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Store {
-    Memory,
-    Log(Option<PathBuf>),
-}
-
-fn store(text: &str) -> Result<Store, String> {
-    match text.split_once(':') {
-        None if text == "memory" => Ok(Store::Memory),
-        None if text == "log" => Ok(Store::Log(None)),
-        Some(("log", dir)) if !dir.is_empty() => Ok(Store::Log(Some(dir.into()))),
-        Some(("redis", _)) => {
-            Err("this build cannot use Redis as a store; use memory, log or log:DIR".to_owned())
-        }
-        _ => Err("expected memory, log or log:DIR".to_owned()),
-    }
-}
-
-impl Serve {
+impl Dispatcher {
     fn compatibility(&self) -> ApiCompatibility {
         let given = &self.compatibility;
         let profile = given.api_profile;
@@ -216,16 +216,46 @@ impl Serve {
         }
     }
 
-    /// Creates the directory of the write-ahead log and returns its path, or returns `None` with `--store memory`.
-    fn data(&self) -> Result<Option<PathBuf>, ExitError> {
-        let Store::Log(dir) = &self.store else { return Ok(None) };
-        let dir = dir.clone().or_else(|| self.common.data.clone()).or_else(|| options::usual_data("faas"));
-        let dir = dir.ok_or_else(|| {
-            ExitError::misuse("there is no home directory for the log: set --data DIR, or use --store memory")
-        })?;
-        reactor::create_private_folder(&dir)
-            .map_err(|error| ExitError::unreadable(format!("cannot use {}: {error}", dir.display())))?;
-        Ok(Some(dir))
+    fn tls(&self) -> Result<TlsConfig, ExitError> {
+        let mut config = self.tls.config()?;
+        config.dial = self.store.tls()?;
+        Ok(config)
+    }
+
+    /// Refuses options that contradict each other or the role.
+    fn check(&self, role: Role, has_shared_store: bool) -> Result<(), ExitError> {
+        let worker_options = [
+            ("--mode", self.mode != Mode::Local),
+            ("--workers", self.workers.is_some_and(|workers| workers > 0)),
+            ("--dispatch-port", self.dispatch_port.is_some()),
+            ("--label", !self.label.is_empty()),
+        ];
+        let worker_option = worker_options.into_iter().find_map(|(name, is_set)| is_set.then_some(name));
+        let body_sizes = 1024..=2 * dispatch::PAYLOAD_MAX;
+        Err(ExitError::misuse(match (role, worker_option) {
+            (Role::Api, _) if !has_shared_store => {
+                "--no-dispatcher needs a store that dispatchers can reach: add --store redis://HOST:PORT"
+                    .into()
+            }
+            (Role::Api, Some(name)) => {
+                format!("{name} has no effect with --no-dispatcher: pass it to `faas dispatcher`")
+            }
+            (Role::Dispatcher, _) if !has_shared_store => {
+                "a dispatcher takes its tasks from a shared store: add --store redis://HOST:PORT".into()
+            }
+            (Role::Dispatcher, _) if self.tls.tls_port.is_some() => {
+                "--tls-port is a port for clients, which a dispatcher does not accept: use --dispatch-port"
+                    .into()
+            }
+            _ if self.mode != Mode::Local && !self.label.is_empty() => {
+                "--label applies only to local workers: in pull and push mode, pass it to `faas worker`"
+                    .into()
+            }
+            _ if !body_sizes.contains(&self.limits.body_max) => {
+                format!("--body-max must be from {} to {}", body_sizes.start(), body_sizes.end())
+            }
+            _ => return Ok(()),
+        }))
     }
 
     /// Returns the configuration of the local workers, which connect through Unix sockets in `folder`.
@@ -236,15 +266,17 @@ impl Serve {
             ("--python", self.python.as_slice()),
             ("--pythonpath", &self.pythonpath),
             ("--preload", &self.preload),
+            ("--label", &self.label),
         ];
         for (name, values) in named {
             args.extend(values.iter().flat_map(|value| [name.into(), value.as_str().into()]));
         }
-        // Functions must not read other clients' data, tokens or TLS keys, or connect to the service's sockets.
-        let keys = private_keys::paths_to_hide(&self.tls.config()?);
+        // Functions must not read other clients' data, tokens, passwords or TLS keys, or connect to the service's sockets.
+        let keys = private_keys::paths_to_hide(&self.tls()?);
         let hidden = [Some(folder), data, self.logins.read_token_file.as_deref()]
             .into_iter()
             .flatten()
+            .chain(self.store.secret_files(&self.common))
             .chain(keys.iter().map(PathBuf::as_path));
         args.extend(hidden.map(|path| format!("--hide-whole={}", path.display()).into()));
         args.extend(self.auth_file.iter().map(|file| format!("--auth-file={}", file.display()).into()));
@@ -276,65 +308,101 @@ impl Serve {
 
 /// Runs the service until it receives SIGTERM.
 pub fn serve(cli: &Serve) -> Result<(), ExitError> {
+    run(&cli.dispatcher, if cli.no_dispatcher { Role::Api } else { Role::Both }, cli.port.0)
+}
+
+/// Runs a dispatcher until it receives SIGTERM.
+pub fn dispatch(cli: &Dispatcher) -> Result<(), ExitError> {
+    run(cli, Role::Dispatcher, None)
+}
+
+/// The addresses of a process. The service ignores an address that its role does not use.
+struct Listeners {
+    ports: Ports,
+    http: SocketAddr,
+    workers: Workers,
+    /// The directory with the sockets of local workers.
+    sockets: Option<TemporaryFolder>,
+    ready_line: String,
+}
+
+impl Listeners {
+    fn bind(
+        cli: &Dispatcher,
+        role: Role,
+        mut ports: Ports,
+        port: Option<u16>,
+        data: Option<&Path>,
+    ) -> Result<Self, ExitError> {
+        let guard = Guard::Token(cli.auth_file.is_some());
+        let port = ports.secure(&cli.tls, cli.tls()?, port)?;
+        let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(cli.common.listen, port), guard);
+        let unused = SocketAddr::new(cli.common.listen, 0);
+        let (http, head, tls) = if role == Role::Dispatcher {
+            (unused, "dispatcher".into(), None)
+        } else {
+            let http = bind("http", port.ok_or_else(no_port)?)?;
+            (http, format!("faas http={http}"), ports.bind_tls(http, guard)?)
+        };
+        let (dispatch, workers, sockets) = if role == Role::Api {
+            (String::new(), Workers::External(unused.into()), None)
+        } else if cli.mode == Mode::Local {
+            let folder = TemporaryFolder::new("ringwise-faas-", 0o700)?;
+            let local = cli.local(reactor::core_count(&cli.common.cores()), folder.path(), data)?;
+            (format!(" dispatch=unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
+        } else {
+            let at = bind("dispatch", cli.dispatch_port.unwrap_or(if port == Some(0) { 0 } else { 5555 }))?;
+            (format!(" dispatch={at}"), Workers::External(at.into()), None)
+        };
+        let ready_line = format!("READY {head}{dispatch}{} pid={}", tls_field(tls), std::process::id());
+        Ok(Self { ports, http, workers, sockets, ready_line })
+    }
+}
+
+fn run(cli: &Dispatcher, role: Role, port: Option<u16>) -> Result<(), ExitError> {
     let common = &cli.common;
     logs::want(common.log_level, common.log_format);
-    let (mut ports, guard) = (Ports::new(common), Guard::Token(cli.auth_file.is_some()));
-    ports.check("--listen", common.listen, guard)?;
+    let ports = Ports::new(common);
+    ports.check("--listen", common.listen, Guard::Token(cli.auth_file.is_some()))?;
     let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
-    if cli.limits.body_max < 1024 || cli.limits.body_max > 2 * dispatch::PAYLOAD_MAX {
-        return Err(ExitError::misuse(format!(
-            "--body-max must be from 1024 to {}",
-            2 * dispatch::PAYLOAD_MAX
-        )));
-    }
-    let port = ports.secure(&cli.tls, cli.tls.config()?, cli.port.0)?.ok_or_else(no_port)?;
+    let mut shared_store = cli.store.shared()?;
+    cli.check(role, shared_store.is_some())?;
     let count = reactor::core_count(&common.cores());
-    let data = cli.data()?;
+    let data = cli.store.log_directory(common)?;
     // Fork before any thread is started. The supervisor owns the workers and stops them when this process exits.
-    let supervisor = match cli.mode {
-        Mode::Local => Some(ProcessSupervisor::fork(count)?),
-        Mode::Pull | Mode::Push => None,
-    };
+    let has_local_workers = cli.mode == Mode::Local && role != Role::Api;
+    let supervisor = has_local_workers.then(|| ProcessSupervisor::fork(count)).transpose()?;
     doctor::before_start(count, super::CLIENTS)?;
-    let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
-    let http = bind("http", port)?;
-    let tls = tls_field(ports.bind_tls(http, guard)?);
-    let (at, dispatch, sockets) = match cli.mode {
-        Mode::Local => {
-            let folder = TemporaryFolder::new("ringwise-faas-", 0o700)?;
-            let local = cli.local(count, folder.path(), data.as_deref())?;
-            (format!("unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
-        }
-        Mode::Pull | Mode::Push => {
-            let port = cli.dispatch_port.unwrap_or(if port == 0 { 0 } else { 5555 });
-            let at = bind("dispatch", port)?;
-            (at.to_string(), Workers::External(at.into()), None)
-        }
-    };
-    let config = Config {
+    let Listeners { ports, http, workers, sockets, ready_line } =
+        Listeners::bind(cli, role, ports, port, data.as_deref())?;
+    readiness::announce_after(1, ready_line);
+    if let Some(store) = &mut shared_store {
+        store.on_first_attempt = readiness::report;
+    }
+    let mut settings = Settings::from(Config {
         http: http.into(),
-        workers: dispatch,
+        workers,
         mode: cli.mode,
         compatibility: cli.compatibility(),
         tokens,
         allows_other_users: common.insecure_open,
         host_names: common.host_names(),
-        limits: cli.limits(count),
+        limits: cli.limits(if shared_store.is_some() { 1 } else { count }),
         is_durable: data.is_some(),
         log_line: |line| logs::say(Level::Info, line),
-    };
-    let mut plan = common.runtime("faas", config, ports.into_addresses());
+    });
+    settings.role = role;
+    settings.shared_store = shared_store;
+    settings.log_warning = |line| logs::say(Level::Warn, line);
+    let mut plan = common.runtime("faas", settings, ports.into_addresses());
     plan.supervisor = supervisor;
     plan.data = data;
     plan.recovery = RecoveryScope::All;
     // A large argument or result is added to a connection's output buffer in one piece, so the limit on that buffer must exceed
     // `--data-max`.
     plan.limits.output_max = cli.limits.data_max.saturating_add(64 * 1024 * 1024).max(256 * 1024 * 1024);
-    plan.on_ready = Box::new(move || {
-        let ready = format!("READY faas http={http} dispatch={at}{tls} pid={}", std::process::id());
-        logs::ready(&ready);
-    });
-    reactor::run::<Faas>(plan)?;
+    plan.on_ready = Box::new(readiness::report);
+    reactor::run::<Faas<Settings>>(plan)?;
     drop(sockets);
     logs::say(Level::Info, "drained");
     Ok(())
@@ -356,7 +424,7 @@ mod tests {
         std::fs::write(&file, text).expect("the file is writable");
         let words = ["faas".into(), "serve".into(), "--config".into(), file.path().into()];
         let Cli::Serve(cli) = options::parse_words(&words).expect("the configuration is valid");
-        cli.local(1, Path::new("/sockets"), None).expect("the executable exists").args.join(" ")
+        cli.dispatcher.local(1, Path::new("/sockets"), None).expect("the executable exists").args.join(" ")
     }
 
     #[test]

@@ -1,0 +1,351 @@
+//! A core's session with the shared store: pipelined commands, scripts and subscriptions, on Redis, Valkey or `dht`.
+//!
+//! A session has one socket for commands and one for subscriptions, because Redis disconnects a subscriber that receives
+//! large replies. With Sentinel, a third socket finds the master and then listens for failovers, because a replaced master
+//! keeps accepting writes that it will later discard.
+//!
+//! Every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. That
+//! includes `NOSCRIPT`, since each handshake loads the scripts. Commands are never repeated here.
+
+mod diagnosis;
+mod handshake;
+mod socket;
+mod value;
+
+use crate::config::RedisUrl;
+use core::time::Duration;
+use diagnosis::Failure;
+use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, Instant};
+use socket::Socket;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+pub(crate) use value::Value;
+
+/// The pause before the next attempt grows by this much after each round through all hosts.
+const RETRY_STEP: Duration = Duration::from_millis(25);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Without pings, an idle dispatcher would wait forever for messages from a machine that has lost power.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The maximum number of distinct problems that are logged during one outage.
+const LOGGED_MAX: usize = 32;
+
+/// Identifies a command. IDs increase, also across sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CommandId(pub u64);
+
+/// Each command causes exactly one `Reply` or `Failed`, in the order of the commands.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// The scripts are loaded and the subscriptions are active. Earlier messages have been missed.
+    Connected,
+    /// The session has ended. `Failed` follows for each unanswered command.
+    Disconnected,
+    Reply(CommandId, Value),
+    /// The command may or may not have been executed.
+    Failed(CommandId),
+    /// A published message. Messages are not ordered with replies.
+    Message {
+        channel: Vec<u8>,
+        payload: Vec<u8>,
+    },
+}
+
+/// The purpose of a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Link {
+    Commands,
+    Subscriptions,
+    Sentinel,
+}
+
+/// The purpose of a request, which determines how its reply is handled.
+#[derive(Clone, Copy, Debug)]
+enum Request {
+    Command(CommandId),
+    /// Any reply other than an error is accepted.
+    Required,
+    /// Any reply is accepted.
+    Optional,
+    MasterAddress,
+    Info,
+    TrialWrite,
+    LoadScript,
+}
+
+#[derive(Debug)]
+enum State {
+    /// The next attempt goes to `target` if a server has named one, and otherwise to a host of the URL.
+    Waiting {
+        until: Instant,
+        target: Option<Address>,
+    },
+    Connecting,
+    Connected {
+        ping_at: Instant,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Redis {
+    url: RedisUrl,
+    scripts: Vec<Box<str>>,
+    /// The SHA-1 digests of the scripts that this session has loaded.
+    digests: Vec<String>,
+    channels: Vec<Box<str>>,
+    state: State,
+    sockets: BTreeMap<Link, Socket<Request>>,
+    /// The index of the host in `url` that is dialled next.
+    next_host: usize,
+    last_command: u64,
+    events: VecDeque<Event>,
+    has_connected: bool,
+    outage: Outage,
+    log: fn(&str),
+}
+
+/// The failures since the last successful handshake.
+#[derive(Debug, Default)]
+struct Outage {
+    failures: usize,
+    /// The number of consecutive failures that only the operator can fix.
+    misconfigurations: usize,
+    problem: Option<String>,
+    logged: BTreeSet<String>,
+}
+
+impl Redis {
+    /// Creates a client that connects at the first [`poll`](Self::poll). Only core 0 calls `log`.
+    pub(crate) fn new(url: RedisUrl, scripts: Vec<Box<str>>, channels: Vec<Box<str>>, log: fn(&str)) -> Self {
+        Self {
+            url,
+            scripts,
+            digests: Vec::new(),
+            channels,
+            state: State::Waiting { until: Instant::from_nanos(0), target: None },
+            sockets: BTreeMap::new(),
+            next_host: 0,
+            last_command: 0,
+            events: VecDeque::new(),
+            has_connected: false,
+            outage: Outage::default(),
+            log,
+        }
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        matches!(self.state, State::Connected { .. })
+    }
+
+    /// Returns whether the client has connected once, or has failed to reach each host.
+    pub(crate) fn has_tried(&self) -> bool {
+        let Outage { failures, misconfigurations, .. } = self.outage;
+        self.has_connected || (failures > self.url.hosts.len() && misconfigurations < self.url.hosts.len())
+    }
+
+    /// Returns why the client is not connected.
+    pub(crate) fn problem(&self) -> &str {
+        self.outage.problem.as_deref().unwrap_or("the store is not connected yet")
+    }
+
+    /// Returns the number of unanswered commands.
+    pub(crate) fn pending(&self) -> usize {
+        self.sockets.get(&Link::Commands).map_or(0, Socket::pending)
+    }
+
+    /// Returns the size of the unanswered commands, which the caller must bound.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.sockets.get(&Link::Commands).map_or(0, Socket::pending_bytes)
+    }
+
+    pub(crate) fn next_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    /// Sends a command. The command fails if the client is not connected.
+    pub(crate) fn send(&mut self, command: &[impl AsRef<[u8]>], cx: &mut impl Context) -> CommandId {
+        self.last_command += 1;
+        let id = CommandId(self.last_command);
+        if self.is_connected() {
+            let command: Vec<&[u8]> = command.iter().map(AsRef::as_ref).collect();
+            self.socket(Link::Commands).send(Request::Command(id), &command, cx);
+        } else {
+            self.events.push_back(Event::Failed(id));
+        }
+        id
+    }
+
+    /// Runs the script that has this index in the list given to [`new`](Self::new).
+    pub(crate) fn eval(
+        &mut self,
+        script: usize,
+        keys: &[impl AsRef<[u8]>],
+        args: &[impl AsRef<[u8]>],
+        cx: &mut impl Context,
+    ) -> CommandId {
+        // The digest is missing only while the client is disconnected.
+        let digest = self.digests.get(script).cloned().unwrap_or_default();
+        let key_count = keys.len().to_string();
+        let mut command = vec![b"EVALSHA", digest.as_bytes(), key_count.as_bytes()];
+        command.extend(keys.iter().map(AsRef::as_ref).chain(args.iter().map(AsRef::as_ref)));
+        self.send(&command, cx)
+    }
+
+    pub(crate) fn owns(&self, conn: ConnId) -> bool {
+        self.link(conn).is_some()
+    }
+
+    pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
+        let bytes = input.bytes();
+        input.consume(bytes.len());
+        let Some(link) = self.link(conn) else { return };
+        let handled = match self.socket(link).receive(bytes, cx.now()) {
+            Ok(replies) => replies.into_iter().try_for_each(|reply| self.on_reply(link, reply, cx)),
+            Err(fault) => Err(Failure::Misconfigured(format!("does not use the Redis protocol: {fault}"))),
+        };
+        if let Err(failure) = handled {
+            self.on_failure(link, failure, cx);
+        }
+    }
+
+    pub(crate) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
+        self.on_close(conn, DisconnectReason::Closed, cx);
+    }
+
+    pub(crate) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
+        let Some(link) = self.link(conn) else { return };
+        let failure = match reason {
+            DisconnectReason::Closed | DisconnectReason::Reset
+                if !self.has_connected && !self.url.is_tls() =>
+            {
+                Failure::Transient("closed the connection; if it requires TLS, use rediss://".into())
+            }
+            _ => Failure::disconnected(reason),
+        };
+        self.on_failure(link, failure, cx);
+    }
+
+    /// Handles timeouts, reconnects and pings. Returns when to call it again, which is now if events are waiting.
+    pub(crate) fn poll(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        let now = cx.now();
+        let silent = self.sockets.iter().find(|(_, socket)| socket.deadline().is_some_and(|at| at <= now));
+        if let Some((&link, _)) = silent {
+            self.on_failure(link, Failure::disconnected(DisconnectReason::TimedOut), cx);
+        }
+        if self.next_step_at().is_some_and(|at| at <= now) {
+            match core::mem::replace(&mut self.state, State::Connecting) {
+                State::Waiting { target, .. } => self.connect(target, cx),
+                State::Connecting | State::Connected { .. } => self.ping(cx),
+            }
+        }
+        let events = (!self.events.is_empty()).then_some(now);
+        self.sockets.values().filter_map(Socket::deadline).chain(self.next_step_at()).chain(events).min()
+    }
+
+    fn next_step_at(&self) -> Option<Instant> {
+        match self.state {
+            State::Waiting { until: at, .. } | State::Connected { ping_at: at } => Some(at),
+            State::Connecting => None,
+        }
+    }
+
+    /// Checks the sockets of an established session, and replaces a lost Sentinel.
+    fn ping(&mut self, cx: &mut impl Context) {
+        self.state = State::Connected { ping_at: cx.now() + PING_INTERVAL };
+        for socket in self.sockets.values_mut().filter(|socket| socket.pending() == 0) {
+            socket.send(Request::Optional, &[b"PING"], cx);
+        }
+        if !self.sockets.contains_key(&Link::Sentinel) {
+            self.dial_sentinel(cx);
+        }
+    }
+
+    fn link(&self, conn: ConnId) -> Option<Link> {
+        self.sockets.iter().find_map(|(link, socket)| (socket.conn == conn).then_some(*link))
+    }
+
+    fn socket(&mut self, link: Link) -> &mut Socket<Request> {
+        self.sockets.get_mut(&link).expect("the socket is open")
+    }
+
+    fn on_reply(&mut self, link: Link, mut reply: Value, cx: &mut impl Context) -> Result<(), Failure> {
+        if link != Link::Commands
+            && let Value::Array(items) = &mut reply
+            && let [kind, Value::Bytes(channel), Value::Bytes(payload)] = &mut items[..]
+            && kind.as_str() == "message"
+        {
+            if link == Link::Sentinel {
+                return self.on_switch_master(&String::from_utf8_lossy(payload), cx);
+            }
+            let [channel, payload] = [channel, payload].map(core::mem::take);
+            self.events.push_back(Event::Message { channel, payload });
+            return Ok(());
+        }
+        if link == Link::Commands
+            && let Value::Error(error) = &reply
+            && diagnosis::is_unavailable(error)
+        {
+            return Err(Failure::from_error(error));
+        }
+        match self.socket(link).pop_request() {
+            Some(Request::Command(id)) => self.events.push_back(Event::Reply(id, reply)),
+            Some(request) => self.on_handshake_reply(request, &reply, cx)?,
+            None => return Err(Failure::Transient("sent a reply without a request".into())),
+        }
+        Ok(())
+    }
+
+    fn on_failure(&mut self, link: Link, failure: Failure, cx: &mut impl Context) {
+        let is_misconfigured = matches!(failure, Failure::Misconfigured(_));
+        let (reason, target) = match failure {
+            Failure::Transient(reason) | Failure::Misconfigured(reason) => (reason, None),
+            Failure::Moved(target) => (format!("reports that the master is {target}"), Some(target)),
+        };
+        // The master remains usable without its Sentinel.
+        if let (Link::Sentinel, None, State::Connected { ping_at }) = (link, &target, &mut self.state) {
+            *ping_at = cx.now() + RETRY_PAUSE_MAX;
+            return self.close(link, cx);
+        }
+        let server = if link == Link::Sentinel { "Sentinel" } else { "store" };
+        let problem = format!("the {server} at {} {reason}", self.socket(link).address);
+        if self.is_connected() {
+            self.events.push_back(Event::Disconnected);
+        }
+        for link in [Link::Commands, Link::Subscriptions, Link::Sentinel] {
+            self.close(link, cx);
+        }
+        let rounds = u32::try_from(self.outage.failures / self.url.hosts.len() + 1).unwrap_or(u32::MAX);
+        self.state = State::Waiting { until: cx.now() + (RETRY_STEP * rounds).min(RETRY_PAUSE_MAX), target };
+        self.report(problem, is_misconfigured, cx);
+    }
+
+    fn close(&mut self, link: Link, cx: &mut impl Context) {
+        let Some(mut socket) = self.sockets.remove(&link) else { return };
+        cx.abort(socket.conn);
+        while let Some(request) = socket.pop_request() {
+            if let Request::Command(id) = request {
+                self.events.push_back(Event::Failed(id));
+            }
+        }
+    }
+
+    /// Logs a failure. Ends the program instead if the configuration has never worked and no host accepts it.
+    fn report(&mut self, problem: String, is_misconfigured: bool, cx: &mut impl Context) {
+        self.outage.failures += 1;
+        self.outage.misconfigurations = if is_misconfigured { self.outage.misconfigurations + 1 } else { 0 };
+        if self.has_connected || self.outage.misconfigurations < self.url.hosts.len() {
+            self.log_once(format!("{problem}; retrying"), cx);
+        } else if cx.core() == CoreId(0) {
+            cx.fail(&problem);
+        }
+        self.outage.problem = Some(problem);
+    }
+
+    fn log_once(&mut self, line: String, cx: &impl Context) {
+        let logged = &mut self.outage.logged;
+        if cx.core() == CoreId(0) && logged.len() < LOGGED_MAX && !logged.contains(&line) {
+            (self.log)(&line);
+            logged.insert(line);
+        }
+    }
+}

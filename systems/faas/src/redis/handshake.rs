@@ -1,0 +1,159 @@
+//! Establishes a session in three round trips: ask a Sentinel for the master, log in and check the server, and then load
+//! the scripts and subscribe.
+
+use super::diagnosis::{self, Failure};
+use super::socket::Socket;
+use super::{Event, Link, Redis, Request, Value};
+use crate::config::redis_url::{Login, address};
+use machine::{Address, Context};
+
+impl Redis {
+    pub(super) fn connect(&mut self, target: Option<Address>, cx: &mut impl Context) {
+        if target.is_none() && self.url.master_name.is_some() {
+            return self.dial_sentinel(cx);
+        }
+        let server = target.unwrap_or_else(|| self.take_host());
+        self.dial_server(server, cx);
+    }
+
+    fn take_host(&mut self) -> Address {
+        let host = self.url.hosts[self.next_host].clone();
+        self.next_host = (self.next_host + 1) % self.url.hosts.len();
+        host
+    }
+
+    /// Asks the next Sentinel for the master, and subscribes to its failovers. Does nothing if the URL has no Sentinels.
+    pub(super) fn dial_sentinel(&mut self, cx: &mut impl Context) {
+        let Some(name) = self.url.master_name.clone() else { return };
+        let mut socket = Socket::dial(self.take_host(), self.url.is_tls(), cx);
+        if self.url.sentinel_login == Login::default() {
+            // Most Sentinels have either no password or that of their master.
+            log_in(&mut socket, &self.url.login, Request::Optional, cx);
+        } else {
+            log_in(&mut socket, &self.url.sentinel_login, Request::Required, cx);
+        }
+        socket.send(Request::MasterAddress, &[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()], cx);
+        socket.send(Request::Optional, &[b"SUBSCRIBE", b"+switch-master"], cx);
+        self.sockets.insert(Link::Sentinel, socket);
+    }
+
+    fn dial_server(&mut self, server: Address, cx: &mut impl Context) {
+        let mut socket = Socket::dial(server, self.url.is_tls(), cx);
+        log_in(&mut socket, &self.url.login, Request::Required, cx);
+        socket.send(Request::Info, &[b"INFO"], cx);
+        if self.url.database != 0 {
+            socket.send(Request::Required, &[b"SELECT", self.url.database.to_string().as_bytes()], cx);
+        }
+        // The role does not show whether writes work, because a follower of `dht` forwards them. This key never exists.
+        socket.send(
+            Request::TrialWrite,
+            &[b"DEL", format!("{}trial-write", self.url.key_prefix()).as_bytes()],
+            cx,
+        );
+        self.sockets.insert(Link::Commands, socket);
+    }
+
+    fn load_and_subscribe(&mut self, cx: &mut impl Context) {
+        let commands = self.sockets.get_mut(&Link::Commands).expect("the server has just replied");
+        self.digests.clear();
+        for script in &self.scripts {
+            commands.send(Request::LoadScript, &[b"SCRIPT", b"LOAD", script.as_bytes()], cx);
+        }
+        let mut socket = Socket::dial(commands.address.clone(), self.url.is_tls(), cx);
+        log_in(&mut socket, &self.url.login, Request::Required, cx);
+        for channel in &self.channels {
+            socket.send(Request::Required, &[b"SUBSCRIBE", channel.as_bytes()], cx);
+        }
+        self.sockets.insert(Link::Subscriptions, socket);
+    }
+
+    pub(super) fn on_handshake_reply(
+        &mut self,
+        request: Request,
+        reply: &Value,
+        cx: &mut impl Context,
+    ) -> Result<(), Failure> {
+        match (request, reply) {
+            (Request::Optional, _) => {}
+            (Request::MasterAddress, _) => self.on_master_address(reply, cx)?,
+            (Request::Info, Value::Error(error))
+                if error.starts_with("DENIED") || error.contains("max number") =>
+            {
+                return Err(Failure::from_error(error));
+            }
+            (Request::Info, _) => {
+                diagnosis::check_server(reply.as_str(), self.url.master_name.is_some())?;
+                if let Some(warning) = diagnosis::eviction_warning(reply.as_str()) {
+                    self.log_once(warning, cx);
+                }
+            }
+            (Request::TrialWrite, Value::Error(error)) if diagnosis::refuses_only_writes(error) => {
+                self.load_and_subscribe(cx);
+            }
+            (_, Value::Error(error)) => return Err(Failure::from_error(error)),
+            (Request::TrialWrite, _) => self.load_and_subscribe(cx),
+            (Request::LoadScript, _) => self.digests.push(reply.as_str().into()),
+            (Request::Required | Request::Command(_), _) => {}
+        }
+        let is_answered = |link| self.sockets.get(&link).is_some_and(|socket| socket.pending() == 0);
+        if !self.is_connected() && is_answered(Link::Commands) && is_answered(Link::Subscriptions) {
+            self.on_connected(cx);
+        }
+        Ok(())
+    }
+
+    fn on_connected(&mut self, cx: &mut impl Context) {
+        if core::mem::take(&mut self.outage).failures > 0 {
+            let line = format!("connected to the store at {}", self.socket(Link::Commands).address);
+            self.log_once(line, cx);
+        }
+        self.has_connected = true;
+        self.events.push_back(Event::Connected);
+        self.ping(cx);
+    }
+
+    fn on_master_address(&mut self, reply: &Value, cx: &mut impl Context) -> Result<(), Failure> {
+        match reply {
+            Value::Array(items) if items.len() == 2 => {
+                self.on_master(items[0].as_str(), items[1].as_str(), cx)
+            }
+            Value::Error(error) if error.starts_with("NOAUTH") => Err(Failure::Misconfigured(
+                "requires its own password; add ?sentinel_password= to the URL".into(),
+            )),
+            Value::Error(error) => Err(Failure::from_error(error)),
+            _ => {
+                let name = self.url.master_name.as_deref().unwrap_or_default();
+                Err(Failure::Transient(format!("knows no master named {name}")))
+            }
+        }
+    }
+
+    pub(super) fn on_switch_master(&mut self, message: &str, cx: &mut impl Context) -> Result<(), Failure> {
+        match message.split(' ').collect::<Vec<_>>()[..] {
+            [name, _, _, host, port] if Some(name) == self.url.master_name.as_deref() => {
+                self.on_master(host, port, cx)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn on_master(&mut self, host: &str, port: &str, cx: &mut impl Context) -> Result<(), Failure> {
+        let port = port.parse().map_err(|_| Failure::Transient("reported an invalid port".into()))?;
+        let master = address(host, port);
+        match self.sockets.get(&Link::Commands) {
+            None => self.dial_server(master, cx),
+            Some(socket) if socket.address != master => return Err(Failure::Moved(master)),
+            Some(_) => {}
+        }
+        Ok(())
+    }
+}
+
+fn log_in(socket: &mut Socket<Request>, login: &Login, request: Request, cx: &mut impl Context) {
+    match (&login.user[..], &login.password[..]) {
+        ([], []) => {}
+        // Like redis-cli, take the only word of `redis://WORD@HOST` for a password.
+        ([], password) | (password, []) => socket.send(request, &[b"AUTH", password], cx),
+        (user, password) => socket.send(request, &[b"AUTH", user, password], cx),
+    }
+}

@@ -1,0 +1,23 @@
+//! Prints the READY line when the last of several threads is ready.
+//!
+//! With a shared store, the line waits until each core has tried to connect. Otherwise, a script's first request could
+//! get status 503 from a healthy service.
+
+use crate::logs;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+static PENDING: OnceLock<(String, AtomicUsize)> = OnceLock::new();
+
+/// Arranges for `line` to be printed after `reports` calls of [`report`].
+pub(super) fn announce_after(reports: usize, line: String) {
+    PENDING.get_or_init(|| (line, AtomicUsize::new(reports)));
+}
+
+pub(super) fn report() {
+    if let Some((line, remaining)) = PENDING.get()
+        && remaining.fetch_sub(1, Ordering::AcqRel) == 1
+    {
+        logs::ready(line);
+    }
+}
