@@ -235,6 +235,15 @@ impl<H: Copy + Eq> Queue<H> {
         Some(lease)
     }
 
+    /// Leases an item to `holder` as attempt number `attempt`, whatever its state. Use this when a holder continues an
+    /// attempt that it began earlier. Any other lease on the item ends. `tried` is as in [`resume`](Self::resume).
+    pub fn reassign(&mut self, item: Key, attempt: u32, tried: u32, holder: H) {
+        if self.replace_state(item, State::Leased(holder)) {
+            self.counts.leased += 1;
+            self.resume(item, attempt, tried);
+        }
+    }
+
     /// Returns the token of the item that would be taken next.
     pub fn peek(&mut self) -> Option<u64> {
         self.front().map(|(_, token)| token)
@@ -315,16 +324,23 @@ impl<H: Copy + Eq> Queue<H> {
 
     /// Marks an item as dead. Use this when restoring the queue from storage.
     pub fn insert_dead(&mut self, item: Key) {
-        let Some(found) = self.items.get_mut(item) else { return };
+        if self.replace_state(item, State::Dead) {
+            self.counts.dead += 1;
+        }
+    }
+
+    /// Changes an item's state, which the caller must then count. Returns `false` if the item is not in the queue.
+    fn replace_state(&mut self, item: Key, state: State<H>) -> bool {
+        let Some(found) = self.items.get_mut(item) else { return false };
         found.stamp += 1;
         let line = found.line;
-        match core::mem::replace(&mut found.state, State::Dead) {
+        match core::mem::replace(&mut found.state, state) {
             State::Ready => self.leave(line),
             State::Delayed(_) => self.counts.delayed -= 1,
             State::Leased(_) => self.counts.leased -= 1,
             State::Dead => self.counts.dead -= 1,
         }
-        self.counts.dead += 1;
+        true
     }
 
     /// Makes a dead item ready, with a full set of attempts. Returns `false` if the item was not dead.

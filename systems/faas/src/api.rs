@@ -19,7 +19,7 @@ pub mod validation;
 use crate::config::Config;
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
-use crate::message::{Cx, Message, Requester, Response, TaskRequest};
+use crate::message::{Cx, DispatchMessage, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
 use crate::tasks::{TaskState, Waiters};
 use crate::uuid::Uuid;
@@ -172,6 +172,9 @@ impl Api {
                 AfterCommit::Wait(requester, id, wait_ms) => {
                     self.respond_or_wait(id, requester, wait_ms, store, cx);
                 }
+                AfterCommit::ResultsStored(core) => {
+                    cx.send_to_core(core, Message::Dispatch(DispatchMessage::ResultsStored));
+                }
                 AfterCommit::FunctionStored(id) => self.on_function_added(id, cx),
                 AfterCommit::DataStored(id, core) => self.on_data_stored(id, core, cx),
                 AfterCommit::Changed { core, query: number, count, ids } => {
@@ -205,6 +208,7 @@ impl Api {
     /// Fails the requests that are waiting for `stalled` with 503, because the disk is full.
     fn on_stalled(&mut self, stalled: AfterCommit, store: &mut Store, cx: &mut impl Cx) {
         match stalled {
+            AfterCommit::ResultsStored(_) => {}
             AfterCommit::Respond(requester, _) | AfterCommit::Wait(requester, ..) => {
                 self.respond(requester, refusal(503, DISK_FULL), cx);
             }
@@ -233,7 +237,9 @@ impl Api {
     pub(crate) fn end_waits(&mut self, store: &mut Store, cx: &mut impl Cx) {
         self.poll_questions(store, cx);
         if let Some(latest) = self.answer_by {
-            let runs = |id| matches!(store.tasks.find(id), Some((_, TaskState::Running)));
+            let runs = |id| {
+                matches!(store.tasks.find(id), Some((_, TaskState::Running))) && !store.tasks.is_absent(id)
+            };
             self.waiters.wait_at_most(cx.now(), latest, runs);
         }
         while let Some((id, requester)) = self.waiters.take_due(cx.now()) {

@@ -4,24 +4,33 @@
 //! core tracks the worker's room itself. A core whose workers have room announces this to the other cores. A core that
 //! has more tasks than its own workers can take then lends tasks to the announcing core.
 
+mod acknowledgements;
 mod assignment;
 mod leases;
 mod lending;
 mod local_worker;
+mod offers;
+mod owners;
 pub mod protocol;
+mod resuming;
+mod sending;
 mod worker_frames;
 mod worker_registry;
 
 pub use crate::restrictions::{RESTRICTIONS, restrictions_of};
+pub(crate) use owners::LeaseEvent;
 pub use protocol::{PAYLOAD_MAX, WorkerMode};
 pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
 use crate::persistence::Store;
+use acknowledgements::Confirmations;
 use leases::HeldResult;
 use lending::Lending;
 use local_worker::LocalWorker;
 use machine::{ConnId, Context, Instant, Rng};
+use offers::Offers;
+use resuming::Resuming;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use web::Logins;
@@ -34,6 +43,13 @@ pub(crate) struct Dispatcher {
     workers: BTreeMap<ConnId, Worker>,
     logins: Logins,
     lending: Lending,
+    offers: Offers,
+    resuming: Resuming,
+    confirmations: Confirmations,
+    /// Whether the shared store owns all tasks.
+    pub has_shared_store: bool,
+    /// The events that the shared store has yet to receive.
+    pub shared_events: Vec<LeaseEvent>,
     local_worker: LocalWorker,
     sessions: Rng,
     /// The mean run time of the function that most recently returned a result.
@@ -47,7 +63,8 @@ pub(crate) struct Dispatcher {
     /// Results that refer to data that is not durable yet.
     held_results: Vec<HeldResult>,
     scratch: Vec<u8>,
-    is_shutting_down: bool,
+    /// The deadline of the shutdown, once it has begun.
+    shutdown_by: Option<Instant>,
 }
 
 impl Dispatcher {
@@ -58,6 +75,11 @@ impl Dispatcher {
             workers: BTreeMap::new(),
             logins: Logins::default(),
             lending: Lending::new(cx.shard().cores),
+            offers: Offers::default(),
+            resuming: Resuming::default(),
+            confirmations: Confirmations::default(),
+            has_shared_store: false,
+            shared_events: Vec::new(),
             local_worker: LocalWorker::default(),
             sessions: cx.seed().stream("sessions"),
             last_run_us: None,
@@ -66,7 +88,7 @@ impl Dispatcher {
             check_at: None,
             held_results: Vec::new(),
             scratch: Vec::new(),
-            is_shutting_down: false,
+            shutdown_by: None,
         }
     }
 
@@ -76,8 +98,8 @@ impl Dispatcher {
     }
 
     /// Stops assigning tasks to workers.
-    pub(crate) fn on_shutdown(&mut self) {
-        self.is_shutting_down = true;
+    pub(crate) fn on_shutdown(&mut self, by: Instant) {
+        self.shutdown_by = Some(by);
     }
 
     /// The workers that have registered.
@@ -86,6 +108,6 @@ impl Dispatcher {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.workers.values().any(|worker| worker.tasks() > 0)
+        self.workers.values().any(|worker| worker.tasks() > 0 || !worker.unacked.is_empty())
     }
 }

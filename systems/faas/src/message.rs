@@ -40,6 +40,8 @@ pub enum Message {
     RegisterAgain { requester: Requester, id: u128 },
     /// The sender's workers have room for `tasks` tasks. `kinds` describes the workers that have room.
     Room { tasks: u32, kinds: Vec<WorkerKind> },
+    /// A message that only concerns the dispatchers.
+    Dispatch(DispatchMessage),
     /// Lends one of the sender's tasks to the receiver's workers.
     LendTask { task: u128, attempt: u32, call: PackedCall },
     /// Returns an unstarted borrowed task to its owner, because the sender's workers have no room for it.
@@ -112,18 +114,42 @@ pub enum Message {
     QueryPart { number: u64, count: u64, text: String },
 }
 
+/// A message between the dispatchers of two cores.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum DispatchMessage {
+    /// A worker has registered at the sender, so any connection that the receiver has with this worker is dead.
+    WorkerJoined { worker: u128 },
+    /// A worker of the sender asks to continue these attempts of the receiver's tasks.
+    Resume { attempts: Vec<(u128, u32)> },
+    /// The reply to `Resume`, with whether each attempt is granted.
+    Resumed { answers: Vec<(u128, u32, bool)> },
+    /// The worker that has this attempt of the receiver's task has left the sender, and is expected to reconnect.
+    Detached { task: u128, attempt: u32 },
+    /// Asks for a `ResultsStored` once all results that the sender has delivered so far are durable.
+    ConfirmResults,
+    /// The reply to `ConfirmResults`.
+    ResultsStored,
+    /// The sender has tasks of its own, but reserves room for the receiver's tasks of at least this priority.
+    Offer { tasks: u32, kinds: Vec<WorkerKind>, priority_min: i8 },
+    /// The reply to `Offer`, which follows any lent tasks.
+    OfferAnswered,
+}
+
 /// The properties that determine which tasks a worker can run.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerKind {
     /// The worker's major and minor Python version, such as `3.11`.
     pub python: String,
-    /// Whether the worker's version supports large data.
-    pub takes_data: bool,
+    /// The worker's protocol version.
+    pub version: u16,
+    /// The queues that the worker serves, sorted.
+    pub labels: Vec<String>,
 }
 
 impl From<&ArchivedWorkerKind> for WorkerKind {
     fn from(it: &ArchivedWorkerKind) -> Self {
-        Self { python: it.python.as_str().to_owned(), takes_data: it.takes_data }
+        let labels = it.labels.iter().map(ToString::to_string).collect();
+        Self { python: it.python.as_str().to_owned(), version: it.version.to_native(), labels }
     }
 }
 

@@ -193,6 +193,9 @@ impl Store {
     pub(crate) fn on_ready(&mut self, cx: &mut impl Cx) {
         (self.options, self.outputs) = (UuidMap::default(), UuidMap::default());
         self.tasks.start(cx.clocks());
+        if matches!(self.config.workers, Workers::External(_)) {
+            self.tasks.await_workers(cx.clocks());
+        }
         if self.functions.len() > 0 {
             self.worker_kinds.on_restart(cx.now());
         }
@@ -250,11 +253,10 @@ impl Store {
         ids
     }
 
-    /// If workers are connected but none of them can run the task, returns the reason.
+    /// If no connected worker can run the task, returns the reason.
     pub(crate) fn missing_kind(&self, task: &Task) -> Option<String> {
         let function = self.functions.get(task.call.function);
-        let needs = Needs::new(function, !task.call.data.is_empty());
-        self.worker_kinds.mismatch(needs).map(|(sentence, _)| sentence)
+        self.worker_kinds.explain(Needs::new(function, &task.call))
     }
 
     /// Handles the task at the front of the queue when no worker of this core can take it now. If no worker on any core
@@ -262,16 +264,16 @@ impl Store {
     /// (`has_room`), all tasks of the same function are skipped until the next event. Returns whether the caller should
     /// continue with the next task.
     pub(crate) fn pass_next(&mut self, has_room: bool, cx: &mut impl Context) -> bool {
-        let Some(id) = self.tasks.next_task() else { return false };
-        let Some((function, has_data)) = self.tasks.next_function() else { return false };
-        let needs = Needs::new(self.functions.get(function), has_data);
+        let Some(&Task { id, ref call, .. }) = self.tasks.front() else { return false };
+        let needs = Needs::new(self.functions.get(call.function), call);
         if needs == Needs::default() {
             return false;
         }
-        if let Some((sentence, Some(from))) = self.worker_kinds.mismatch(needs) {
+        if let Some(from) = self.worker_kinds.fails_at(needs) {
             let (count, recheck_at) = &mut self.refused;
             if from <= cx.now() && *count < REFUSED_MAX {
                 *count += 1;
+                let sentence = self.worker_kinds.explain(needs).unwrap_or_default();
                 self.end(id, Outcome::Failed, "RuntimeError", &sentence, cx);
                 return true;
             }
@@ -298,16 +300,32 @@ impl Store {
     /// skipped.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
-            self.tasks.end_passes();
-            while let Some((function, has_data)) = self.tasks.next_function()
-                && !self.worker_kinds.have_room(core, Needs::new(self.functions.get(function), has_data))
-            {
-                self.tasks.pass_next();
-            }
+            self.next_priority_for(core);
         }
         let task = self.tasks.lease_next(holder, self.core, cx.wall_time())?;
         self.log.append(&Record::Sent { id: task.attempt.task, attempt: task.attempt.number }, None, cx);
         Some(task)
+    }
+
+    /// Skips the tasks that the free workers of `core` cannot run, and returns the priority of the next task.
+    pub(crate) fn next_priority_for(&mut self, core: CoreId) -> Option<i8> {
+        self.tasks.end_passes();
+        loop {
+            let call = &self.tasks.front()?.call;
+            if self.worker_kinds.have_room(core, Needs::new(self.functions.get(call.function), call)) {
+                return Some(call.options.priority);
+            }
+            self.tasks.pass_next();
+        }
+    }
+
+    /// Lets `holder` continue an attempt from an earlier session. Returns `false` if the attempt is no longer wanted.
+    pub(crate) fn resume(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) -> bool {
+        let is_granted = self.tasks.reassign(attempt, holder, cx.clocks());
+        if is_granted {
+            self.log.append(&Record::Sent { id: attempt.task, attempt: attempt.number }, None, cx);
+        }
+        is_granted
     }
 
     /// Puts a task that its holder has not started back into the queue.

@@ -177,7 +177,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Cx) {
         self.is_shutting_down = true;
-        self.dispatcher.on_shutdown();
+        self.dispatcher.on_shutdown(by);
         let before_end = machine::time::nanos(ANSWER_BEFORE_END);
         self.api.on_shutdown(Instant::from_nanos(by.nanos().saturating_sub(before_end)), cx);
         self.after_event(cx);
@@ -302,6 +302,7 @@ impl<C> Faas<C> {
                 let kinds = kinds.iter().map(WorkerKind::from).collect();
                 dispatcher.on_room(from, tasks.to_native(), kinds);
             }
+            ArchivedMessage::Dispatch(message) => dispatcher.on_message(from, message, cx),
             ArchivedMessage::LendTask { .. } => dispatcher.on_lent_task(from, message, blob),
             ArchivedMessage::ReturnTask { task, attempt: number } => {
                 dispatcher.on_returned_task(from, attempt(task, number), cx);
@@ -400,7 +401,8 @@ impl<C> Faas<C> {
     fn after_event(&mut self, cx: &mut impl Cx) {
         let Self { dispatcher, api, .. } = self;
         if core::mem::take(&mut dispatcher.workers_changed) {
-            let kinds: BTreeSet<WorkerKind> = dispatcher.workers().map(|(worker, _)| worker.kind()).collect();
+            let kinds: BTreeSet<WorkerKind> =
+                dispatcher.workers().map(|(worker, _)| worker.kind().clone()).collect();
             cx.send_to_all_cores(Message::Workers { kinds: kinds.into_iter().collect() });
         }
         api.follow_up(&mut dispatcher.store, cx);
@@ -409,7 +411,7 @@ impl<C> Faas<C> {
         dispatcher.store.end_passes();
         dispatcher.assign_tasks(cx);
         let recheck = dispatcher.store.recheck_at();
-        let heartbeats = dispatcher.check_heartbeats(cx);
+        let leases = dispatcher.poll_leases(cx);
         api.follow_up(&mut dispatcher.store, cx);
         api.end_waits(&mut dispatcher.store, cx);
         // This must follow every step that can lose an attempt, because each loss starts a backoff.
@@ -419,7 +421,7 @@ impl<C> Faas<C> {
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
         let waits = api.next_due(cx.now());
-        let due = [pause, recheck, heartbeats, data, expiry, start, snapshot, waits];
+        let due = [pause, recheck, leases, data, expiry, start, snapshot, waits];
         let due = due.into_iter().flatten().min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))
@@ -434,7 +436,7 @@ impl<C> Faas<C> {
 
     /// Once no work is in progress, stops this core's local worker and then completes the shutdown.
     fn finish(&mut self, cx: &mut impl Cx) {
-        let is_busy = self.dispatcher.store.tasks.queued().leased > 0 || self.dispatcher.is_busy();
+        let is_busy = self.dispatcher.store.tasks.expects_results() || self.dispatcher.is_busy();
         if is_busy || self.dispatcher.store.log.waiting() > 0 || !self.api.is_empty() {
             return;
         }

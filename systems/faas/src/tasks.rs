@@ -7,6 +7,7 @@ mod groups;
 mod links;
 mod queue;
 mod results;
+mod resuming;
 mod retries;
 mod task;
 mod waiters;
@@ -16,19 +17,21 @@ pub(crate) use links::{Links, Membership, TaskInput};
 pub(crate) use queue::at_concurrency_limit;
 use results::EndedTasks;
 pub(crate) use results::failure;
+pub(crate) use resuming::RESUME_GRACE;
 pub(crate) use retries::given_up;
 pub(crate) use task::{
-    Attempt, AttemptResult, Call, CallOptions, LeaseHolder, LeasedTask, Outcome, Stage, StateName,
-    Submission, Task, TaskOutput, TaskResult, TaskState, Times,
+    Attempt, AttemptResult, Call, CallOptions, LastAttempt, LeaseHolder, LeasedTask, Outcome, Owner, Stage,
+    StateName, Submission, Task, TaskOutput, TaskResult, TaskState, Times,
 };
 pub(crate) use waiters::Waiters;
 
 use crate::config::Limits;
 use crate::data::DataUses;
 use crate::uuid::{Uuid, UuidMap};
-use machine::Slab;
 use machine::id::Key;
+use machine::{Instant, Slab};
 use state::queue::{Counts as QueueCounts, Queue, State};
+use std::collections::BTreeSet;
 
 /// Counters of task events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,6 +93,9 @@ pub(crate) struct Tasks {
     /// The queue's group number for each function. The groups are served round-robin.
     lines: UuidMap<u32>,
     groups: Groups,
+    /// The tasks that were leased to `LeaseHolder::Absent`, and the end of their grace period.
+    absent: BTreeSet<Uuid>,
+    absent_until: Instant,
     ended: EndedTasks,
     bytes: Bytes,
     /// The counts since this process started.

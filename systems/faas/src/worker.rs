@@ -4,8 +4,8 @@
 //! *slots*. Each slot is a process that connects to the worker's socket and runs one task at a time.
 //!
 //! Invariants:
-//! - Every received task is reported exactly once, unless its session ends first. In that case the service takes the
-//!   task back and ignores any later report on it.
+//! - Every received task is reported once in its session. If the session ends before the service has acknowledged the
+//!   result, the worker keeps the task or its result until the next service either resumes or refuses the attempt.
 //! - A function that exits, hangs or corrupts its process affects only its own task.
 //! - No slot process survives when the worker is killed. The runtime's supervisor and the kernel's parent-death signal
 //!   ensure this. If the worker runs as root, each slot also has its own PID namespace, whose processes end with the slot.
@@ -13,6 +13,8 @@
 mod config;
 mod data_files;
 mod function_cache;
+mod incoming_task;
+mod kept_reports;
 mod pool;
 mod run_times;
 mod service;
@@ -22,6 +24,6 @@ mod slot_protocol;
 pub mod trial;
 pub mod zygote;
 
-pub use config::{Config, SlotLimits};
+pub use config::{Config, Settings, SlotLimits};
 pub use data_files::Files;
 pub use service::Worker;

@@ -1,9 +1,10 @@
-//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. Workers differ in two ways. The
-//! first is their Python version: a function that was pickled by value contains bytecode, so it runs only on the
-//! version that pickled it. The second is support for large data, which workers from earlier faas releases lack.
+//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. Workers differ in their labels,
+//! their protocol version, and their Python version. A function that was pickled by value contains bytecode, so it runs
+//! only on the Python version that pickled it.
 
 use crate::functions::Function;
 pub(crate) use crate::message::WorkerKind;
+use crate::tasks::Call;
 use core::time::Duration;
 use machine::{CoreId, Instant};
 use std::collections::BTreeSet;
@@ -15,27 +16,80 @@ const WORKER_WAIT: Duration = Duration::from_secs(3);
 /// reconnect.
 const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 
+/// The first protocol versions that support large data, and inputs and environment variables.
+const WITH_DATA: u16 = 2;
+const WITH_INPUTS: u16 = 3;
+
 /// A task's requirements for a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs<'a> {
     /// The required Python version, such as `3.11`.
     pub python: Option<&'a str>,
-    /// Whether the worker must support large data.
-    pub data: bool,
+    /// The label that the worker must have.
+    pub queue: Option<&'a str>,
+    /// The lowest protocol version that can carry the task, or 0 if all can.
+    pub version: u16,
 }
 
 impl<'a> Needs<'a> {
-    pub(crate) fn new(function: Option<&'a Function>, has_data: bool) -> Self {
-        Self { python: function.and_then(|function| function.python.as_deref()), data: has_data }
+    pub(crate) fn new(function: Option<&'a Function>, call: &Call) -> Self {
+        let has_env = function.is_some_and(|function| !function.settings.env.is_empty());
+        let version = if has_env || call.has_inputs() {
+            WITH_INPUTS
+        } else if call.data.is_empty() {
+            0
+        } else {
+            WITH_DATA
+        };
+        Self {
+            python: function.and_then(|function| function.python.as_deref()),
+            queue: function.and_then(|function| function.settings.queue.as_deref()),
+            version,
+        }
     }
 
-    /// Whether a worker with this Python version and data support can run the task.
-    pub(crate) fn are_met(self, python: &str, takes_data: bool) -> bool {
-        self.python.is_none_or(|needed| needed == python) && (takes_data || !self.data)
+    pub(crate) fn are_met_by(self, kind: &WorkerKind) -> bool {
+        self.python.is_none_or(|needed| needed == kind.python)
+            && self.version <= kind.version
+            && self.is_served_by(kind)
     }
 
-    fn are_met_by(self, kinds: &BTreeSet<WorkerKind>) -> bool {
-        kinds.iter().any(|kind| self.are_met(&kind.python, kind.takes_data))
+    fn is_served_by(self, kind: &WorkerKind) -> bool {
+        self.queue.is_none_or(|queue| kind.labels.iter().any(|label| label == queue))
+    }
+
+    fn are_met_by_any(self, kinds: &BTreeSet<WorkerKind>) -> bool {
+        kinds.iter().any(|kind| self.are_met_by(kind))
+    }
+
+    /// If none of these kinds of workers can run the task, returns the reason and the remedy.
+    pub(crate) fn explain<'k>(self, kinds: impl IntoIterator<Item = &'k WorkerKind>) -> Option<String> {
+        let serving: Vec<_> = kinds.into_iter().filter(|kind| self.is_served_by(kind)).collect();
+        if serving.iter().any(|kind| self.are_met_by(kind)) {
+            return None;
+        }
+        if serving.is_empty() {
+            return Some(match self.queue {
+                Some(queue) => {
+                    format!("no connected worker has the label {queue}: start a worker with --label {queue}")
+                }
+                None => "no worker is connected".to_owned(),
+            });
+        }
+        let known: BTreeSet<&str> = serving.iter().map(|kind| &*kind.python).collect();
+        if let Some(python) = self.python.filter(|python| !known.contains(python)) {
+            let known = known.into_iter().collect::<Vec<_>>().join(" and ");
+            let labelled = self.queue.map(|queue| format!(" with the label {queue}")).unwrap_or_default();
+            return Some(format!(
+                "the function was pickled by another Python: by {python}, and workers{labelled} have {known}; call it \
+                 from Python {known}, or start workers with --python python{python}"
+            ));
+        }
+        let feature =
+            if self.version == WITH_DATA { "large arguments" } else { "inputs or environment variables" };
+        Some(format!(
+            "the task has {feature}, which workers of an earlier version do not support: upgrade the workers"
+        ))
     }
 }
 
@@ -45,7 +99,7 @@ pub(crate) struct WorkerKinds {
     /// The kinds that have room, according to each core's last announcement.
     with_room: Vec<BTreeSet<WorkerKind>>,
     /// Every kind of worker seen since startup. Tasks keep waiting for these kinds, because a worker that has left may
-    /// come back.
+    /// come back. Labels are left out.
     seen: BTreeSet<WorkerKind>,
     /// From this time on, no further kinds of workers are expected, and tasks that no worker can run are failed.
     complete_at: Instant,
@@ -71,7 +125,7 @@ impl WorkerKinds {
 
     /// Records the kinds of a core's workers.
     pub(crate) fn set(&mut self, core: CoreId, kinds: BTreeSet<WorkerKind>, now: Instant) {
-        self.seen.extend(kinds.iter().cloned());
+        self.seen.extend(kinds.iter().map(|kind| WorkerKind { labels: Vec::new(), ..kind.clone() }));
         self.by_core[core.index()] = kinds;
         self.complete_at = self.complete_at.max(now + self.worker_wait);
     }
@@ -83,34 +137,27 @@ impl WorkerKinds {
 
     /// Whether, according to its last announcement, `core` has a worker with room that meets `needs`.
     pub(crate) fn have_room(&self, core: CoreId, needs: Needs<'_>) -> bool {
-        needs == Needs::default() || needs.are_met_by(&self.with_room[core.index()])
+        needs == Needs::default() || needs.are_met_by_any(&self.with_room[core.index()])
     }
 
-    /// If no connected worker can run a task, returns the reason and the time at which to give up and fail the task.
-    /// That time is `None` if a suitable worker has been seen before, in which case the task keeps waiting.
-    ///
-    /// The whole result is `None` if a worker can run the task, or if there are no workers at all.
-    pub(crate) fn mismatch(&self, needs: Needs<'_>) -> Option<(String, Option<Instant>)> {
-        if self.by_core.iter().all(BTreeSet::is_empty)
-            || self.by_core.iter().any(|kinds| needs.are_met_by(kinds))
-        {
-            return None;
-        }
-        let known: BTreeSet<&str> = self.by_core.iter().flatten().map(|kind| &*kind.python).collect();
-        let sentence = match needs.python.filter(|python| !known.contains(python)) {
-            Some(python) => {
-                let known = known.into_iter().collect::<Vec<_>>().join(" and ");
-                format!(
-                    "the function was pickled by another Python: by {python}, and workers have {known}; call it from \
-                     Python {known}, or start workers with --python python{python}"
-                )
-            }
-            None => {
-                "the task has large arguments, which workers of an earlier version do not support: upgrade the workers"
-                    .to_owned()
-            }
-        };
-        Some((sentence, (!needs.are_met_by(&self.seen)).then_some(self.complete_at)))
+    /// Whether `core` has a worker of this kind.
+    pub(crate) fn is_on(&self, core: CoreId, kind: &WorkerKind) -> bool {
+        self.by_core[core.index()].contains(kind)
+    }
+
+    /// If no connected worker can run a task, returns the reason.
+    pub(crate) fn explain(&self, needs: Needs<'_>) -> Option<String> {
+        needs.explain(self.by_core.iter().flatten())
+    }
+
+    /// Returns when to fail a task because the workers have the wrong Python version or cannot receive large data.
+    /// Returns `None` if the task should wait: it asks for a label, a suitable worker has been seen, or there are no
+    /// workers at all.
+    pub(crate) fn fails_at(&self, needs: Needs<'_>) -> Option<Instant> {
+        let waits = needs.queue.is_some()
+            || Needs { version: needs.version.min(WITH_DATA), ..needs }.are_met_by_any(&self.seen)
+            || self.by_core.iter().all(BTreeSet::is_empty);
+        (!waits).then_some(self.complete_at)
     }
 }
 
@@ -125,22 +172,26 @@ mod tests {
     use super::*;
 
     fn kinds(python: &str, takes_data: bool) -> BTreeSet<WorkerKind> {
-        BTreeSet::from([WorkerKind { python: python.to_owned(), takes_data }])
+        BTreeSet::from([WorkerKind {
+            python: python.to_owned(),
+            version: 1 + u16::from(takes_data),
+            labels: Vec::new(),
+        }])
     }
 
     fn needs(python: &str) -> Needs<'_> {
-        Needs { python: Some(python), data: false }
+        Needs { python: Some(python), ..Needs::default() }
     }
 
     #[test]
     fn a_task_needs_a_worker_with_the_same_python_version() {
         let mut known = WorkerKinds::new(2, false);
-        assert_eq!(known.mismatch(needs("3.13")), None, "there is no worker yet");
+        assert_eq!(known.fails_at(needs("3.13")), None, "there is no worker yet");
         known.set(CoreId(1), kinds("3.11", true), Instant::ZERO);
-        assert_eq!((known.mismatch(needs("3.11")), known.mismatch(Needs::default())), (None, None));
-        let (sentence, from) = known.mismatch(needs("3.13")).expect("no worker should match Python 3.13");
+        assert_eq!((known.explain(needs("3.11")), known.explain(Needs::default())), (None, None));
+        let sentence = known.explain(needs("3.13")).expect("no worker should match Python 3.13");
         assert!(sentence.contains("by 3.13, and workers have 3.11;"), "{sentence}");
-        assert_eq!(from, Some(Instant::ZERO + WORKER_WAIT));
+        assert_eq!(known.fails_at(needs("3.13")), Some(Instant::ZERO + WORKER_WAIT));
     }
 
     #[test]
@@ -149,18 +200,19 @@ mod tests {
         known.set(CoreId(0), kinds("3.11", true), Instant::ZERO);
         known.set(CoreId(1), kinds("3.13", true), Instant::ZERO);
         known.set(CoreId(1), BTreeSet::new(), Instant::ZERO);
-        assert!(matches!(known.mismatch(needs("3.13")), Some((_, None))));
+        assert!(known.explain(needs("3.13")).is_some());
+        assert_eq!(known.fails_at(needs("3.13")), None);
     }
 
     #[test]
     fn large_data_needs_a_worker_that_supports_it() {
         let mut known = WorkerKinds::new(1, false);
         known.set(CoreId(0), kinds("3.11", false), Instant::ZERO);
-        let with_data = Needs { data: true, ..needs("3.11") };
-        let (sentence, _) = known.mismatch(with_data).expect("the only worker is too old");
+        let with_data = Needs { version: WITH_DATA, ..needs("3.11") };
+        let sentence = known.explain(with_data).expect("the only worker is too old");
         assert!(sentence.contains("upgrade"), "{sentence}");
         known.set(CoreId(0), kinds("3.11", true), Instant::ZERO);
-        assert_eq!(known.mismatch(with_data), None);
+        assert_eq!(known.explain(with_data), None);
     }
 
     #[test]

@@ -295,6 +295,7 @@ pub(super) fn write_worker(mode: Mode, core: CoreId, worker: &Worker, info: &Wor
     let texts = serde_json::json!({
         "python": &*info.python,
         "dill": &*info.dill,
+        "labels": worker.kind().labels,
         "remarks": &*info.remarks,
         "jails": restrictions_of(info.restrictions),
     });

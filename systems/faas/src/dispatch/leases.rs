@@ -1,13 +1,14 @@
 //! Leases. A worker holds the lease on a task until the worker reports the task's outcome or is lost. The end of each
-//! lease is reported to the core that owns the task, which may be another core.
+//! lease is reported to the task's owner.
 
-use super::Dispatcher;
 use super::protocol;
+use super::resuming::{Interrupted, RECONNECT_WAIT};
+use super::{Dispatcher, LeaseEvent};
 use crate::message::{Cx, Message};
-use crate::tasks::{Attempt, AttemptResult, LeaseHolder};
+use crate::tasks::{Attempt, AttemptResult, LeaseHolder, Owner};
 use crate::uuid::Uuid;
 use core::time::Duration;
-use machine::{ConnId, Context, CoreId, Instant, Peer};
+use machine::{ConnId, Context, Instant};
 use state::queue::State;
 
 /// A result that is held back until its data is durable. The worker's lease has ended, but the core that owns the task
@@ -15,7 +16,7 @@ use state::queue::State;
 #[derive(Debug)]
 pub(super) struct HeldResult {
     result: AttemptResult,
-    owner: CoreId,
+    owner: Owner,
     conn: ConnId,
     /// The owner has been notified that the disk is full.
     is_stalled: bool,
@@ -27,14 +28,14 @@ impl Dispatcher {
     pub(super) fn complete_with_data(
         &mut self,
         result: AttemptResult,
-        owner: CoreId,
+        owner: Owner,
         conn: ConnId,
         cx: &mut impl Cx,
     ) {
         if self.store.data.awaits_any(&result.data) {
             self.held_results.push(HeldResult { result, owner, conn, is_stalled: false });
         } else {
-            self.complete_attempt(&result, owner, conn, cx);
+            self.complete_attempt(result, owner, conn, cx);
         }
     }
 
@@ -44,57 +45,27 @@ impl Dispatcher {
         for held in held_results.iter_mut().filter(|held| !held.is_stalled) {
             held.is_stalled = store.data.is_any_stalled(&held.result.data);
             let task = held.result.attempt.task;
-            if held.is_stalled && held.owner == cx.core() {
-                store.stall_result(task);
-            } else if held.is_stalled {
-                cx.send_to_core(held.owner, Message::ResultStalled { task: task.0 });
+            match held.owner {
+                Owner::Core(core) if held.is_stalled && core == cx.core() => store.stall_result(task),
+                Owner::Core(core) if held.is_stalled => {
+                    cx.send_to_core(core, Message::ResultStalled { task: task.0 })
+                }
+                Owner::Core(_) | Owner::SharedStore => {}
             }
         }
         let is_stored = |held: &mut HeldResult| !store.data.awaits_any(&held.result.data);
         for held in held_results.extract_if(.., is_stored).collect::<Vec<_>>() {
-            self.complete_attempt(&held.result, held.owner, held.conn, cx);
+            self.complete_attempt(held.result, held.owner, held.conn, cx);
         }
     }
 
-    pub(super) fn complete_attempt(
-        &mut self,
-        result: &AttemptResult,
-        owner: CoreId,
-        conn: ConnId,
-        cx: &mut impl Cx,
-    ) {
-        if owner == cx.core() {
-            return self.store.complete(result, LeaseHolder::Worker(conn), cx);
+    fn complete_attempt(&mut self, result: AttemptResult, owner: Owner, conn: ConnId, cx: &mut impl Cx) {
+        if let Owner::Core(core) = owner
+            && self.workers.get(&conn).is_some_and(|worker| worker.can_resume)
+        {
+            self.confirmations.add(core, conn, result.attempt, cx.now());
         }
-        let (message, blob) = result.pack();
-        cx.send_with_blob(Peer::Core(owner), message, blob);
-    }
-
-    /// Reports to the task's owner that an attempt was lost with its worker or process. The attempt may have started.
-    pub(super) fn lose_attempt(
-        &mut self,
-        attempt: Attempt,
-        owner: CoreId,
-        conn: ConnId,
-        reason: &str,
-        cx: &mut impl Cx,
-    ) {
-        if owner == cx.core() {
-            self.store.lose_attempt(attempt, LeaseHolder::Worker(conn), reason, cx);
-        } else {
-            let Attempt { task, number } = attempt;
-            let reason = reason.to_owned();
-            cx.send_to_core(owner, Message::AttemptLost { task: task.0, attempt: number, reason });
-        }
-    }
-
-    /// Requeues a task that the worker has not started and will not start.
-    pub(super) fn return_attempt(&mut self, attempt: Attempt, owner: CoreId, conn: ConnId, cx: &mut impl Cx) {
-        if owner == cx.core() {
-            self.store.give_back(attempt, LeaseHolder::Worker(conn), cx);
-        } else {
-            self.lending.return_task(attempt, owner, cx);
-        }
+        self.notify_owner(owner, conn, LeaseEvent::Result(result), cx);
     }
 
     /// Handles a closed connection, which is either a worker's connection or a local worker's pipe.
@@ -109,21 +80,45 @@ impl Dispatcher {
     pub(super) fn lose_worker(&mut self, conn: ConnId, reason: &str, cx: &mut impl Cx) {
         let Some(worker) = self.workers.remove(&conn) else { return };
         self.workers_changed |= worker.info.is_some();
+        let can_resume = worker.can_resume;
         let (leases, begun) = worker.into_leases();
         for (index, (attempt, lease)) in leases.into_iter().enumerate() {
-            if index < begun {
-                self.lose_attempt(attempt, lease.owner, conn, reason, cx);
+            let owner = lease.owner;
+            let is_long = lease.function.is_none() || lease.since + RECONNECT_WAIT <= cx.now();
+            if index >= begun {
+                self.notify_owner(owner, conn, LeaseEvent::Returned(attempt), cx);
+            } else if can_resume && is_long {
+                let lost_at = cx.now() + RECONNECT_WAIT;
+                self.resuming.interrupted.push_back(Interrupted {
+                    attempt,
+                    owner,
+                    conn,
+                    reason: reason.to_owned(),
+                    lost_at,
+                });
             } else {
-                self.return_attempt(attempt, lease.owner, conn, cx);
+                self.notify_owner(owner, conn, LeaseEvent::Lost(attempt, reason.to_owned()), cx);
             }
         }
+    }
+
+    /// Runs after each event, and handles the deadlines of workers and leases. Returns when to call this again.
+    pub(crate) fn poll_leases(&mut self, cx: &mut impl Cx) -> Option<Instant> {
+        let due = [
+            self.check_heartbeats(cx),
+            self.lose_interrupted(cx),
+            self.hand_off(cx),
+            self.confirmations.poll(cx),
+        ];
+        // The other cores learn in the next event that a worker has left.
+        due.into_iter().flatten().chain(self.workers_changed.then(|| cx.now())).min()
     }
 
     /// Disconnects workers that hold tasks but have gone silent. Returns when to call this again.
     ///
     /// When a worker's process exits, its connection closes immediately. This check is only needed when the worker's
     /// whole machine disappears, so the timeout can be long enough to tolerate a machine that is merely busy.
-    pub(crate) fn check_heartbeats(&mut self, cx: &mut impl Cx) -> Option<Instant> {
+    fn check_heartbeats(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         if !self.is_busy() {
             self.check_at = None;
             return None;
@@ -171,7 +166,7 @@ impl Dispatcher {
             Some(State::Leased(LeaseHolder::Core(core))) => {
                 cx.send_to_core(core, Message::CancelAttempt { task: id.0, attempt: number });
             }
-            Some(State::Ready | State::Delayed(_) | State::Dead) => {}
+            Some(State::Leased(LeaseHolder::Absent) | State::Ready | State::Delayed(_) | State::Dead) => {}
         }
         true
     }

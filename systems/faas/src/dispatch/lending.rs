@@ -1,10 +1,10 @@
 //! Lending of tasks between cores. A core whose workers have room announces this to the other cores, and cores with
 //! excess tasks then lend it some of those tasks. No messages are sent while all workers are busy.
 
-use super::Dispatcher;
 use super::worker_registry::Worker;
-use crate::message::{ArchivedMessage, Cx, Message};
-use crate::tasks::{Attempt, Call, LeaseHolder, LeasedTask};
+use super::{Dispatcher, LeaseEvent};
+use crate::message::{ArchivedMessage, Cx, DispatchMessage, Message};
+use crate::tasks::{Attempt, Call, LeaseHolder, LeasedTask, Owner};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
 use machine::{Blob, CoreId, Peer};
@@ -47,9 +47,9 @@ impl Lending {
         Self { borrowed: VecDeque::new(), room: vec![0; cores], announced: vec![Announced::default(); cores] }
     }
 
-    /// Returns the function of the next borrowed task, and whether the task has large data.
-    pub(super) fn next_function(&self) -> Option<(Uuid, bool)> {
-        self.borrowed.front().map(|task| (task.call.function, !task.call.data.is_empty()))
+    /// Returns the call of the next borrowed task.
+    pub(super) fn next_call(&self) -> Option<&Call> {
+        self.borrowed.front().map(|task| &task.call)
     }
 
     pub(super) fn next(&mut self) -> Option<LeasedTask> {
@@ -67,16 +67,31 @@ impl Lending {
         cx.send_to_core(owner, Message::ReturnTask { task: attempt.task.0, attempt: attempt.number });
     }
 
-    /// Sends the next borrowed task back to its owner, because no worker here has room for it. Returns `false` if there
-    /// is no borrowed task.
-    pub(super) fn return_next(&mut self, cx: &mut impl Cx) -> bool {
-        let Some(task) = self.borrowed.pop_front() else { return false };
-        self.return_task(task.attempt, task.owner, cx);
-        true
+    /// Whether `core` may still use room that was announced for this kind of worker.
+    pub(super) fn has_announced(&self, core: CoreId, kind: &WorkerKind) -> bool {
+        let announced = &self.announced[core.index()];
+        announced.left > 0 && announced.kinds.contains(kind)
+    }
+
+    pub(super) fn forget_announcement(&mut self, core: CoreId) {
+        self.announced[core.index()].left = 0;
     }
 }
 
 impl Dispatcher {
+    /// Queues a task of another owner for this core's workers.
+    pub(crate) fn borrow(&mut self, task: LeasedTask) {
+        self.lending.borrowed.push_back(task);
+    }
+
+    /// Sends the next borrowed task back to its owner, because no worker here has room for it. Returns `false` if there
+    /// is no borrowed task.
+    pub(super) fn return_borrowed(&mut self, cx: &mut impl Cx) -> bool {
+        let Some(task) = self.lending.next() else { return false };
+        self.notify_lender(task.owner, LeaseEvent::Returned(task.attempt), cx);
+        true
+    }
+
     /// Records that `core` has room for `tasks` tasks on workers of these kinds.
     pub(crate) fn on_room(&mut self, core: CoreId, tasks: u32, kinds: BTreeSet<WorkerKind>) {
         self.lending.room[core.index()] = tasks;
@@ -89,7 +104,7 @@ impl Dispatcher {
         let announced = &mut self.lending.announced[owner.index()];
         announced.left = announced.left.saturating_sub(1);
         let attempt = Attempt { task: Uuid(task.to_native()), number: attempt.to_native() };
-        self.lending.borrowed.push_back(LeasedTask { attempt, owner, call: Call::unpack(call, blob) });
+        self.borrow(LeasedTask { attempt, owner: Owner::Core(owner), call: Call::unpack(call, blob) });
     }
 
     /// Requeues a lent task that `core` has returned.
@@ -100,7 +115,7 @@ impl Dispatcher {
 
     /// Lends the tasks that this core has no room for. If no task is waiting, announces this core's room instead.
     pub(super) fn share(&mut self, cx: &mut impl Cx) {
-        if cx.shard().cores == 1 {
+        if cx.shard().cores == 1 || self.has_shared_store {
             return;
         }
         let is_idle = !self.store.tasks.has_next();
@@ -114,25 +129,37 @@ impl Dispatcher {
         // The cores that are skipped, because their free workers cannot run any of the waiting tasks.
         let mut passed = Vec::new();
         for _ in 0..LEND_MAX {
-            let room = &mut self.lending.room;
+            let room = &self.lending.room;
             let others = cx.shard().all_cores().filter(|core| !passed.contains(core));
             let Some(core) = others.max_by_key(|core| room[core.index()]) else { return };
             if self.store.tasks.queued().ready == 0 || room[core.index()] == 0 {
                 return;
             }
-            let Some(task) = self.store.lease_next(LeaseHolder::Core(core), cx) else {
+            if !self.lend_next(core, cx) {
                 passed.push(core);
-                continue;
-            };
-            room[core.index()] -= 1;
-            let (call, blob) = task.call.pack();
-            let Attempt { task, number } = task.attempt;
-            cx.send_with_blob(
-                Peer::Core(core),
-                Message::LendTask { task: task.0, attempt: number, call },
-                blob,
-            );
+            }
         }
+    }
+
+    /// Lends the next task that the free workers of `core` can run. Returns `false` if there is none.
+    fn lend_next(&mut self, core: CoreId, cx: &mut impl Cx) -> bool {
+        let Some(task) = self.store.lease_next(LeaseHolder::Core(core), cx) else { return false };
+        self.lending.room[core.index()] -= 1;
+        let (call, blob) = task.call.pack();
+        let Attempt { task, number } = task.attempt;
+        cx.send_with_blob(Peer::Core(core), Message::LendTask { task: task.0, attempt: number, call }, blob);
+        true
+    }
+
+    /// Lends tasks into the room that `core` has offered, and gives up the rest of that room.
+    pub(super) fn answer_offer(&mut self, core: CoreId, priority_min: i8, cx: &mut impl Cx) {
+        for _ in 0..LEND_MAX.min(self.lending.room[core.index()] as usize) {
+            if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {
+                break;
+            }
+        }
+        self.lending.room[core.index()] = 0;
+        cx.send_to_core(core, Message::Dispatch(DispatchMessage::OfferAnswered));
     }
 
     fn announce_room(&mut self, cx: &mut impl Cx) {
@@ -152,9 +179,9 @@ impl Dispatcher {
             // new kind of worker has room, because the other core may have tasks that only this kind can run.
             let is_worth_announcing = announced.left == 0
                 || tasks >= 2 * announced.left
-                || with_room.clone().any(|worker| !announced.kinds.iter().any(|kind| worker.is_of(kind)));
+                || with_room.clone().any(|worker| !announced.kinds.contains(worker.kind()));
             if tasks > 0 && is_worth_announcing {
-                let kinds: BTreeSet<WorkerKind> = with_room.map(Worker::kind).collect();
+                let kinds: BTreeSet<WorkerKind> = with_room.map(Worker::kind).cloned().collect();
                 cx.send_to_core(core, Message::Room { tasks, kinds: kinds.iter().cloned().collect() });
                 *announced = Announced { left: tasks, kinds, is_refused: false };
             }

@@ -59,7 +59,7 @@ impl Dispatcher {
         let Workers::Local(local) = &self.config.workers else { return None };
         let (cores, core) = (cx.shard().cores, cx.core().0);
         let slots = local.slots / cores + u16::from(core < local.slots % cores);
-        if slots == 0 || self.is_shutting_down {
+        if slots == 0 || self.shutdown_by.is_some() {
             return None;
         }
         let mut args = local.args.clone();
@@ -92,7 +92,7 @@ impl Dispatcher {
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };
         worker.child = None;
-        if self.is_shutting_down {
+        if self.shutdown_by.is_some() {
             return;
         }
         let pause = PAUSE.saturating_mul(1 << worker.failures.min(10)).min(PAUSE_MAX);

@@ -17,25 +17,28 @@
 //! | 8 CANCEL | service | a task ID (16) and an attempt number (4). The worker stops the attempt and reports it as cancelled |
 //! | 9 PART | both | the next bytes of a frame that is longer than [`PART_MAX`] |
 //! | 10 DATA | both | [`DataPiece`]: the next bytes of a large argument or result |
+//! | 11 and above | | [`Extension`]: labels, resumed tasks, environment variables and inputs |
 //!
 //! Long frames and data are sent in parts as the connection becomes writable, and other frames are interleaved with the
-//! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 are used only with *version 2*.
-//! The worker offers that version in its registration, and the service confirms it in its *welcome*, which is the ACK
-//! that accepts the registration. The opening always carries version 1.
+//! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 need *version 2*, and higher
+//! kinds need *version 3*. The worker offers its version in its registration, and the service names the highest common
+//! version in its *welcome*, which is the ACK that accepts the registration. The opening always carries version 1.
 //!
 //! A worker in pull mode gets at most as many tasks as it has requested on this connection. A worker in push mode gets
 //! one task per free slot. If a function runs for less than a millisecond, the worker also gets extra tasks of that
 //! function, up to [`Registration::window`], so that a slot need not wait for its next task. If a worker has no room
 //! for a task after all, it returns the task: see [`AttemptEnd::Returned`].
 //!
-//! Each connection is a *session*, identified by a random number that the service sends in its welcome. Leases end with
-//! their session: a worker that loses its connection kills its running tasks and discards its reports. A report carries
-//! the session in which its task was received and is ignored in any other session. An old report therefore cannot be
-//! mistaken for the result of a later attempt, even across a restart of the service.
+//! Each connection is a *session*, identified by a random number that the service sends in its welcome. A report
+//! carries a session and is ignored in any other, so an old report cannot be mistaken for the result of a later attempt,
+//! even across a restart of the service. Before version 3, a worker that loses its connection kills its running tasks and
+//! discards its reports. With version 3, it keeps both, and asks to move them into its next session: see
+//! [`Extension::Held`]. The service then acknowledges a result only once the result is durable.
 //!
 //! A frame is fully validated when it is read, so iterating over its tasks or reports cannot fail.
 
 mod data_piece;
+mod extension;
 mod frame_writer;
 mod long_frames;
 mod registration;
@@ -46,6 +49,7 @@ mod tests;
 mod writer;
 
 pub use data_piece::{DataPiece, write_data_head};
+pub use extension::Extension;
 pub(crate) use long_frames::{FrameParts, FrameSender, read_whole};
 pub use registration::{Registration, WorkerMode};
 pub use report::{AttemptEnd, FailureKind, Report, ReportFrame, ReturnReason};
@@ -70,6 +74,9 @@ pub const VERSION: u16 = 1;
 
 /// The first protocol version that supports PART and DATA frames. It appears only in a registration or a welcome.
 pub const VERSION_WITH_PARTS: u16 = 2;
+
+/// The first protocol version that supports [`Extension`] frames. It appears only in a registration or a welcome.
+pub const VERSION_WITH_EXTENSIONS: u16 = 3;
 
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
@@ -112,7 +119,17 @@ enum FrameKind {
     Data = 10,
 }
 
-/// A parsed frame that borrows from the input buffer.
+/// A parsed frame of any version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnyFrame<'a> {
+    /// A frame of version 1 or 2.
+    Base(Frame<'a>),
+    /// A frame of a later version.
+    Extension(Extension<'a>),
+}
+
+/// A parsed frame of version 1 or 2, which borrows from the input buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// The worker registers.
@@ -159,7 +176,7 @@ pub enum Ack<'a> {
         heartbeat: Duration,
         /// The new session.
         session: Session,
-        /// The negotiated version: [`VERSION`] or [`VERSION_WITH_PARTS`].
+        /// The negotiated version, from [`VERSION`] to [`VERSION_WITH_EXTENSIONS`].
         version: u16,
     },
     /// The registration is refused for this reason. The service closes the connection.
@@ -239,7 +256,7 @@ pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
 
 /// Consumes the next frame from `input`, after first consuming the opening if necessary. If the frame is incomplete,
 /// the caller must pass the outcome's `need` to [`Input::require`].
-pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Outcome<Frame<'a>, String> {
+pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Outcome<AnyFrame<'a>, String> {
     if !*has_opened {
         match read_opening(input.bytes()) {
             Outcome::Done { used, .. } => input.consume(used),
@@ -251,7 +268,7 @@ pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Ou
     if input.bytes().is_empty() {
         return Outcome::Partial { need: 0 };
     }
-    let outcome = read_frame(input.bytes());
+    let outcome = read_any_frame(input.bytes());
     if let Outcome::Done { used, .. } = outcome {
         input.consume(used);
     }
@@ -260,15 +277,35 @@ pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Ou
 
 /// Reads the first frame of `bytes`. If the header is complete but the body is not, the `need` of the returned
 /// [`Outcome::Partial`] is the length of the whole frame.
+pub fn read_any_frame(bytes: &[u8]) -> Outcome<AnyFrame<'_>, String> {
+    read_with(bytes, u8::MAX, |kind, body| {
+        if kind <= FrameKind::Data as u8 {
+            read_body(kind, body).map(AnyFrame::Base)
+        } else {
+            Extension::read(kind, body).map(AnyFrame::Extension)
+        }
+    })
+}
+
+/// Like [`read_any_frame`], but accepts only the frames of versions 1 and 2.
 pub fn read_frame(bytes: &[u8]) -> Outcome<Frame<'_>, String> {
+    read_with(bytes, FrameKind::Data as u8, read_body)
+}
+
+fn read_with<'a, T>(
+    bytes: &'a [u8],
+    kind_max: u8,
+    read_body: impl FnOnce(u8, BodyReader<'a>) -> Result<T, InvalidBody>,
+) -> Outcome<T, String> {
     let Some((&[l0, l1, l2, l3, kind, zeros @ ..], rest)) = bytes.split_first_chunk::<HEADER>() else {
         return Outcome::Partial { need: HEADER };
     };
     let length = u32::from_le_bytes([l0, l1, l2, l3]);
-    if zeros != [0; 3] || !(1..=10).contains(&kind) {
+    if zeros != [0; 3] || !(1..=kind_max).contains(&kind) {
         return Outcome::Fault("a frame has a malformed header".to_owned());
     }
-    let length_max = if kind < FrameKind::Part as u8 { BODY_MAX } else { PART_MAX + data_piece::HEAD };
+    let is_piece = kind == FrameKind::Part as u8 || kind == FrameKind::Data as u8;
+    let length_max = if is_piece { PART_MAX + data_piece::HEAD } else { BODY_MAX };
     if length as usize > length_max {
         return Outcome::Fault(format!("a frame of {length} bytes is over the limit of {length_max}"));
     }

@@ -1,11 +1,11 @@
 //! Frames that workers send: registrations, requests for tasks, reports, heartbeats.
 
-use super::Dispatcher;
 use super::protocol::{
-    self, AttemptEnd, FailureKind, Frame, Registration, Report, ReturnReason, Session, VERSION,
-    VERSION_WITH_PARTS, next_frame, read_whole,
+    self, AnyFrame, AttemptEnd, Extension, FailureKind, Frame, Registration, Report, ReturnReason, Session,
+    next_frame, read_whole,
 };
 use super::worker_registry::{Worker, WorkerInfo};
+use super::{Dispatcher, LeaseEvent};
 use crate::config::FailureFormat;
 use crate::data::{self, DataId, add_piece};
 use crate::message::Cx;
@@ -33,7 +33,7 @@ impl Dispatcher {
         loop {
             let Some(worker) = self.workers.get_mut(&conn) else { return input.consume(input.bytes().len()) };
             (worker.last_seen, worker.unread_bytes) = (cx.now(), 0);
-            let is_registered = worker.info.is_some();
+            let is_registered = worker.info.is_some() || worker.joining.is_some();
             let why = match next_frame(input, &mut worker.has_opened) {
                 Read::Done { value, .. } => match self.on_frame(conn, value, cx) {
                     Ok(()) => continue,
@@ -58,9 +58,13 @@ impl Dispatcher {
         self.lose_worker(conn, why, cx);
     }
 
-    fn on_frame(&mut self, conn: ConnId, frame: Frame<'_>, cx: &mut impl Cx) -> Result<(), String> {
+    fn on_frame(&mut self, conn: ConnId, frame: AnyFrame<'_>, cx: &mut impl Cx) -> Result<(), String> {
+        let frame = match frame {
+            AnyFrame::Base(frame) => frame,
+            AnyFrame::Extension(frame) => return self.on_extension(conn, frame, cx),
+        };
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
-        let is_registered = worker.info.is_some();
+        let is_registered = worker.info.is_some() || worker.joining.is_some();
         match frame {
             Frame::Registration(registration) if !is_registered => {
                 return self.register(conn, &registration, cx);
@@ -74,19 +78,15 @@ impl Dispatcher {
             }
             Frame::ResultReady { session, reports } => {
                 let is_current = session == worker.session;
-                let mut received = Vec::new();
                 for report in reports {
-                    received.push((report.task, report.attempt));
                     if is_current {
                         self.on_report(conn, &report, cx);
                     } else {
                         self.store.tasks.count_late_result();
                     }
-                }
-                self.scratch.clear();
-                protocol::write_reports_ack(&mut self.scratch, &received);
-                if !received.is_empty() {
-                    cx.write(conn, &self.scratch);
+                    if let Some(worker) = self.workers.get_mut(&conn) {
+                        worker.unacked.on_report(Attempt { task: report.task, number: report.attempt });
+                    }
                 }
             }
             Frame::Heartbeat(heartbeat) => {
@@ -103,12 +103,31 @@ impl Dispatcher {
             // Oversized data is dropped. The report that refers to it then fails the task with an explanation.
             Frame::Data(piece) if piece.length > self.config.limits.data_length_max() as u64 => {}
             Frame::Data(piece) => {
+                worker.unacked.data_bytes += piece.bytes.len();
                 let (id, place) = (DataId(piece.id), (piece.length, piece.offset));
                 if let Some(bytes) = add_piece(&mut worker.incoming_data, id, place, piece.bytes) {
                     self.store.add_data(id, bytes, cx);
                 }
             }
             Frame::NewTask(_) | Frame::NoTask | Frame::Ack(_) | Frame::Cancel(..) => {
+                return Err("only the service may send this kind of frame".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    fn on_extension(&mut self, conn: ConnId, frame: Extension<'_>, cx: &mut impl Cx) -> Result<(), String> {
+        let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
+        if !worker.sender.takes_extensions() {
+            return Err("this kind of frame needs a registration with protocol version 3".to_owned());
+        }
+        match frame {
+            Extension::Held(_) | Extension::Join { .. } if worker.joining.is_none() => {
+                return Err("a worker may register only once".to_owned());
+            }
+            Extension::Held(attempts) => worker.add_held(&attempts)?,
+            Extension::Join { labels } => self.join(conn, &labels, cx),
+            Extension::Resumed { .. } | Extension::Environment(_) | Extension::Inputs { .. } => {
                 return Err("only the service may send this kind of frame".to_owned());
             }
         }
@@ -136,11 +155,13 @@ impl Dispatcher {
         if !is_open && cx.user(conn) == User::Other {
             return Err("the worker belongs to another user, so it needs a token: see --auth-file".to_owned());
         }
-        worker.info = Some(WorkerInfo::from(registration));
-        self.workers_changed = true;
-        let version = if registration.version == VERSION { VERSION } else { VERSION_WITH_PARTS };
-        if version == VERSION_WITH_PARTS {
-            worker.sender.allow_parts();
+        let version = registration.version;
+        worker.sender.set_version(version);
+        if worker.sender.takes_extensions() {
+            worker.joining = Some(WorkerInfo::from(registration));
+        } else {
+            worker.admit(WorkerInfo::from(registration), &[]);
+            self.workers_changed = true;
         }
         let mut frame = Vec::new();
         protocol::write_welcome(&mut frame, config.limits.heartbeat_timeout / 3, worker.session, version);
@@ -180,17 +201,29 @@ impl Dispatcher {
                 }
                 match reason {
                     ReturnReason::SlotLost => {
-                        return self.lose_attempt(attempt, lease.owner, conn, message, cx);
+                        return self.notify_owner(
+                            lease.owner,
+                            conn,
+                            LeaseEvent::Lost(attempt, message.to_owned()),
+                            cx,
+                        );
                     }
-                    ReturnReason::NeedsFunction => drop(worker.known_functions.remove(&lease.function)),
+                    ReturnReason::NeedsFunction => {
+                        worker.known_functions.retain(|id| Some(*id) != lease.function)
+                    }
                     ReturnReason::NeedsData => {}
                     ReturnReason::NoRoom | ReturnReason::ShuttingDown => worker.is_unavailable = true,
                 }
-                return self.return_attempt(attempt, lease.owner, conn, cx);
+                return self.notify_owner(lease.owner, conn, LeaseEvent::Returned(attempt), cx);
             }
         };
-        self.store.functions.record_run(lease.function, report.run_us);
-        self.last_run_us = self.store.functions.run_us(lease.function);
+        if worker.can_resume {
+            worker.unacked.add(attempt, value.len() + report.printed.len() + report.traceback.len());
+        }
+        if let Some(function) = lease.function {
+            self.store.functions.record_run(function, report.run_us);
+            self.last_run_us = self.store.functions.run_us(function);
+        }
         let (queued_us, run_us) = (report.queued_us, report.run_us);
         let output = TaskOutput {
             output: String::from_utf8_lossy(report.printed).into(),

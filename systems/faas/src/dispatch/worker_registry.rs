@@ -4,12 +4,13 @@
 //! its next task. However, a reserved task is stuck behind the running one even if another worker is free. So only
 //! tasks of short functions are held in reserve, and their total run time is limited to a few milliseconds per slot.
 
+use super::acknowledgements::UnackedResults;
 use super::protocol::{FrameParts, FrameSender, Registration, Session, WorkerMode};
 use crate::data::{DataId, IncomingData};
-use crate::tasks::{Attempt, LeasedTask};
+use crate::tasks::{Attempt, LeasedTask, Owner};
 use crate::uuid::Uuid;
 use crate::worker_kinds::{Needs, WorkerKind, minor_version};
-use machine::{ConnId, CoreId, Instant};
+use machine::{ConnId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -31,6 +32,14 @@ pub(crate) struct Worker {
     pub(super) session: Session,
     /// Set once the worker has registered.
     pub info: Option<WorkerInfo>,
+    /// Holds the registration of a version 3 worker until its `Join` frame arrives.
+    pub(super) joining: Option<WorkerInfo>,
+    kind: WorkerKind,
+    /// Whether the worker outlives this service, and keeps its tasks when it loses the connection.
+    pub(super) can_resume: bool,
+    /// The attempts that the worker has asked to resume, and for which it has no answer yet.
+    pub(super) resuming: BTreeSet<Attempt>,
+    pub(super) unacked: UnackedResults,
     /// Whether the protocol's opening has been read.
     pub(super) has_opened: bool,
     /// In pull mode, the number of tasks that the worker has requested but not received.
@@ -59,14 +68,18 @@ pub(crate) struct Worker {
     pub done: u64,
     /// The number of finished tasks that failed.
     pub failed: u64,
-    /// Tasks to send at the end of this event, or once their data has been read from files.
+    /// Tasks to send at the end of this event, or once their data and inputs have been sent.
     pub(super) batch: Vec<LeasedTask>,
+    /// The task in `batch` whose inputs are being sent, and the number of inputs so far.
+    pub(super) inputs_sent: Option<(Attempt, usize)>,
 }
 
 /// The details from a worker's registration.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerInfo {
     pub id: Uuid,
+    /// The protocol version.
+    pub version: u16,
     pub mode: WorkerMode,
     /// How many tasks run at once.
     pub slots: u32,
@@ -85,6 +98,7 @@ impl From<&Registration<'_>> for WorkerInfo {
     fn from(registration: &Registration<'_>) -> Self {
         Self {
             id: registration.worker,
+            version: registration.version,
             mode: registration.mode,
             slots: registration.slots.into(),
             window: registration.window.into(),
@@ -100,9 +114,10 @@ impl From<&Registration<'_>> for WorkerInfo {
 /// The lease of a task that a worker has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lease {
-    /// The core that owns the task.
-    pub(super) owner: CoreId,
-    pub(super) function: Uuid,
+    pub(super) owner: Owner,
+    /// The task's function. It is unknown if the task was resumed.
+    pub(super) function: Option<Uuid>,
+    pub(super) since: Instant,
     /// How long the task is expected to take.
     cost_us: u64,
     order: u64,
@@ -115,6 +130,11 @@ impl Worker {
             from,
             session,
             info: None,
+            joining: None,
+            kind: WorkerKind::default(),
+            can_resume: false,
+            resuming: BTreeSet::new(),
+            unacked: UnackedResults::default(),
             has_opened: false,
             requested: 0,
             is_unavailable: false,
@@ -132,6 +152,7 @@ impl Worker {
             done: 0,
             failed: 0,
             batch: Vec::new(),
+            inputs_sent: None,
         }
     }
 
@@ -139,26 +160,26 @@ impl Worker {
         self.leases.len() as u32
     }
 
-    fn python(&self) -> &str {
-        self.info.as_ref().map_or("", |info| minor_version(&info.python))
+    /// Completes the worker's registration.
+    pub(super) fn admit(&mut self, info: WorkerInfo, labels: &[&str]) {
+        let labels = BTreeSet::from_iter(labels).into_iter().map(ToString::to_string).collect();
+        self.kind =
+            WorkerKind { python: minor_version(&info.python).to_owned(), version: info.version, labels };
+        self.info = Some(info);
     }
 
-    pub(crate) fn kind(&self) -> WorkerKind {
-        WorkerKind { python: self.python().to_owned(), takes_data: self.sender.takes_data() }
-    }
-
-    pub(super) fn is_of(&self, kind: &WorkerKind) -> bool {
-        kind.takes_data == self.sender.takes_data() && kind.python == self.python()
-    }
-
-    pub(super) fn can_run(&self, needs: Needs<'_>) -> bool {
-        needs.are_met(self.python(), self.sender.takes_data())
+    pub(crate) fn kind(&self) -> &WorkerKind {
+        &self.kind
     }
 
     /// Returns how many more tasks the worker can take if each task runs for `run_us` microseconds. If the run time is
     /// unknown, only free slots count.
-    pub(super) fn room(&self, run_us: Option<u64>) -> u32 {
-        let is_ready = !self.is_unavailable && !self.is_congested && !self.sender.is_waiting();
+    pub(crate) fn room(&self, run_us: Option<u64>) -> u32 {
+        let is_ready = !self.is_unavailable
+            && !self.is_congested
+            && !self.sender.is_waiting()
+            && self.resuming.is_empty()
+            && !self.unacked.is_full();
         let Some(info) = self.info.as_ref().filter(|_| is_ready) else { return 0 };
         let free = info.slots.saturating_sub(self.tasks());
         let room = match run_us.filter(|run_us| *run_us <= SHORT_US) {
@@ -177,22 +198,34 @@ impl Worker {
 
     /// Leases a task to the worker. `run_us` is the function's mean run time, if it is known.
     pub(super) fn assign(&mut self, task: LeasedTask, run_us: Option<u64>, now: Instant) {
+        self.requested = self.requested.saturating_sub(1);
+        self.add_lease(task.attempt, task.owner, Some(task.call.function), run_us, now);
+        self.batch.push(task);
+    }
+
+    pub(super) fn add_lease(
+        &mut self,
+        attempt: Attempt,
+        owner: Owner,
+        function: Option<Uuid>,
+        run_us: Option<u64>,
+        now: Instant,
+    ) {
         if self.leases.is_empty() {
             self.last_seen = now;
         }
         self.assigned += 1;
-        self.requested = self.requested.saturating_sub(1);
         // A function that has never run may be slow, so assume that its task uses up a slot's whole reserve.
         let cost_us = run_us.map_or(RESERVE_US, |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
-        let lease = Lease { owner: task.owner, function: task.call.function, cost_us, order: self.assigned };
-        self.leases.insert(task.attempt, lease);
-        self.batch.push(task);
+        let lease = Lease { owner, function, since: now, cost_us, order: self.assigned };
+        self.load_us -= self.leases.insert(attempt, lease).map_or(0, |old| old.cost_us);
     }
 
     /// Takes back a task that has not been sent. In pull mode, the worker's request is restored.
     pub(super) fn withdraw(&mut self, attempt: Attempt) {
         self.batch.retain(|task| task.attempt != attempt);
+        self.inputs_sent.take_if(|(sending, _)| *sending == attempt);
         self.end_lease(attempt);
         self.requested += u32::from(self.info.as_ref().is_some_and(|info| info.mode == WorkerMode::Pull));
     }
@@ -205,8 +238,12 @@ impl Worker {
         Some(lease)
     }
 
+    pub(super) fn owner_of(&self, attempt: Attempt) -> Option<Owner> {
+        self.leases.get(&attempt).map(|lease| lease.owner)
+    }
+
     pub(super) fn has(&self, attempt: Attempt) -> bool {
-        self.leases.contains_key(&attempt)
+        self.owner_of(attempt).is_some()
     }
 
     /// Returns a lost worker's leases in the order of assignment, and how many tasks at the front of that list the
@@ -218,16 +255,16 @@ impl Worker {
     }
 }
 
-/// Returns the worker with the lowest load per slot, among those that meet `needs` and have room for the task.
-pub(super) fn least_loaded<'w>(
-    workers: &'w mut BTreeMap<ConnId, Worker>,
+/// Returns the connection of the worker with the lowest load per slot, among those that meet `needs` and have room.
+pub(super) fn least_loaded(
+    workers: &BTreeMap<ConnId, Worker>,
     needs: Needs<'_>,
     run_us: Option<u64>,
-) -> Option<&'w mut Worker> {
+) -> Option<ConnId> {
     let load = |worker: &Worker| {
         let slots = worker.info.as_ref().map_or(1, |info| info.slots.max(1));
         (worker.tasks() * 1000 / slots, worker.load_us / u64::from(slots))
     };
-    let free = workers.values_mut().filter(|worker| worker.room(run_us) > 0 && worker.can_run(needs));
-    free.min_by_key(|worker| load(worker))
+    let free = workers.values().filter(|worker| worker.room(run_us) > 0 && needs.are_met_by(&worker.kind));
+    free.min_by_key(|worker| load(worker)).map(|worker| worker.conn)
 }

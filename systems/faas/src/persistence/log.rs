@@ -19,6 +19,8 @@ pub(crate) enum AfterCommit {
     Wait(Requester, Uuid, u64),
     /// A task has ended.
     TaskEnded(Uuid),
+    /// The results that the given core has delivered so far are durable.
+    ResultsStored(CoreId),
     /// This core has stored a function.
     FunctionStored(Uuid),
     /// Data that arrived on the given core has been stored.
@@ -34,7 +36,9 @@ impl AfterCommit {
     fn is_response(&self) -> bool {
         match self {
             Self::Respond(..) | Self::Wait(..) | Self::Changed { .. } => true,
-            Self::TaskEnded(_) | Self::FunctionStored(_) | Self::DataStored(..) => false,
+            Self::TaskEnded(_) | Self::ResultsStored(_) | Self::FunctionStored(_) | Self::DataStored(..) => {
+                false
+            }
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::Store;
 use super::record::{self, Record};
-use crate::tasks::Stage;
+use crate::tasks::{LastAttempt, Stage};
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Context, Instant, LogPosition, StorageEvent};
@@ -116,6 +116,10 @@ impl Store {
                 let (retried, not_before) = (task.retried, task.not_before);
                 if retried > 0 {
                     snapshot.write(&Record::RetryLater { id, retried, not_before }, cx);
+                }
+                // Recovery takes the state of the latest attempt from the last of these records.
+                if (attempts > 0 || retried > 0) && task.last_attempt == LastAttempt::Sent {
+                    snapshot.write(&Record::Sent { id, attempt }, cx);
                 }
             }
         }

@@ -2,7 +2,9 @@
 //! that many calls of one function do not starve the others.
 
 use super::Tasks;
-use super::task::{Attempt, AttemptResult, Call, LeaseHolder, LeasedTask, Stage, Task, TaskResult, Times};
+use super::task::{
+    Attempt, AttemptResult, Call, LastAttempt, LeaseHolder, LeasedTask, Owner, Stage, Task, TaskResult, Times,
+};
 use crate::uuid::Uuid;
 use machine::id::Key;
 use machine::{CoreId, WallTime};
@@ -21,7 +23,17 @@ impl Tasks {
         let delay_us = u64::from(call.options.delay_ms) * 1000;
         let not_before = if delay_us > 0 { accepted + delay_us } else { 0 };
         let times = Times { accepted, ..Times::default() };
-        let task = Task { id, call, attempts: 0, retried: 0, not_before, stage, end: 0, times };
+        let task = Task {
+            id,
+            call,
+            attempts: 0,
+            last_attempt: LastAttempt::Reported,
+            retried: 0,
+            not_before,
+            stage,
+            end: 0,
+            times,
+        };
         self.bytes.add(&task);
         self.groups.add(&task);
         self.tasks.insert(task);
@@ -32,25 +44,17 @@ impl Tasks {
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
         let next = self.lines.len() as u32;
         let group = *self.lines.entry(call.function).or_insert(next);
-        let item = self.queue.add(group, key.to_bits());
+        // Older workers cannot run tasks with inputs, which must therefore not block the other tasks of their function.
+        let item = self.queue.add(2 * group + u32::from(call.has_inputs()), key.to_bits());
         if call.options.priority != 0 {
             self.queue.prioritize(item, call.options.priority);
         }
         item
     }
 
-    fn front(&mut self) -> Option<&Task> {
-        self.tasks.get(Key::from_bits(self.queue.peek()?))
-    }
-
     /// Returns the next task that is not being skipped.
-    pub(crate) fn next_task(&mut self) -> Option<Uuid> {
-        self.front().map(|task| task.id)
-    }
-
-    /// Returns the function of the next task, and whether the task has large data.
-    pub(crate) fn next_function(&mut self) -> Option<(Uuid, bool)> {
-        self.front().map(|task| (task.call.function, !task.call.data.is_empty()))
+    pub(crate) fn front(&mut self) -> Option<&Task> {
+        self.tasks.get(Key::from_bits(self.queue.peek()?))
     }
 
     /// Whether a task can be given to a worker.
@@ -76,9 +80,10 @@ impl Tasks {
         let lease = self.queue.take(holder)?;
         let task = self.tasks.get_mut(Key::from_bits(lease.token))?;
         task.attempts = lease.attempt;
+        task.last_attempt = LastAttempt::Sent;
         task.times.sent = wall.micros();
         let attempt = Attempt { task: task.id, number: lease.attempt };
-        Some(LeasedTask { attempt, owner, call: task.call.clone() })
+        Some(LeasedTask { attempt, owner: Owner::Core(owner), call: task.call.clone() })
     }
 
     /// Accepts a result from the lease holder and marks the task as ending. Any other result is counted as late and
@@ -122,6 +127,7 @@ impl Tasks {
         };
         let starts = attempt.number.saturating_sub(1);
         task.attempts = starts;
+        task.last_attempt = LastAttempt::Reported;
         self.queue.resume(item, starts, self.queue.tried(item));
     }
 }

@@ -3,7 +3,7 @@
 //! allow.
 
 use super::Tasks;
-use super::task::{Attempt, LeaseHolder, Outcome, Stage};
+use super::task::{Attempt, LastAttempt, LeaseHolder, Outcome, Stage};
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Instant, Now};
@@ -28,6 +28,7 @@ impl Tasks {
             return None;
         }
         self.counts.lost += 1;
+        self.set_last_attempt(attempt.task, LastAttempt::Lost);
         Some((lost, self.queue.tried(item)))
     }
 
@@ -53,6 +54,7 @@ impl Tasks {
             return None;
         }
         task.retried += 1;
+        task.last_attempt = LastAttempt::Reported;
         task.not_before = (now.wall + doubled).micros();
         self.counts.retried += 1;
         Some((task.retried, task.not_before))
@@ -62,6 +64,7 @@ impl Tasks {
     pub(crate) fn recover_retry(&mut self, id: Uuid, retried: u16, not_before: u64) {
         if let Some(task) = self.get_mut(id) {
             (task.retried, task.not_before) = (retried, not_before);
+            task.last_attempt = LastAttempt::Reported;
         }
     }
 
@@ -78,11 +81,12 @@ impl Tasks {
     /// Marks delayed tasks as ready once their delay is over.
     pub(crate) fn end_pauses(&mut self, now: Instant) {
         self.queue.wake(now);
+        self.end_grace(now);
     }
 
     /// Returns when the next delay ends.
     pub(crate) fn next_pause_end(&mut self) -> Option<Instant> {
-        self.queue.next_due()
+        self.queue.next_due().into_iter().chain(self.grace_end()).min()
     }
 
     /// Requeues a dead task. Returns `false` if the task is not dead.
@@ -99,6 +103,7 @@ impl Tasks {
         self.change(id, |task| {
             task.stage = Stage::Queued(item);
             (task.retried, task.not_before, task.end) = (0, 0, 0);
+            task.last_attempt = LastAttempt::Reported;
         });
         self.ended.remove(end);
         self.data_uses.remove_result(id, &data);
@@ -121,6 +126,7 @@ impl Tasks {
         let Some(item) = self.queue_key(id) else { return };
         let Some(task) = self.get_mut(id) else { return };
         task.attempts = task.attempts.max(number);
+        task.last_attempt = if used.is_some() { LastAttempt::Lost } else { LastAttempt::Sent };
         let attempts = task.attempts;
         self.queue.resume(item, attempts, used.unwrap_or(self.queue.tried(item)));
     }

@@ -35,6 +35,11 @@ impl Call {
         self.links.as_ref().map_or(&[], |links| &links.inputs)
     }
 
+    /// Whether the call has inputs, or their results.
+    pub(crate) fn has_inputs(&self) -> bool {
+        !self.inputs().is_empty() || !self.values().is_empty()
+    }
+
     pub(crate) fn group(&self) -> Option<&Membership> {
         self.links.as_ref()?.group.as_ref()
     }
@@ -101,6 +106,7 @@ pub(crate) struct Task {
     pub call: Call,
     /// The number of attempts that were started, including the one that a worker holds now.
     pub attempts: u32,
+    pub last_attempt: LastAttempt,
     /// The number of retries that were scheduled after exceptions.
     pub retried: u16,
     /// The earliest start time, in Unix microseconds, or 0 if the task is not delayed.
@@ -326,13 +332,33 @@ pub(crate) enum LeaseHolder {
     Worker(ConnId),
     /// Another core, which has borrowed the task for one of its workers.
     Core(CoreId),
+    /// A remote worker that is expected to reconnect and resume the task.
+    Absent,
+}
+
+/// The keeper of a task's state, which receives the outcome of each attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    Core(CoreId),
+    SharedStore,
+}
+
+/// The state of an unfinished task's latest attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LastAttempt {
+    /// The attempt has ended with a report, or the task has had no attempt.
+    Reported,
+    /// The attempt was sent to a worker.
+    Sent,
+    /// The attempt has been counted as lost, but its worker may still be running it.
+    Lost,
 }
 
 /// A task under a lease, on its way to a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct LeasedTask {
     pub attempt: Attempt,
-    pub owner: CoreId,
+    pub owner: Owner,
     pub call: Call,
 }
 

@@ -47,6 +47,25 @@ pub struct Config {
     pub log_line: fn(&str),
 }
 
+/// A [`Config`] with further settings. Create it with `Settings::from`, and run it as `Worker<Settings>`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The basic configuration.
+    pub config: Config,
+    /// The addresses that the worker tries, in order, when it loses the service at [`Config::service`].
+    pub other_services: Vec<Address>,
+    /// The queues whose functions this worker runs, in addition to functions without a queue. The service refuses a
+    /// worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX) labels.
+    pub labels: Vec<Box<str>>,
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self { config, other_services: Vec::new(), labels: Vec::new() }
+    }
+}
+
 /// The resource limits of a slot. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotLimits {

@@ -6,21 +6,23 @@
 
 mod connections;
 mod processes;
+mod resuming;
 
 use super::config::Config;
 use super::data_files::DataFiles;
+use super::kept_reports::ResultData;
 use super::run_times::RunTimes;
 use super::service_connection::ServiceConnection;
 use super::slot::{AssignedTask, Slot, Stage};
 use super::slot_protocol;
 use super::zygote::Zygote;
 use crate::data::DataId;
-use crate::dispatch::protocol::{AttemptEnd, FailureKind, Heartbeat, Report, ReturnReason, Session};
+use crate::dispatch::protocol::{AttemptEnd, FailureKind, Heartbeat, Report, ReturnReason};
 use crate::pickle;
 use crate::uuid::Uuid;
 use machine::blob::BLOB_MIN;
 use machine::{ConnId, Context, Instant, Metrics, Rng};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum number of quick tasks that a slot holds, including the running one.
 const AHEAD_MAX: usize = 8;
@@ -99,9 +101,12 @@ impl SlotPool {
 
     /// Evicts cached data that exceeds the limit and that no held task refers to.
     pub(super) fn trim_data(&mut self) {
-        let tasks = || self.waiting.iter().chain(self.slots.iter().flat_map(|slot| &slot.sent));
-        let is_needed = |id: DataId| tasks().any(|task| task.data.contains(&id));
-        self.data.trim(is_needed);
+        let needed: BTreeSet<DataId> = self.tasks().flat_map(AssignedTask::all_data).collect();
+        self.data.trim(|id| needed.contains(&id));
+    }
+
+    fn tasks(&self) -> impl Iterator<Item = &AssignedTask> {
+        self.slots.iter().flat_map(|slot| &slot.sent).chain(&self.waiting)
     }
 
     pub(super) fn add(&mut self, task: AssignedTask) {
@@ -156,9 +161,19 @@ impl SlotPool {
         slot.sent.push_back(task);
     }
 
-    /// Reports on a task, unless the session in which it was received has ended.
-    fn report(&mut self, session: Session, report: &Report<'_>, cx: &mut impl Context) {
-        if self.service.session() != Some(session) {
+    fn report(&mut self, task: &AssignedTask, report: &Report<'_>, cx: &mut impl Context) {
+        self.report_with_data(task, report, ResultData::new(), cx);
+    }
+
+    /// Reports on a task, unless it is cancelled and its session has ended.
+    fn report_with_data(
+        &mut self,
+        task: &AssignedTask,
+        report: &Report<'_>,
+        data: ResultData,
+        cx: &mut impl Context,
+    ) {
+        if task.is_cancelled && self.service.session() != Some(task.session) {
             return;
         }
         match report.end {
@@ -166,13 +181,13 @@ impl SlotPool {
             AttemptEnd::Failed { .. } => self.counts.failed += 1,
             AttemptEnd::Returned { .. } => self.counts.returned += 1,
         }
-        self.service.report(report, cx);
+        self.service.report(task.session, report, data, cx);
     }
 
     /// Returns an unstarted task to the service.
     pub(super) fn return_task(&mut self, task: &AssignedTask, reason: ReturnReason, cx: &mut impl Context) {
         let end = AttemptEnd::Returned { reason, message: "" };
-        self.report(task.session, &task.report((0, 0), end), cx);
+        self.report(task, &task.report((0, 0), end), cx);
     }
 
     /// Sends a task whose data is missing back to the service, which then resends the data. If the data is missing
@@ -187,7 +202,7 @@ impl SlotPool {
         let message = why.map(|why| format!("its worker cannot store its data: {why}"));
         let reason = if message.is_some() { ReturnReason::SlotLost } else { ReturnReason::NeedsData };
         let end = AttemptEnd::Returned { reason, message: message.as_deref().unwrap_or("") };
-        self.report(task.session, &Report { data: missing, ..task.report((0, 0), end) }, cx);
+        self.report(task, &Report { data: missing, ..task.report((0, 0), end) }, cx);
     }
 
     pub(super) fn return_waiting(&mut self, reason: ReturnReason, cx: &mut impl Context) {
@@ -215,7 +230,7 @@ impl SlotPool {
         let message = "the task was cancelled";
         let exception = &pickle::exception("RuntimeError", message);
         let end = AttemptEnd::Failed { kind: FailureKind::Cancelled, message, exception };
-        self.report(task.session, &task.report((0, 0), end), cx);
+        self.report(task, &task.report((0, 0), end), cx);
     }
 
     pub(super) fn metrics(&self, into: &mut Metrics) {

@@ -1,14 +1,16 @@
 //! The worker's `Service` implementation, which drives the connection to the service, the pool and shutdown.
 
-use super::config::Config;
-use super::function_cache::FunctionCache;
+use super::config::{Config, Settings};
+use super::function_cache::{CachedFunction, FunctionCache};
+use super::incoming_task::IncomingTask;
 use super::pool::SlotPool;
 use super::service_connection::{ServiceConnection, WINDOW};
 use super::slot::{AssignedTask, KillReason};
 use super::zygote;
-use crate::data::{self, DataId};
+use crate::data;
 use crate::dispatch::WorkerMode;
-use crate::dispatch::protocol::{Ack, Frame, ReturnReason, Task, read_whole};
+use crate::dispatch::protocol::{Ack, AnyFrame, Extension, Frame, ReturnReason, Task, read_whole};
+use core::marker::PhantomData;
 use core::time::Duration;
 use machine::{
     Address, Blob, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, ListenerId,
@@ -22,29 +24,37 @@ const TIMER: TimerId = TimerId(1);
 /// Running tasks are killed this long before the shutdown deadline.
 const STOP_BEFORE_END: Duration = Duration::from_millis(500);
 
-/// A worker.
+/// The maximum number of missing pieces of data that a report can list. Any others are listed in the next round.
+const MISSING_MAX: usize = u16::MAX as usize;
+
+/// A worker. `C` is the type of its configuration: [`Config`] or [`Settings`].
 #[derive(Debug)]
-pub struct Worker {
+pub struct Worker<C = Config> {
     pool: SlotPool,
     functions: FunctionCache,
+    incoming: IncomingTask,
     timer_at: Option<Instant>,
     /// During shutdown, the time at which running tasks are killed.
     stop_at: Option<Instant>,
     is_done: bool,
+    config_type: PhantomData<fn(C)>,
 }
 
-impl Service for Worker {
-    type Config = Config;
+impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
+    type Config = C;
     type Message = ();
 
-    fn start(config: &Config, cx: &mut impl Context<Message = ()>) -> Self {
-        let service = ServiceConnection::new(cx.seed().stream("home"));
+    fn start(config: &C, cx: &mut impl Context<Message = ()>) -> Self {
+        let settings: Settings = config.clone().into();
+        let service = ServiceConnection::new(&settings, cx.seed().stream("home"));
         Self {
-            pool: SlotPool::new(config.clone(), service, cx.seed().stream("secrets")),
+            pool: SlotPool::new(settings.config, service, cx.seed().stream("secrets")),
             functions: FunctionCache::default(),
+            incoming: IncomingTask::default(),
             timer_at: None,
             stop_at: None,
             is_done: false,
+            config_type: PhantomData,
         }
     }
 
@@ -121,7 +131,7 @@ impl Service for Worker {
 
     fn metrics(&self, into: &mut Metrics) {
         self.pool.metrics(into);
-        let unacked = self.pool.service.unacked_reports();
+        let unacked = self.pool.service.kept.len();
         into.gauge("worker_kept", "task reports that the service has not acknowledged yet", unacked as i64);
         into.gauge(
             "worker_data_bytes",
@@ -131,7 +141,7 @@ impl Service for Worker {
     }
 }
 
-impl Worker {
+impl<C> Worker<C> {
     /// Runs after each event. Performs the work that is due, and sets the timer for the next deadline.
     fn after_event(&mut self, cx: &mut impl Context<Message = ()>) {
         if self.is_done {
@@ -156,7 +166,7 @@ impl Worker {
         if self.pool.service.conn().is_none() {
             // Do not connect until Python is ready to run tasks.
             let python = self.pool.zygote.python()?;
-            if is_due && !is_shutting_down {
+            if is_due {
                 self.pool.service.connect(&self.pool.config, python, cx);
             }
         } else if self.pool.service.session().is_none() && is_due {
@@ -167,7 +177,7 @@ impl Worker {
             let room = self.pool.capacity(WINDOW.into()).saturating_sub(self.pool.held());
             self.pool.service.request_tasks(room, cx);
         }
-        (!is_shutting_down || self.pool.service.conn().is_some()).then(|| self.pool.service.due(is_busy))
+        Some(self.pool.service.due(is_busy))
     }
 
     /// Shuts down when all tasks have ended and their reports are acknowledged. Returns when to call this again.
@@ -176,7 +186,9 @@ impl Worker {
         if stop_at <= cx.now() {
             self.pool.kill_busy(KillReason::Stopped, cx);
         }
-        if self.pool.held() == 0 && self.pool.service.unacked_reports() == 0 {
+        // Without a service, the worker tries to deliver its reports for as long as tasks may run.
+        let is_unreachable = stop_at <= cx.now() && self.pool.service.session().is_none();
+        if self.pool.held() == 0 && (self.pool.service.kept.len() == 0 || is_unreachable) {
             if let Some(conn) = self.pool.service.conn() {
                 cx.close(conn);
             }
@@ -187,18 +199,21 @@ impl Worker {
         (stop_at > cx.now()).then_some(stop_at)
     }
 
-    /// Disconnects from the service, which takes back all tasks.
+    /// Disconnects from the service. Tasks keep running, unless the service was too old to resume them.
     fn lose_service(&mut self, why: &str, cx: &mut impl Context<Message = ()>) {
         if let Some(conn) = self.pool.service.conn() {
             cx.abort(conn);
         }
-        let was_registered = self.pool.service.session().is_some();
+        let address = self.pool.service.address().clone();
+        if self.pool.service.session().is_some() && !self.pool.service.takes_extensions() {
+            self.pool.drop_all();
+        }
         let failures = self.pool.service.on_lost(cx.now());
-        self.pool.on_service_lost(cx);
-        // Log the loss of an established session. To avoid flooding the log, log failed reconnects only when the number
-        // of consecutive failures is a power of two.
-        if was_registered || failures.is_power_of_two() {
-            (self.pool.config.log_line)(&format!("{why} ({}); trying again", self.pool.config.service));
+        self.pool.data.on_service_lost();
+        self.incoming = IncomingTask::default();
+        // Log ever fewer of an address's consecutive failures, to avoid flooding the log.
+        if failures.is_power_of_two() {
+            (self.pool.config.log_line)(&format!("{why} ({address}); trying again"));
         }
     }
 
@@ -212,11 +227,15 @@ impl Worker {
         }
     }
 
-    fn on_frame(&mut self, conn: ConnId, frame: Frame<'_>, cx: &mut impl Context<Message = ()>) {
+    fn on_frame(&mut self, conn: ConnId, frame: AnyFrame<'_>, cx: &mut impl Context<Message = ()>) {
+        let frame = match frame {
+            AnyFrame::Base(frame) => frame,
+            AnyFrame::Extension(frame) => return self.on_extension(frame, cx),
+        };
         match frame {
             Frame::NewTask(tasks) => tasks.for_each(|task| self.on_task(&task, cx)),
             Frame::Ack(Ack::Reports(reports)) => {
-                reports.for_each(|(task, attempt)| self.pool.service.on_report_ack(task, attempt));
+                reports.for_each(|attempt| drop(self.pool.service.kept.remove(attempt)));
             }
             Frame::Ack(Ack::Welcome { .. })
                 if self.pool.config.token.is_empty() && cx.user(conn) == User::Other =>
@@ -226,13 +245,7 @@ impl Worker {
             }
             Frame::Ack(Ack::Welcome { heartbeat, session, version }) => {
                 self.pool.service.on_welcome(heartbeat, (session, version), cx.now());
-                // The service resends each function on a new connection, so the old cache is not needed.
-                self.functions = FunctionCache::default();
-                let (slots, service) = (self.pool.config.slots, &self.pool.config.service);
-                let python = self.pool.zygote.python().map_or("", |python| &python.python);
-                (self.pool.config.log_line)(&format!(
-                    "registered at {service} with {slots} slots of Python {python}"
-                ));
+                self.on_registered(cx);
             }
             Frame::Ack(Ack::Refused(why)) => {
                 self.lose_service(&format!("the service refuses this worker: {why}"), cx);
@@ -255,14 +268,50 @@ impl Worker {
         }
     }
 
+    fn on_extension(&mut self, frame: Extension<'_>, cx: &mut impl Context<Message = ()>) {
+        match frame {
+            Extension::Resumed { attempt, is_granted } => self.pool.on_resumed(attempt, is_granted, cx),
+            Extension::Environment(variables) => {
+                self.incoming.env =
+                    variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+            }
+            Extension::Inputs { attempt, first, inputs } => {
+                if !self.incoming.add_inputs(attempt, first, &inputs) {
+                    self.lose_service("the service sent a task's inputs out of order", cx);
+                }
+            }
+            Extension::Held(_) | Extension::Join { .. } => {
+                self.lose_service("the peer is a worker, not the service", cx);
+            }
+        }
+    }
+
+    fn on_registered(&mut self, cx: &mut impl Context<Message = ()>) {
+        // The service resends each function on a new connection, so the old cache is not needed.
+        self.functions = FunctionCache::default();
+        let Config { slots, log_line, .. } = self.pool.config;
+        let service = self.pool.service.address();
+        let python = self.pool.zygote.python().map_or("", |python| &python.python);
+        log_line(&format!("registered at {service} with {slots} slots of Python {python}"));
+        if !self.pool.service.takes_extensions() {
+            return self.pool.drop_all();
+        }
+        let held = self.pool.service.join(self.pool.open_attempts(), cx);
+        if held > 0 {
+            log_line(&format!("tasks to resume from the previous connection: {held}"));
+        }
+    }
+
     fn on_task(&mut self, task: &Task<'_>, cx: &mut impl Context<Message = ()>) {
         // Only a service that has accepted the registration assigns tasks.
         let Some(session) = self.pool.service.session() else { return };
         self.pool.service.on_task();
         if let Some(code) = task.code {
-            self.functions.insert(task.function, code);
+            let env = core::mem::take(&mut self.incoming.env);
+            self.functions.insert(task.function, CachedFunction { code: Blob::from(code.to_vec()), env });
         }
-        let code = self.functions.get(task.function);
+        let (code, env) =
+            self.functions.get(task.function).map(|function| (function.code, function.env)).unzip();
         let has_code = code.is_some();
         let task = AssignedTask {
             id: task.id,
@@ -272,13 +321,15 @@ impl Worker {
             code: code.unwrap_or_else(|| Blob::from(Vec::new())),
             payload: Blob::from(task.payload.to_vec()),
             data: data::ids(task.data),
+            inputs: self.incoming.take_inputs((task.id, task.attempt)),
+            env: env.unwrap_or_default(),
             reads_data: task.reads_data,
             timeout: task.timeout,
             received: cx.now(),
             is_cancelled: false,
         };
-        let mut missing = data::hashes(&task.data);
-        missing.retain(|id| !self.pool.data.mark_used(DataId(*id)));
+        let missing = task.all_data().filter(|id| !self.pool.data.mark_used(*id));
+        let missing: Vec<_> = missing.map(|id| id.0).take(MISSING_MAX).collect();
         if self.stop_at.is_some() {
             self.pool.return_task(&task, ReturnReason::ShuttingDown, cx);
         } else if !has_code {
@@ -286,7 +337,7 @@ impl Worker {
         } else if !missing.is_empty() {
             self.pool.return_without_data(&task, &missing, cx);
         } else {
-            let has_data = !task.data.is_empty();
+            let has_data = task.all_data().next().is_some();
             self.pool.add(task);
             if has_data {
                 self.pool.trim_data();

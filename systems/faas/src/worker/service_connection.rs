@@ -1,21 +1,28 @@
-//! The connection to the service, which reconnects with exponential backoff. A service that is silent for too long is
-//! treated as lost.
+//! The connection to the service. When it closes, or the service is silent for too long, the worker tries its next
+//! address. The worker backs off exponentially after each round in which all addresses have failed.
 
-use super::config::Config;
+use super::config::{Config, Settings};
+use super::kept_reports::{KeptReport, KeptReports, ResultData};
 use super::zygote::PythonInfo;
 use crate::dispatch::protocol::{
-    self, Frame, FrameParts, FrameSender, Heartbeat, Registration, Report, ReportFrame, Session,
-    VERSION_WITH_PARTS, next_frame,
+    self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
+    VERSION_WITH_EXTENSIONS, next_frame,
 };
 use crate::uuid::Uuid;
 use core::time::Duration;
-use machine::blob::BLOB_MIN;
-use machine::{Blob, ConnId, Context, Dial, Input, Instant, Progress, Rng};
-use std::collections::BTreeMap;
+use machine::{Address, ConnId, Context, Dial, Input, Instant, Progress, Rng};
 use wire::Outcome;
 
 /// The timeout for connecting and receiving the reply to the registration.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// A worker with several addresses waits only this long for a silent service, so that it reaches the next service before
+/// its tasks are started again elsewhere.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest heartbeat interval of a busy worker. If the service's machine has rebooted, the worker only learns of
+/// that when it sends something.
+const BUSY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The initial and maximum reconnect backoff.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -45,6 +52,9 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct ServiceConnection {
     stage: Stage,
+    /// The addresses of the services. The first is the current one, or the next one to try.
+    addresses: Vec<Address>,
+    labels: Vec<Box<str>>,
     has_opened: bool,
     /// The state of multi-part transfers to and from the service.
     sender: FrameSender,
@@ -57,18 +67,21 @@ pub(super) struct ServiceConnection {
     last_heartbeat: Instant,
     /// The number of tasks that were requested but not received.
     requested: u32,
-    /// The length of each unacknowledged report, by task and attempt. Reports are valid only in their own session, so
-    /// this is cleared when the session ends.
-    unacked_reports: BTreeMap<(Uuid, u32), usize>,
-    unacked_bytes: usize,
+    pub(super) kept: KeptReports,
     worker: Uuid,
     rng: Rng,
 }
 
 impl ServiceConnection {
-    pub(super) fn new(mut rng: Rng) -> Self {
+    pub(super) fn new(settings: &Settings, mut rng: Rng) -> Self {
         Self {
             stage: Stage::Disconnected(Instant::ZERO),
+            addresses: [&settings.config.service]
+                .into_iter()
+                .chain(&settings.other_services)
+                .cloned()
+                .collect(),
+            labels: settings.labels.clone(),
             has_opened: false,
             sender: FrameSender::default(),
             parts: FrameParts::default(),
@@ -78,11 +91,19 @@ impl ServiceConnection {
             progress: Progress::NONE,
             last_heartbeat: Instant::ZERO,
             requested: 0,
-            unacked_reports: BTreeMap::new(),
-            unacked_bytes: 0,
+            kept: KeptReports::default(),
             worker: Uuid::random(&mut rng),
             rng,
         }
+    }
+
+    /// Returns the address of the current connection, or of the next one if there is none.
+    pub(super) fn address(&self) -> &Address {
+        &self.addresses[0]
+    }
+
+    fn can_fail_over(&self) -> bool {
+        self.addresses.len() > 1
     }
 
     /// Returns the connection, whether or not the worker has registered yet.
@@ -105,20 +126,20 @@ impl ServiceConnection {
     pub(super) fn due(&self, is_busy: bool) -> Instant {
         match self.stage {
             Stage::Disconnected(at) | Stage::Registering(_, at) => at,
-            Stage::Registered(..) => {
-                let factor = if is_busy { 1 } else { IDLE_FACTOR };
-                self.last_heartbeat + self.heartbeat_interval * factor
+            Stage::Registered(..) if is_busy => {
+                self.last_heartbeat + self.heartbeat_interval.min(BUSY_INTERVAL_MAX)
             }
+            Stage::Registered(..) => self.last_heartbeat + self.heartbeat_interval * IDLE_FACTOR,
         }
     }
 
     pub(super) fn connect(&mut self, config: &Config, python: &PythonInfo, cx: &mut impl Context) {
-        let by = cx.now() + CONNECT_MAX;
-        let conn = cx.dial(Dial { to: config.service.clone(), from: None, tls: None, by });
+        let by = cx.now() + if self.can_fail_over() { FAILOVER_TIMEOUT } else { CONNECT_MAX };
+        let conn = cx.dial(Dial { to: self.address().clone(), from: None, tls: None, by });
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
         let registration = Registration {
-            version: VERSION_WITH_PARTS,
+            version: VERSION_WITH_EXTENSIONS,
             worker: self.worker,
             mode: config.mode,
             slots: config.slots,
@@ -134,14 +155,13 @@ impl ServiceConnection {
         cx.write(conn, &bytes);
         self.stage = Stage::Registering(conn, by);
         self.has_opened = false;
-        (self.sender, self.parts) = (FrameSender::default(), FrameParts::default());
     }
 
     pub(super) fn next_frame<'a>(
         &mut self,
         input: &mut Input<'a>,
         now: Instant,
-    ) -> Outcome<Frame<'a>, String> {
+    ) -> Outcome<AnyFrame<'a>, String> {
         (self.last_received, self.progress.unread) = (now, 0);
         next_frame(input, &mut self.has_opened)
     }
@@ -153,24 +173,44 @@ impl ServiceConnection {
         now: Instant,
     ) {
         let Some(conn) = self.conn() else { return };
-        if version >= VERSION_WITH_PARTS {
-            self.sender.allow_parts();
-        }
+        self.sender.set_version(version);
         self.stage = Stage::Registered(conn, session);
         self.heartbeat_interval = heartbeat_interval.max(Duration::from_millis(10));
+        if self.can_fail_over() {
+            self.heartbeat_interval = self.heartbeat_interval.min(FAILOVER_TIMEOUT / MISSED_MAX);
+        }
         (self.failures, self.requested, self.last_received, self.last_heartbeat) = (0, 0, now, now);
     }
 
-    /// Schedules a reconnect, and returns the number of consecutive failures.
+    /// Completes a registration of version 3. Asks to resume the `open` attempts and those with a kept report, and
+    /// returns their number.
+    pub(super) fn join(&self, open: Vec<(Uuid, u32)>, cx: &mut impl Context) -> usize {
+        let Some(conn) = self.conn() else { return 0 };
+        let held: Vec<_> = open.into_iter().chain(self.kept.attempts()).collect();
+        for attempts in held.chunks(ITEMS_MAX) {
+            cx.write(conn, &Extension::Held(attempts.to_vec()).to_bytes());
+        }
+        let labels = self.labels.iter().map(|label| &**label).collect();
+        cx.write(conn, &Extension::Join { labels }.to_bytes());
+        held.len()
+    }
+
+    /// Schedules a connection to the next address. Returns how often the lost address has failed in a row.
     pub(super) fn on_lost(&mut self, now: Instant) -> u32 {
-        self.unacked_reports.clear();
-        self.unacked_bytes = 0;
-        let pause = PAUSE.saturating_mul(1 << self.failures.min(10)).min(PAUSE_MAX);
+        self.kept.on_session_end();
+        self.sender = FrameSender::default();
+        self.parts = FrameParts::default();
+        self.progress = Progress::NONE;
+        self.addresses.rotate_left(1);
+        let count = self.addresses.len() as u32;
+        let rounds = self.failures / count;
+        self.failures = self.failures.saturating_add(1);
+        let doublings = if self.failures.is_multiple_of(count) { rounds.min(10) } else { 0 };
+        let pause = PAUSE.saturating_mul(1 << doublings).min(PAUSE_MAX);
         // Add jitter, so that workers that lost the service together do not all reconnect at once.
         let pause = pause / 2 + Duration::from_nanos(self.rng.below(machine::time::nanos(pause / 2).max(1)));
         self.stage = Stage::Disconnected(now + pause);
-        self.failures = self.failures.saturating_add(1);
-        self.failures
+        rounds.saturating_add(1)
     }
 
     /// Sends a heartbeat if one is due. Returns `false` if the service has been silent for too long.
@@ -212,7 +252,7 @@ impl ServiceConnection {
     pub(super) fn request_tasks(&mut self, room: usize, cx: &mut impl Context) {
         let Stage::Registered(conn, _) = self.stage else { return };
         let more = u32::try_from(room).unwrap_or(u32::MAX).saturating_sub(self.requested);
-        let is_full = self.unacked_bytes > UNACKED_BYTES_MAX;
+        let is_full = self.kept.frame_bytes() > UNACKED_BYTES_MAX;
         if !is_full && more > 0 && (more >= self.requested / 4 || self.requested < 4) {
             let mut bytes = Vec::new();
             protocol::write_request(&mut bytes, more);
@@ -225,36 +265,45 @@ impl ServiceConnection {
         self.requested = self.requested.saturating_sub(1);
     }
 
-    /// Reports on a task that was received in this session.
-    pub(super) fn report(&mut self, report: &Report<'_>, cx: &mut impl Context) {
-        let Stage::Registered(conn, session) = self.stage else { return };
+    /// Reports on a task of `session`. If that session has ended, the report waits until the attempt is resumed.
+    pub(super) fn report(
+        &mut self,
+        session: Session,
+        report: &Report<'_>,
+        data: ResultData,
+        cx: &mut impl Context,
+    ) {
         let known = Report { traceback: "", data: &[], ..*report };
-        let report = if self.takes_data() { report } else { &known };
-        let mut bytes = Vec::new();
-        let mut frame = ReportFrame::begin(&mut bytes, session);
-        frame.push(report);
-        frame.end();
-        self.unacked_bytes += bytes.len();
-        self.unacked_bytes -=
-            self.unacked_reports.insert((report.task, report.attempt), bytes.len()).unwrap_or(0);
-        if bytes.len() < BLOB_MIN && report.data.is_empty() {
-            cx.write(conn, &bytes);
+        let kept = KeptReport::new(session, if self.is_version_1() { &known } else { report }, data);
+        let attempt = (report.task, report.attempt);
+        if self.session() == Some(session) {
+            self.send_report(attempt, kept, cx);
         } else {
-            // Queue the report behind the data that it refers to.
-            self.sender.send(conn, &mut bytes, cx);
+            self.kept.insert(attempt, kept);
         }
     }
 
-    /// Whether the service accepts large data and tracebacks. Older versions do not.
-    pub(super) fn takes_data(&self) -> bool {
-        self.sender.takes_data()
-    }
-
-    /// Sends data that the next report refers to.
-    pub(super) fn send_data(&mut self, id: [u8; 32], bytes: Blob, cx: &mut impl Context) {
+    /// Sends a report of the current session, and keeps it until it is acknowledged.
+    pub(super) fn send_report(
+        &mut self,
+        attempt: (Uuid, u32),
+        mut report: KeptReport,
+        cx: &mut impl Context,
+    ) {
         if let Stage::Registered(conn, _) = self.stage {
-            self.sender.send_data(conn, id, bytes, cx);
+            report.send(conn, &mut self.sender, cx);
         }
+        self.kept.insert(attempt, report);
+    }
+
+    /// Whether the worker is registered at a service that accepts neither large data nor tracebacks.
+    pub(super) fn is_version_1(&self) -> bool {
+        self.session().is_some() && !self.sender.takes_data()
+    }
+
+    /// Whether the worker is registered at a service that accepts [`Extension`] frames.
+    pub(super) fn takes_extensions(&self) -> bool {
+        self.sender.takes_extensions()
     }
 
     /// Resumes sending once the connection is writable again.
@@ -262,13 +311,5 @@ impl ServiceConnection {
         if let Stage::Registered(conn, _) = self.stage {
             self.sender.proceed(conn, cx);
         }
-    }
-
-    pub(super) fn on_report_ack(&mut self, task: Uuid, attempt: u32) {
-        self.unacked_bytes -= self.unacked_reports.remove(&(task, attempt)).unwrap_or(0);
-    }
-
-    pub(super) fn unacked_reports(&self) -> usize {
-        self.unacked_reports.len()
     }
 }

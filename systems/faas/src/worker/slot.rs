@@ -4,9 +4,11 @@
 //! known only once the process is gone and all of its output has been read.
 
 use super::config::SlotLimits;
+use super::function_cache::Environment;
 use super::zygote::ExitStatus;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, Session};
+use crate::tasks::TaskInput;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Blob, ConnId, Instant};
@@ -39,13 +41,16 @@ const FUNCTIONS_MAX: usize = 1024;
 pub(super) struct AssignedTask {
     pub id: Uuid,
     pub attempt: u32,
-    /// The session in which the task was received.
+    /// The session in which the task was received or last resumed.
     pub session: Session,
     pub function: Uuid,
     pub code: Blob,
     pub payload: Blob,
     /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
+    /// The results of the tasks that the arguments refer to.
+    pub inputs: Arc<[TaskInput]>,
+    pub env: Environment,
     /// Whether the task's result may refer to large data.
     pub reads_data: bool,
     /// The timeout. Zero means no timeout.
@@ -56,6 +61,11 @@ pub(super) struct AssignedTask {
 }
 
 impl AssignedTask {
+    /// Returns the large data of the arguments and of the inputs.
+    pub(super) fn all_data(&self) -> impl Iterator<Item = DataId> {
+        self.data.iter().chain(self.inputs.iter().flat_map(|input| &*input.data)).copied()
+    }
+
     /// Builds a report with the given queue and run times, and without output or data.
     pub(super) fn report<'a>(&self, (queued_us, run_us): (u64, u64), end: AttemptEnd<'a>) -> Report<'a> {
         let (task, attempt) = (self.id, self.attempt);
@@ -89,8 +99,6 @@ pub(super) enum KillReason {
     TimedOut,
     /// Its task was cancelled.
     Cancelled,
-    /// The service that assigned its task is lost.
-    ServiceLost,
     /// The worker is shutting down, or the process did not start in time.
     Stopped,
     /// A function wrote invalid bytes to the slot's connection to the worker.
@@ -106,8 +114,6 @@ pub(super) enum TaskEnd {
     Failed(FailureKind, &'static str, String),
     /// The task is returned to the service.
     Returned(ReturnReason, String),
-    /// The task is dropped without a report, because its session has ended.
-    Dropped,
 }
 
 #[derive(Debug, Default)]
@@ -239,7 +245,6 @@ impl Slot {
             (Some(KillReason::Cancelled), _) => {
                 TaskEnd::Failed(FailureKind::Cancelled, "RuntimeError", "the task was cancelled".into())
             }
-            (Some(KillReason::ServiceLost), _) => TaskEnd::Dropped,
             (Some(KillReason::Stopped), _) => lost("its worker was stopped"),
             (Some(KillReason::InvalidRecord), _) => {
                 died("the function wrote into its slot's connection, and its process was ended".into())
@@ -324,6 +329,8 @@ mod tests {
             code,
             payload,
             data: Arc::default(),
+            inputs: Arc::default(),
+            env: Arc::default(),
             reads_data: false,
             timeout,
             received: at(0),
@@ -382,7 +389,6 @@ mod tests {
         check(Some(KillReason::ConnectionClosed), None, "closed the descriptors");
         check(Some(KillReason::InvalidRecord), None, "wrote into its slot");
         check(Some(KillReason::Stopped), None, "SlotLost");
-        check(Some(KillReason::ServiceLost), None, "Dropped");
     }
 
     #[test]

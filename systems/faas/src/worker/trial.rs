@@ -45,6 +45,8 @@ pub fn request() -> Vec<u8> {
         code: Blob::from(FUNCTION.to_vec()),
         payload: Blob::from(ARGUMENTS.to_vec()),
         data: Default::default(),
+        inputs: Default::default(),
+        env: Default::default(),
         reads_data: false,
         timeout: Duration::ZERO,
         received: Instant::ZERO,

@@ -11,7 +11,7 @@ use crate::values::{self, Cores};
 use clap::{ArgGroup, Args};
 use faas::dispatch::WorkerMode;
 use faas::python;
-use faas::worker::{self, Config, SlotLimits};
+use faas::worker::{self, Config, Settings, SlotLimits};
 use files::WorkerFiles;
 use machine::Address;
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig};
@@ -26,6 +26,9 @@ use tls::TlsConfig;
 /// The maximum number of slots per worker. Each slot takes two processes and a connection.
 const SLOTS_MAX: i64 = 1024;
 
+/// The maximum length of a label, in bytes.
+const LABEL_MAX: usize = 255;
+
 /// The options of `faas worker`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("mode").args(["pull", "push"])))]
@@ -39,9 +42,13 @@ pub struct Worker {
     /// Number of concurrent tasks, each in its own process
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=SLOTS_MAX))]
     slots: u16,
-    /// Address of the service: tcp://HOST:PORT, tls://HOST:PORT or unix:PATH. Any --tls option turns tcp:// into tls://
-    #[arg(default_value = "tcp://127.0.0.1:5555", value_parser = service)]
-    service: ServiceAddress,
+    /// Address of the service: tcp://HOST:PORT, tls://HOST:PORT or unix:PATH. Any --tls option turns tcp:// into tls://.
+    /// With several addresses, as separate arguments or with commas, the worker fails over from each to the next
+    #[arg(default_value = "tcp://127.0.0.1:5555", value_delimiter = ',', value_parser = service)]
+    service: Vec<ServiceAddress>,
+    /// Also run the functions whose queue has this name. For several, repeat the option or separate them with commas
+    #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME", value_parser = label)]
+    label: Vec<String>,
     #[command(flatten)]
     dial: DialOptions,
     #[command(flatten)]
@@ -141,9 +148,21 @@ struct ServiceAddress {
 }
 
 fn service(text: &str) -> Result<ServiceAddress, String> {
+    let text = text.trim();
     match text.strip_prefix("tls://") {
         Some(rest) => values::address(rest).map(|at| ServiceAddress { at, is_tls: true }),
         None => address(text).map(|at| ServiceAddress { at, is_tls: false }),
+    }
+}
+
+/// Parses a label, by the rules for a function's queue.
+pub(super) fn label(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    if (1..=LABEL_MAX).contains(&text.len()) && !text.contains(|c: char| c.is_whitespace() || c.is_control())
+    {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("a label has 1 to {LABEL_MAX} bytes, without spaces or control characters"))
     }
 }
 
@@ -184,7 +203,7 @@ impl Worker {
         Ok(Config {
             mode: if self.push { WorkerMode::Push } else { WorkerMode::Pull },
             slots: self.slots,
-            service: self.service.at.clone(),
+            service: self.service[0].at.clone(),
             token: self.token()?,
             python: self.python.python.as_str().into(),
             preload: self.python.preload.iter().map(text).collect(),
@@ -213,7 +232,13 @@ impl Worker {
     fn tls(&self) -> Result<Option<TlsConfig>, ExitError> {
         let mut config = TlsConfig::default();
         config.dial = Some(self.dial.config()?);
-        Ok((self.service.is_tls || self.dial.is_given()).then_some(config))
+        let is_tls = self.service[0].is_tls;
+        if !self.dial.is_given() && self.service.iter().any(|service| service.is_tls != is_tls) {
+            return Err(ExitError::misuse(
+                "either all addresses of the service must begin with tls://, or none",
+            ));
+        }
+        Ok((is_tls || self.dial.is_given()).then_some(config))
     }
 
     fn token(&self) -> Result<Box<str>, ExitError> {
@@ -250,9 +275,13 @@ fn make_data_folder(directory: &Path) -> Result<(), ExitError> {
 }
 
 fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<(), ExitError> {
-    let (slots, service) = (config.slots, config.service.clone());
+    let slots = config.slots;
+    let service = cli.service.iter().map(|service| service.at.to_string()).collect::<Vec<_>>().join(",");
     let mode = if config.mode == WorkerMode::Push { "push" } else { "pull" };
-    let mut plan = RuntimeConfig::new("worker", config);
+    let mut settings = Settings::from(config);
+    settings.other_services = cli.service[1..].iter().map(|service| service.at.clone()).collect();
+    settings.labels = cli.label.iter().map(|label| label.as_str().into()).collect();
+    let mut plan = RuntimeConfig::new("worker", settings);
     if let Some(tls) = cli.tls()? {
         plan.listen.set_tls(tls_options::load(tls)?);
         plan.listen.encrypt_dials();
@@ -272,7 +301,7 @@ fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<()
         let ready = format!("READY worker mode={mode} slots={slots} service={service} pid={pid}");
         logs::ready(&ready);
     });
-    reactor::run::<worker::Worker>(plan)?;
+    reactor::run::<worker::Worker<Settings>>(plan)?;
     logs::say(Level::Info, "drained");
     Ok(())
 }

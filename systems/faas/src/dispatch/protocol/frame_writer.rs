@@ -12,8 +12,12 @@ pub(super) struct FrameWriter<'v> {
 
 impl<'v> FrameWriter<'v> {
     pub(super) fn begin(into: &'v mut Vec<u8>, kind: FrameKind) -> Self {
+        Self::with_kind(into, kind as u8)
+    }
+
+    pub(super) fn with_kind(into: &'v mut Vec<u8>, kind: u8) -> Self {
         let start = into.len();
-        into.extend_from_slice(&[0, 0, 0, 0, kind as u8, 0, 0, 0]);
+        into.extend_from_slice(&[0, 0, 0, 0, kind, 0, 0, 0]);
         Self { into, start }
     }
 

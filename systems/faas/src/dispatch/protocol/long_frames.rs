@@ -5,7 +5,10 @@
 //! cancellation depends on its task. [`FrameSender::send`] therefore queues frames behind everything pending. An
 //! independent frame, such as a heartbeat, is written directly to the connection and goes out between two parts.
 
-use super::{DataPiece, Frame, HEADER, PART_MAX, read_frame, write_data_head, write_part_head};
+use super::{
+    AnyFrame, DataPiece, Frame, HEADER, PART_MAX, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS,
+    read_any_frame, write_data_head, write_part_head,
+};
 use machine::blob::BLOB_MIN;
 use machine::{Blob, ConnId, Context};
 use std::collections::VecDeque;
@@ -14,8 +17,8 @@ use wire::Outcome;
 /// Sends frames and data on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FrameSender {
-    /// Whether the peer accepts frames in parts.
-    has_parts: bool,
+    /// The negotiated protocol version, or 0 before the welcome.
+    version: u16,
     waiting: VecDeque<Outgoing>,
 }
 
@@ -30,14 +33,18 @@ enum Outgoing {
 }
 
 impl FrameSender {
-    /// Records that the peer accepts PART and DATA frames.
-    pub(crate) fn allow_parts(&mut self) {
-        self.has_parts = true;
+    pub(crate) fn set_version(&mut self, version: u16) {
+        self.version = version;
     }
 
-    /// Whether the peer accepts DATA frames.
+    /// Whether the peer accepts PART and DATA frames.
     pub(crate) fn takes_data(&self) -> bool {
-        self.has_parts
+        self.version >= VERSION_WITH_PARTS
+    }
+
+    /// Whether the peer accepts [`Extension`](super::Extension) frames.
+    pub(crate) fn takes_extensions(&self) -> bool {
+        self.version >= VERSION_WITH_EXTENSIONS
     }
 
     /// Whether any output is waiting for the connection to become writable.
@@ -54,9 +61,13 @@ impl FrameSender {
         if !self.is_waiting() && frames.len() < BLOB_MIN {
             return cx.write(conn, frames);
         }
-        let frames = Blob::from(core::mem::take(frames));
-        if !self.is_waiting() && (!self.has_parts || frames.len() <= PART_MAX) {
-            return cx.write_blob(conn, frames);
+        self.send_blob(conn, Blob::from(core::mem::take(frames)), cx);
+    }
+
+    /// Like [`send`](Self::send), for frames that the caller may keep.
+    pub(crate) fn send_blob(&mut self, conn: ConnId, frames: Blob, cx: &mut impl Context) {
+        if !self.is_waiting() && (!self.takes_data() || frames.len() <= PART_MAX) {
+            return write(conn, frames, cx);
         }
         let (mut begin, mut at) = (0, 0);
         while at < frames.len() {
@@ -152,7 +163,7 @@ impl FrameParts {
     /// Adds the next part. Returns the frame once it is complete, for [`read_whole`] to parse.
     pub(crate) fn add(&mut self, part: &[u8]) -> Result<Option<Vec<u8>>, String> {
         self.0.extend_from_slice(part);
-        let length = match read_frame(&self.0) {
+        let length = match read_any_frame(&self.0) {
             Outcome::Partial { .. } => return Ok(None),
             Outcome::Done { used, .. } => used,
             Outcome::Fault(why) => return Err(why),
@@ -165,9 +176,9 @@ impl FrameParts {
 }
 
 /// Reads a frame that came in parts.
-pub(crate) fn read_whole(bytes: &[u8]) -> Result<Frame<'_>, String> {
-    match read_frame(bytes) {
-        Outcome::Done { value: Frame::Part(_) | Frame::Data(_), .. } => {
+pub(crate) fn read_whole(bytes: &[u8]) -> Result<AnyFrame<'_>, String> {
+    match read_any_frame(bytes) {
+        Outcome::Done { value: AnyFrame::Base(Frame::Part(_) | Frame::Data(_)), .. } => {
             Err("PART and DATA frames cannot be nested".to_owned())
         }
         Outcome::Done { value, .. } => Ok(value),

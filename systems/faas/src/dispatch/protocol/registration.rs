@@ -1,13 +1,16 @@
 //! The first frame that a worker sends, with its identity and capacity.
 
 use super::frame_writer::FrameWriter;
-use super::{VERSION, VERSION_WITH_PARTS};
+use super::{VERSION, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
 /// This bit of the restrictions field means that the worker supports [`VERSION_WITH_PARTS`]. The bit is safe to send to
 /// an older service. That service treats the bit as an unknown restriction and never displays it.
 const SPEAKS_PARTS: u16 = 1 << 15;
+
+/// Like `SPEAKS_PARTS`, for [`VERSION_WITH_EXTENSIONS`].
+const SPEAKS_EXTENSIONS: u16 = 1 << 14;
 
 /// How a worker gets its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +24,7 @@ pub enum WorkerMode {
 /// A worker's identity and capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Registration<'a> {
-    /// The worker's protocol version: [`VERSION`] or [`VERSION_WITH_PARTS`].
+    /// The worker's protocol version, from [`VERSION`] to [`VERSION_WITH_EXTENSIONS`].
     pub version: u16,
     /// The worker's ID, which is constant for the life of its process.
     pub worker: Uuid,
@@ -67,16 +70,22 @@ impl<'a> Registration<'a> {
             restrictions: body.u16()?,
             remarks: body.text()?,
         };
-        if registration.restrictions & SPEAKS_PARTS != 0 {
+        if registration.restrictions & SPEAKS_EXTENSIONS != 0 {
+            registration.version = VERSION_WITH_EXTENSIONS;
+        } else if registration.restrictions & SPEAKS_PARTS != 0 {
             registration.version = VERSION_WITH_PARTS;
-            registration.restrictions &= !SPEAKS_PARTS;
         }
+        registration.restrictions &= !(SPEAKS_PARTS | SPEAKS_EXTENSIONS);
         Ok(registration)
     }
 
     pub(super) fn write(&self, frame: &mut FrameWriter<'_>) {
         frame.uuid(self.worker).byte(self.mode as u8).u16(self.slots).u16(self.window).u32(self.pid);
-        let speaks = if self.version == VERSION { 0 } else { SPEAKS_PARTS };
+        let speaks = match self.version {
+            ..=VERSION => 0,
+            VERSION_WITH_PARTS => SPEAKS_PARTS,
+            _ => SPEAKS_PARTS | SPEAKS_EXTENSIONS,
+        };
         frame
             .text(self.python)
             .text(self.dill)

@@ -1,7 +1,7 @@
 //! Reports, in which a worker sends the outcomes of tasks to the service.
 
 use super::frame_writer::FrameWriter;
-use super::{FrameKind, Item, Session};
+use super::{FrameKind, HEADER, Item, Session};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
@@ -145,6 +145,11 @@ impl<'v> ReportFrame<'v> {
         let mut frame = FrameWriter::begin(into, FrameKind::ResultReady);
         frame.u64(session.0);
         Self(frame)
+    }
+
+    /// Replaces the session of an encoded frame.
+    pub(crate) fn set_session(frame: &mut [u8], session: Session) {
+        frame[HEADER..][..size_of::<u64>()].copy_from_slice(&session.0.to_le_bytes());
     }
 
     /// Adds a report. A frame may hold at most [`ITEMS_MAX`](super::ITEMS_MAX) reports and

@@ -240,7 +240,7 @@ fn reassembles_frame_from_parts_of_any_size() {
             let (last, others) = found.split_last().expect("there should be at least one part");
             assert!(others.iter().all(Option::is_none), "cut at {length}");
             let last = last.as_deref().expect("the last part should complete the frame");
-            assert_eq!(read_whole(last), Ok(whole(bytes)), "cut at {length}");
+            assert_eq!(read_whole(last), Ok(AnyFrame::Base(whole(bytes))), "cut at {length}");
         }
         assert!(FrameParts::default().add(&[&bytes[..], &[0]].concat()).is_err());
     }
@@ -293,4 +293,27 @@ fn id_is_encoded_in_uuid_byte_order() {
     let id = Uuid(u128::from_be_bytes(bytes));
     assert_eq!(id.to_string(), "00112233-4455-6677-8899-aabbccddeeff");
     assert_eq!(written(|into| write_cancel(into, id, 1))[HEADER..HEADER + 16], bytes);
+}
+
+#[test]
+fn extensions_round_trip_and_reject_trailing_bytes() {
+    let attempt = (Uuid(7), 2);
+    let long_value = "é".repeat(TEXT_MAX);
+    for frame in [
+        Extension::Held(vec![attempt, (Uuid(8), 1)]),
+        Extension::Join { labels: Vec::new() },
+        Extension::Join { labels: vec!["gpu", "größe"] },
+        Extension::Resumed { attempt, is_granted: true },
+        Extension::Environment(vec![("EMPTY", ""), ("LONG", &long_value)]),
+        Extension::Inputs { attempt, first: 5, inputs: vec![(b"value", &[]), (b"", &[[1; 32], [2; 32]])] },
+    ] {
+        let mut bytes = frame.to_bytes();
+        assert_eq!(
+            read_any_frame(&bytes),
+            Outcome::Done { value: AnyFrame::Extension(frame), used: bytes.len() }
+        );
+        bytes[0] += 1;
+        bytes.push(0);
+        assert!(matches!(read_any_frame(&bytes), Outcome::Fault(_)));
+    }
 }

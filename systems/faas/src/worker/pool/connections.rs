@@ -4,6 +4,7 @@ use super::SlotPool;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report};
 use crate::pickle;
+use crate::worker::kept_reports::ResultData;
 use crate::worker::slot::{AssignedTask, KillReason, Stage};
 use crate::worker::slot_protocol::{Hello, InvalidRecord, SlotReport, read_hello, read_report};
 use machine::{Blob, ConnId, Context, Input};
@@ -78,13 +79,16 @@ impl SlotPool {
         };
         let total_us = cx.now().nanos_since(task.received) / 1000;
         let times = (total_us.saturating_sub(report.run_us), report.run_us);
-        if let Err(why) = self.send_result_data(launch, report.data, cx) {
-            let message = &format!("the slot's data cannot be read: {why}");
-            let exception = &pickle::exception("RuntimeError", message);
-            let end = AttemptEnd::Failed { kind: FailureKind::Result, message, exception };
-            self.report(task.session, &task.report(times, end), cx);
-            return true;
-        }
+        let data = match self.take_result_data(launch, report.data) {
+            Ok(data) => data,
+            Err(why) => {
+                let message = &format!("the slot's data cannot be read: {why}");
+                let exception = &pickle::exception("RuntimeError", message);
+                let end = AttemptEnd::Failed { kind: FailureKind::Result, message, exception };
+                self.report(&task, &task.report(times, end), cx);
+                return true;
+            }
+        };
         let traceback = String::from_utf8_lossy(report.traceback);
         let more = Report {
             printed: report.output,
@@ -92,26 +96,21 @@ impl SlotPool {
             data: report.data,
             ..task.report(times, end)
         };
-        self.report(task.session, &more, cx);
+        self.report_with_data(&task, &more, data, cx);
         true
     }
 
-    /// Sends the data that a result refers to, which the slot has written to files.
-    fn send_result_data(
-        &mut self,
-        launch: u64,
-        data: &[[u8; 32]],
-        cx: &mut impl Context,
-    ) -> Result<(), String> {
-        if !data.is_empty() && !self.service.takes_data() {
+    /// Reads the data that a result refers to, which the slot has written to files.
+    fn take_result_data(&self, launch: u64, data: &[[u8; 32]]) -> Result<ResultData, String> {
+        if !data.is_empty() && self.service.is_version_1() {
             return Err("the service is too old to accept large results".to_owned());
         }
-        // A result may refer to the same data several times, but there is only one file.
-        for id in data.iter().collect::<BTreeSet<_>>() {
+        let take = |id: &[u8; 32]| {
             let bytes = self.data.take_result(&self.config.directory, launch, DataId(*id))?;
-            self.service.send_data(*id, Blob::from(bytes), cx);
-        }
-        Ok(())
+            Ok((*id, Blob::from(bytes)))
+        };
+        // A result may refer to the same data several times, but there is only one file.
+        data.iter().collect::<BTreeSet<_>>().into_iter().map(take).collect()
     }
 
     /// Handles a closed connection, which may be a slot's.

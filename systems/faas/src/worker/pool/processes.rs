@@ -79,13 +79,6 @@ impl SlotPool {
         }
     }
 
-    /// Drops all tasks, because the service takes them back when the connection is lost.
-    pub(in crate::worker) fn on_service_lost(&mut self, cx: &mut impl Context) {
-        self.waiting.clear();
-        self.data.on_service_lost();
-        self.kill_busy(KillReason::ServiceLost, cx);
-    }
-
     pub(in crate::worker) fn kill_busy(&mut self, reason: KillReason, cx: &mut impl Context) {
         for at in 0..self.slots.len() {
             if !self.slots[at].sent.is_empty() {
@@ -188,17 +181,15 @@ impl SlotPool {
                 TaskEnd::Failed(kind, class, message) => {
                     let exception = &pickle::exception(class, &message);
                     let end = AttemptEnd::Failed { kind, message: &message, exception };
-                    self.report(task.session, &task.report(times, end), cx);
+                    self.report(&task, &task.report(times, end), cx);
                 }
                 TaskEnd::Returned(reason, message) => {
                     let end = AttemptEnd::Returned { reason, message: &message };
-                    self.report(task.session, &task.report(times, end), cx);
+                    self.report(&task, &task.report(times, end), cx);
                 }
-                TaskEnd::Dropped => {}
             }
         }
-        let session = self.service.session();
-        for task in left.into_iter().rev().filter(|task| session == Some(task.session)) {
+        for task in left.into_iter().rev() {
             if task.is_cancelled {
                 self.report_cancelled(&task, cx);
             } else {

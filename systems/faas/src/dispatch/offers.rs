@@ -1,0 +1,73 @@
+//! Offers of room by a core that has a backlog of its own.
+//!
+//! A core announces room only when it has no task for it. That alone would starve a task whose own core has no suitable
+//! worker, such as one with the right label. A busy core therefore regularly offers its free room to each core that lacks
+//! one of its kinds of workers, and assigns none of its own tasks until that core has answered. Among tasks of equal
+//! priority, the cores take turns.
+
+use super::Dispatcher;
+use crate::message::{Cx, DispatchMessage, Message};
+use core::time::Duration;
+use machine::{CoreId, Instant};
+use std::collections::BTreeSet;
+
+/// The minimum time between two rounds of offers. Each offer leaves free slots idle for a round trip between cores.
+const ROUND_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    next_round_at: Instant,
+    /// The core whose turn it is. A round begins with this core.
+    first: u16,
+    /// The number of cores that remain in this round.
+    left: u16,
+    /// The round has reached this core, so the remaining cores need a higher priority than its tasks have.
+    is_own_turn: bool,
+    is_waiting: bool,
+}
+
+impl Offers {
+    pub(super) fn on_answer(&mut self, now: Instant) {
+        self.next_round_at = now + ROUND_INTERVAL;
+        self.is_waiting = false;
+    }
+}
+
+impl Dispatcher {
+    /// Called before one of this core's own tasks, which has this priority, is assigned. Returns `true` if the task must
+    /// wait, because the room is on offer to another core.
+    pub(super) fn offer_room(&mut self, priority: i8, cx: &mut impl Cx) -> bool {
+        let Self { offers, workers, lending, store, last_run_us, .. } = self;
+        let cores = cx.shard().cores;
+        if !offers.is_waiting && offers.next_round_at <= cx.now() {
+            let first = (offers.first + 1) % cores;
+            *offers =
+                Offers { next_round_at: cx.now() + ROUND_INTERVAL, first, left: cores, ..Offers::default() };
+        }
+        while !offers.is_waiting && offers.left > 0 {
+            let core = CoreId((offers.first + cores - offers.left) % cores);
+            offers.left -= 1;
+            if core == cx.core() {
+                offers.is_own_turn = true;
+                continue;
+            }
+            let free = workers.values().filter(|worker| worker.room(*last_run_us) > 0);
+            let needed = free.filter(|worker| {
+                !store.worker_kinds.is_on(core, worker.kind()) && !lending.has_announced(core, worker.kind())
+            });
+            let tasks = needed.clone().map(|worker| worker.room(*last_run_us)).sum();
+            if tasks > 0 {
+                let kinds: BTreeSet<_> = needed.map(|worker| worker.kind()).collect();
+                let kinds = kinds.into_iter().cloned().collect();
+                let priority_min = priority.saturating_add(offers.is_own_turn.into());
+                cx.send_to_core(
+                    core,
+                    Message::Dispatch(DispatchMessage::Offer { tasks, kinds, priority_min }),
+                );
+                lending.forget_announcement(core);
+                offers.is_waiting = true;
+            }
+        }
+        offers.is_waiting
+    }
+}

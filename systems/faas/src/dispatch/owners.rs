@@ -1,0 +1,101 @@
+//! Delivers the changes of a lease to the task's owner, which is this core, another core or the shared store.
+
+use super::Dispatcher;
+use crate::message::{ArchivedDispatchMessage, Cx, DispatchMessage, Message, WorkerKind};
+use crate::persistence::AfterCommit;
+use crate::tasks::{Attempt, AttemptResult, LeaseHolder, Owner};
+use crate::uuid::Uuid;
+use machine::{ConnId, CoreId, Peer};
+use rkyv::primitive::{ArchivedU32, ArchivedU128};
+
+/// A change of a lease.
+#[derive(Debug)]
+pub(crate) enum LeaseEvent {
+    /// The attempt has a result. Its worker keeps the result until [`Dispatcher::acknowledge`] is called.
+    Result(AttemptResult),
+    /// The attempt was lost with its worker or process, for this reason. It may have started.
+    Lost(Attempt, String),
+    /// The attempt has not started, and will not start.
+    Returned(Attempt),
+    /// The worker continues the attempt without a connection, and is expected to resume it.
+    Detached(Attempt),
+    /// A worker asks to continue the attempt. It gets no tasks until [`Dispatcher::on_resume_answer`] is called.
+    Resume(Attempt),
+}
+
+impl Dispatcher {
+    /// Delivers an event about a lease of the worker on `conn`.
+    pub(super) fn notify_owner(&mut self, owner: Owner, conn: ConnId, event: LeaseEvent, cx: &mut impl Cx) {
+        if owner != Owner::Core(cx.core()) {
+            return self.notify_lender(owner, event, cx);
+        }
+        let holder = LeaseHolder::Worker(conn);
+        match event {
+            LeaseEvent::Result(result) => self.store.complete(&result, holder, cx),
+            LeaseEvent::Lost(attempt, reason) => self.store.lose_attempt(attempt, holder, &reason, cx),
+            LeaseEvent::Returned(attempt) => self.store.give_back(attempt, holder, cx),
+            LeaseEvent::Detached(attempt) => self.store.tasks.detach(attempt, holder, cx.clocks()),
+            LeaseEvent::Resume(attempt) => {
+                let is_granted = self.store.resume(attempt, holder, cx);
+                self.on_resume_answer(attempt, is_granted, cx);
+            }
+        }
+    }
+
+    /// Delivers an event to an owner other than this core.
+    pub(super) fn notify_lender(&mut self, owner: Owner, event: LeaseEvent, cx: &mut impl Cx) {
+        let Owner::Core(core) = owner else { return self.shared_events.push(event) };
+        match event {
+            LeaseEvent::Result(result) => {
+                let (message, blob) = result.pack();
+                cx.send_with_blob(Peer::Core(core), message, blob);
+            }
+            LeaseEvent::Lost(Attempt { task, number }, reason) => {
+                cx.send_to_core(core, Message::AttemptLost { task: task.0, attempt: number, reason });
+            }
+            LeaseEvent::Returned(attempt) => self.lending.return_task(attempt, core, cx),
+            LeaseEvent::Detached(Attempt { task, number }) => {
+                cx.send_to_core(
+                    core,
+                    Message::Dispatch(DispatchMessage::Detached { task: task.0, attempt: number }),
+                );
+            }
+            LeaseEvent::Resume(Attempt { task, number }) => {
+                self.resuming.requests.entry(core).or_default().push((task.0, number));
+            }
+        }
+    }
+
+    /// Routes a message from the dispatcher of the core `from`.
+    pub(crate) fn on_message(&mut self, from: CoreId, message: &ArchivedDispatchMessage, cx: &mut impl Cx) {
+        let attempt = |task: ArchivedU128, number: ArchivedU32| Attempt {
+            task: Uuid(task.to_native()),
+            number: number.to_native(),
+        };
+        match message {
+            ArchivedDispatchMessage::WorkerJoined { worker } => {
+                self.detach_earlier_session(Uuid(worker.to_native()), cx)
+            }
+            ArchivedDispatchMessage::Resume { attempts } => {
+                self.on_resume_request(from, attempts.iter().map(|held| attempt(held.0, held.1)), cx);
+            }
+            ArchivedDispatchMessage::Resumed { answers } => {
+                for answer in answers.iter() {
+                    self.on_resume_answer(attempt(answer.0, answer.1), answer.2, cx);
+                }
+            }
+            ArchivedDispatchMessage::Detached { task, attempt: number } => {
+                self.store.tasks.detach(attempt(*task, *number), LeaseHolder::Core(from), cx.clocks());
+            }
+            ArchivedDispatchMessage::ConfirmResults => {
+                self.store.log.after_all(AfterCommit::ResultsStored(from))
+            }
+            ArchivedDispatchMessage::ResultsStored => self.on_results_stored(from),
+            ArchivedDispatchMessage::Offer { tasks, kinds, priority_min } => {
+                self.on_room(from, tasks.to_native(), kinds.iter().map(WorkerKind::from).collect());
+                self.answer_offer(from, *priority_min, cx);
+            }
+            ArchivedDispatchMessage::OfferAnswered => self.offers.on_answer(cx.now()),
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! The frames that version 3 and later versions add. A side sends them only after the welcome has confirmed the version.
+//!
+//! To add a frame, add a variant to [`Extension`] with the next kind. If the current version has been released, also
+//! define a new version, which the worker offers with another bit of its registration.
+
+use super::frame_writer::FrameWriter;
+use super::{Item, items};
+use crate::encoding::{BodyReader, InvalidBody};
+use crate::uuid::Uuid;
+
+const HELD: u8 = 11;
+const JOIN: u8 = 12;
+const RESUMED: u8 = 13;
+const ENVIRONMENT: u8 = 14;
+const INPUTS: u8 = 15;
+
+/// A frame of [version 3](super::VERSION_WITH_EXTENSIONS) or later. Its fields are encoded in the order of their
+/// declaration. A list fills the rest of the body and, unless noted, has at most [`ITEMS_MAX`](super::ITEMS_MAX) items.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Extension<'a> {
+    /// Kind 11, from the worker: tasks and attempt numbers that it still holds from earlier sessions. These frames
+    /// precede `Join`.
+    Held(Vec<(Uuid, u32)>),
+    /// Kind 12, from the worker: completes its registration. The worker gets no tasks before it has sent this frame.
+    Join {
+        /// The worker's labels.
+        labels: Vec<&'a str>,
+    },
+    /// Kind 13, from the service: the answer for one attempt in `Held`.
+    Resumed {
+        /// The task and the number of the attempt.
+        attempt: (Uuid, u32),
+        /// If this is set, the attempt now belongs to this session. Otherwise the worker drops it without a report.
+        is_granted: bool,
+    },
+    /// Kind 14, from the service: any number of environment variables, as byte strings of names and values. They belong
+    /// to the function whose code is sent next.
+    Environment(Vec<(&'a str, &'a str)>),
+    /// Kind 15, from the service: the next inputs of a task. All inputs precede their task, and the inputs of different
+    /// tasks are not interleaved.
+    Inputs {
+        /// The task and the number of the attempt.
+        attempt: (Uuid, u32),
+        /// The index of the first input in this frame.
+        first: u32,
+        /// Each input's pickle, and the hashes of its data. If the pickle is empty, the last data holds it.
+        inputs: Vec<(&'a [u8], &'a [[u8; 32]])>,
+    },
+}
+
+impl<'a> Extension<'a> {
+    pub(super) fn read(kind: u8, mut body: BodyReader<'a>) -> Result<Self, InvalidBody> {
+        let frame = match kind {
+            HELD => Self::Held(read_list(&mut body)?),
+            JOIN => Self::Join { labels: read_list(&mut body)? },
+            RESUMED => Self::Resumed { attempt: Item::read(&mut body)?, is_granted: body.flag()? },
+            ENVIRONMENT => {
+                let mut variables = Vec::new();
+                while !body.0.is_empty() {
+                    variables.push((read_long_text(&mut body)?, read_long_text(&mut body)?));
+                }
+                Self::Environment(variables)
+            }
+            INPUTS => Self::Inputs {
+                attempt: Item::read(&mut body)?,
+                first: body.u32()?,
+                inputs: read_list(&mut body)?,
+            },
+            _ => return Err("its kind is unknown"),
+        };
+        body.end()?;
+        Ok(frame)
+    }
+
+    /// Encodes the frame. The caller must have limited its body to [`BODY_MAX`](super::BODY_MAX) bytes.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut frame = FrameWriter::with_kind(&mut bytes, self.kind());
+        self.write(&mut frame);
+        frame.end();
+        bytes
+    }
+
+    fn kind(&self) -> u8 {
+        match self {
+            Self::Held(_) => HELD,
+            Self::Join { .. } => JOIN,
+            Self::Resumed { .. } => RESUMED,
+            Self::Environment(_) => ENVIRONMENT,
+            Self::Inputs { .. } => INPUTS,
+        }
+    }
+
+    fn write(&self, frame: &mut FrameWriter<'_>) {
+        match self {
+            Self::Held(attempts) => {
+                for (task, number) in attempts {
+                    frame.uuid(*task).u32(*number);
+                }
+            }
+            Self::Join { labels } => {
+                for label in labels {
+                    frame.text(label);
+                }
+            }
+            Self::Resumed { attempt: (task, number), is_granted } => {
+                frame.uuid(*task).u32(*number).byte(u8::from(*is_granted));
+            }
+            Self::Environment(variables) => {
+                for (name, value) in variables {
+                    frame.bytes(name.as_bytes()).bytes(value.as_bytes());
+                }
+            }
+            Self::Inputs { attempt: (task, number), first, inputs } => {
+                frame.uuid(*task).u32(*number).u32(*first);
+                for (value, data) in inputs {
+                    frame.bytes(value).hashes(data);
+                }
+            }
+        }
+    }
+}
+
+fn read_list<'a, T: Item<'a>>(body: &mut BodyReader<'a>) -> Result<Vec<T>, InvalidBody> {
+    items(BodyReader(core::mem::take(&mut body.0))).map(Iterator::collect)
+}
+
+fn read_long_text<'a>(body: &mut BodyReader<'a>) -> Result<&'a str, InvalidBody> {
+    core::str::from_utf8(body.bytes()?).map_err(|_| "text is not UTF-8")
+}
+
+impl<'a> Item<'a> for &'a str {
+    fn read(body: &mut BodyReader<'a>) -> Result<Self, InvalidBody> {
+        body.text()
+    }
+}
+
+impl<'a> Item<'a> for (&'a [u8], &'a [[u8; 32]]) {
+    fn read(body: &mut BodyReader<'a>) -> Result<Self, InvalidBody> {
+        Ok((body.bytes()?, body.hashes()?))
+    }
+}

@@ -1,0 +1,180 @@
+//! The dispatcher's side of resumed tasks. A worker that reconnects lists the attempts that it still holds, and each
+//! task's owner grants or refuses them.
+//!
+//! The worker gets no new tasks until it has all answers. A refused attempt therefore cannot be confused with a new
+//! attempt that has the same number, which happens when a client resubmits a task that the service has lost.
+
+use super::protocol::Extension;
+use super::worker_registry::Worker;
+use super::{Dispatcher, LeaseEvent};
+use crate::config::Workers;
+use crate::message::{Cx, DispatchMessage, Message};
+use crate::tasks::{Attempt, LeaseHolder, Owner};
+use crate::uuid::Uuid;
+use core::time::Duration;
+use machine::{ConnId, CoreId, Instant};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The maximum number of attempts that a worker may list. This is twice the limit on its unacknowledged results.
+const HELD_MAX: usize = 128 * 1024;
+
+/// An upper bound for the attempt numbers that a worker may list, so that later numbers cannot overflow.
+const NUMBER_MAX: u32 = u32::MAX / 2;
+
+/// A broken connection looks the same as a killed worker. An attempt that has run for at least this long therefore counts
+/// as lost only after the same time again, in which its worker can reconnect.
+pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
+
+/// During shutdown, a worker that can resume its tasks is disconnected after this time. Short tasks finish before that,
+/// and their waiting clients get their results.
+const HAND_OFF_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Resuming {
+    /// The requests to other cores that are being collected for one worker.
+    pub requests: BTreeMap<CoreId, Vec<(u128, u32)>>,
+    /// The attempts that are in their `RECONNECT_WAIT`, oldest first.
+    pub interrupted: VecDeque<Interrupted>,
+    hand_off_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct Interrupted {
+    pub attempt: Attempt,
+    pub owner: Owner,
+    pub conn: ConnId,
+    pub reason: String,
+    pub lost_at: Instant,
+}
+
+impl Worker {
+    /// Adds the attempts of a `Held` frame.
+    pub(super) fn add_held(&mut self, attempts: &[(Uuid, u32)]) -> Result<(), String> {
+        if self.resuming.len() + attempts.len() > HELD_MAX {
+            return Err(format!("a worker may resume at most {HELD_MAX} tasks"));
+        }
+        if attempts.iter().any(|(_, number)| !(1..=NUMBER_MAX).contains(number)) {
+            return Err("a held task has an invalid attempt number".to_owned());
+        }
+        self.resuming.extend(attempts.iter().map(|&(task, number)| Attempt { task, number }));
+        Ok(())
+    }
+}
+
+impl Dispatcher {
+    /// Completes a registration of version 3, and asks the owners about the attempts that the worker holds.
+    pub(super) fn join(&mut self, conn: ConnId, labels: &[&str], cx: &mut impl Cx) {
+        let Some(info) = self.workers.get_mut(&conn).and_then(|worker| worker.joining.take()) else { return };
+        let is_remote = matches!(self.config.workers, Workers::External(_));
+        if is_remote {
+            self.detach_earlier_session(info.id, cx);
+            for core in cx.shard().other_cores() {
+                cx.send_to_core(core, Message::Dispatch(DispatchMessage::WorkerJoined { worker: info.id.0 }));
+            }
+        }
+        let Some(worker) = self.workers.get_mut(&conn) else { return };
+        worker.can_resume = is_remote;
+        worker.admit(info, labels);
+        self.workers_changed = true;
+        let held = worker.resuming.clone();
+        self.resuming.interrupted.retain(|waiting| !held.contains(&waiting.attempt));
+        for attempt in held {
+            // An owner cannot distinguish the workers of one core, so only one of them may have an attempt.
+            let has_attempt = |other: &Worker| other.has(attempt) || other.resuming.contains(&attempt);
+            if self.workers.values().any(|other| other.conn != conn && has_attempt(other)) {
+                self.answer_worker(conn, attempt, false, cx);
+            } else {
+                self.notify_owner(self.owner_of(attempt.task), conn, LeaseEvent::Resume(attempt), cx);
+            }
+        }
+        for (core, attempts) in core::mem::take(&mut self.resuming.requests) {
+            cx.send_to_core(core, Message::Dispatch(DispatchMessage::Resume { attempts }));
+        }
+    }
+
+    fn owner_of(&self, task: Uuid) -> Owner {
+        if self.has_shared_store { Owner::SharedStore } else { Owner::Core(self.store.ownership.owner(task)) }
+    }
+
+    /// Answers a core whose worker asks to continue attempts of this core's tasks.
+    pub(super) fn on_resume_request(
+        &mut self,
+        from: CoreId,
+        attempts: impl Iterator<Item = Attempt>,
+        cx: &mut impl Cx,
+    ) {
+        let holder = LeaseHolder::Core(from);
+        let answers =
+            attempts.map(|held| (held.task.0, held.number, self.store.resume(held, holder, cx))).collect();
+        cx.send_to_core(from, Message::Dispatch(DispatchMessage::Resumed { answers }));
+    }
+
+    /// Handles an owner's answer to [`LeaseEvent::Resume`].
+    pub(crate) fn on_resume_answer(&mut self, attempt: Attempt, is_granted: bool, cx: &mut impl Cx) {
+        // The owner may have lent the task to this core, under the same number, before it received the request.
+        let is_granted = is_granted && !self.workers.values().any(|worker| worker.has(attempt));
+        if is_granted {
+            self.lending.forget(attempt);
+        }
+        let asker = self.workers().find(|(worker, _)| worker.resuming.contains(&attempt));
+        match asker.map(|(worker, _)| worker.conn) {
+            Some(conn) => self.answer_worker(conn, attempt, is_granted, cx),
+            None if is_granted => {
+                self.notify_lender(self.owner_of(attempt.task), LeaseEvent::Detached(attempt), cx)
+            }
+            None => {}
+        }
+    }
+
+    fn answer_worker(&mut self, conn: ConnId, attempt: Attempt, is_granted: bool, cx: &mut impl Cx) {
+        let owner = self.owner_of(attempt.task);
+        let Some(worker) = self.workers.get_mut(&conn) else { return };
+        worker.resuming.remove(&attempt);
+        if is_granted {
+            worker.add_lease(attempt, owner, None, None, cx.now());
+        }
+        cx.write(
+            conn,
+            &Extension::Resumed { attempt: (attempt.task, attempt.number), is_granted }.to_bytes(),
+        );
+    }
+
+    /// Closes the previous connection of a worker that has reconnected, if this core still has it.
+    pub(super) fn detach_earlier_session(&mut self, id: Uuid, cx: &mut impl Cx) {
+        self.detach_workers(|worker| worker.info.as_ref().is_some_and(|info| info.id == id), cx);
+    }
+
+    /// Disconnects the matching workers that can resume their tasks, without counting their attempts as lost.
+    fn detach_workers(&mut self, is_match: impl Fn(&Worker) -> bool, cx: &mut impl Cx) {
+        let matches = self.workers.values().filter(|worker| worker.can_resume && is_match(worker));
+        for conn in matches.map(|worker| worker.conn).collect::<Vec<_>>() {
+            let Some(worker) = self.workers.remove(&conn) else { continue };
+            cx.abort(conn);
+            self.workers_changed = true;
+            for (attempt, lease) in worker.into_leases().0 {
+                self.notify_owner(lease.owner, conn, LeaseEvent::Detached(attempt), cx);
+            }
+        }
+    }
+
+    /// Loses the attempts whose workers have not reconnected. Returns when to call this again.
+    pub(super) fn lose_interrupted(&mut self, cx: &mut impl Cx) -> Option<Instant> {
+        while let Some(lost) = self.resuming.interrupted.pop_front_if(|next| next.lost_at <= cx.now()) {
+            self.notify_owner(lost.owner, lost.conn, LeaseEvent::Lost(lost.attempt, lost.reason), cx);
+        }
+        self.resuming.interrupted.front().map(|next| next.lost_at)
+    }
+
+    /// During shutdown, leaves running tasks to the next service, provided that the store outlasts this process. Returns
+    /// when to call this again.
+    pub(super) fn hand_off(&mut self, cx: &mut impl Cx) -> Option<Instant> {
+        let deadline = self.shutdown_by.filter(|_| self.config.is_durable || self.has_shared_store)?;
+        let delay = HAND_OFF_DELAY.min(deadline.since(cx.now()) / 2);
+        let at = *self.resuming.hand_off_at.get_or_insert(cx.now() + delay);
+        if at > cx.now() {
+            return Some(at);
+        }
+        self.detach_workers(|_| true, cx);
+        None
+    }
+}

@@ -1,0 +1,92 @@
+//! The reports that the service has not acknowledged yet, which the worker may have to send again in its next session.
+//!
+//! The service bounds their size, because it assigns no tasks to a worker that has too many unacknowledged results.
+
+use crate::dispatch::protocol::{AttemptEnd, FailureKind, FrameSender, Report, ReportFrame, Session};
+use crate::uuid::Uuid;
+use machine::blob::BLOB_MIN;
+use machine::{Blob, ConnId, Context};
+use std::collections::BTreeMap;
+
+/// The large data of a result, with the hash of each piece.
+pub(super) type ResultData = Vec<([u8; 32], Blob)>;
+
+#[derive(Debug)]
+pub(super) struct KeptReport {
+    frame: Blob,
+    data: ResultData,
+    /// Whether the report has the task's result, rather than returning the task or confirming its cancellation.
+    is_result: bool,
+    is_sent: bool,
+}
+
+impl KeptReport {
+    pub(super) fn new(session: Session, report: &Report<'_>, data: ResultData) -> Self {
+        let mut bytes = Vec::new();
+        let mut frame = ReportFrame::begin(&mut bytes, session);
+        frame.push(report);
+        frame.end();
+        let is_result = match report.end {
+            AttemptEnd::Completed(_) => true,
+            AttemptEnd::Failed { kind, .. } => kind != FailureKind::Cancelled,
+            AttemptEnd::Returned { .. } => false,
+        };
+        Self { frame: Blob::from(bytes), data, is_result, is_sent: false }
+    }
+
+    pub(super) fn set_session(&mut self, session: Session) {
+        let mut frame = self.frame.to_vec();
+        ReportFrame::set_session(&mut frame, session);
+        self.frame = Blob::from(frame);
+    }
+
+    /// Sends the report behind its data. A small report without data overtakes any long transfers.
+    pub(super) fn send(&mut self, conn: ConnId, sender: &mut FrameSender, cx: &mut impl Context) {
+        self.is_sent = true;
+        if self.frame.len() < BLOB_MIN && self.data.is_empty() {
+            return cx.write(conn, &self.frame);
+        }
+        for (id, bytes) in &self.data {
+            sender.send_data(conn, *id, bytes.clone(), cx);
+        }
+        sender.send_blob(conn, self.frame.clone(), cx);
+    }
+}
+
+/// The reports, by task and attempt number.
+#[derive(Debug, Default)]
+pub(super) struct KeptReports {
+    reports: BTreeMap<(Uuid, u32), KeptReport>,
+    frame_bytes: usize,
+}
+
+impl KeptReports {
+    pub(super) fn insert(&mut self, attempt: (Uuid, u32), report: KeptReport) {
+        self.frame_bytes += report.frame.len();
+        self.frame_bytes -= self.reports.insert(attempt, report).map_or(0, |old| old.frame.len());
+    }
+
+    pub(super) fn remove(&mut self, attempt: (Uuid, u32)) -> Option<KeptReport> {
+        self.reports.remove(&attempt).inspect(|report| self.frame_bytes -= report.frame.len())
+    }
+
+    /// Drops the reports that must not be sent twice. The service reuses the attempt number of a returned task, and a
+    /// crash can undo a cancellation, so a repetition of either report could end an attempt that is still wanted.
+    pub(super) fn on_session_end(&mut self) {
+        self.reports.retain(|_, report| report.is_result || !report.is_sent);
+        self.frame_bytes = self.reports.values().map(|report| report.frame.len()).sum();
+    }
+
+    pub(super) fn attempts(&self) -> impl Iterator<Item = (Uuid, u32)> {
+        self.reports.keys().copied()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.reports.len()
+    }
+
+    /// Returns the size of the reports without their large data.
+    pub(super) fn frame_bytes(&self) -> usize {
+        self.frame_bytes
+    }
+}
