@@ -11,6 +11,7 @@ import time
 import dill
 import requests
 
+from _faas_stores import replace_store
 from _faas_worker import Worker
 from _server import address, ready, stop
 
@@ -34,6 +35,7 @@ class Faas:
     """One running `faas serve`. Workers of the tests join with `worker()`."""
 
     def __init__(self, *options, mode="push", store="memory", program=None):
+        store = replace_store(store, program or sys.argv[1])
         self.command = [program or sys.argv[1], "serve", "--port", "0", "--mode", mode, "--store", store, *options]
         self.mode, self.process, self.workers = mode, None, []
         self.http = requests.Session()

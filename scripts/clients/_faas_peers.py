@@ -79,29 +79,31 @@ SINGLE = {"Celery": "square.delay(number).get(interval=0.0005)"}
 
 
 @contextlib.contextmanager
-def celery_worker(folder, redis):
+def celery_worker(folder, options):
     """Starts a worker as Celery's documentation recommends."""
-    command = [sys.executable, "-m", "celery", "-A", "program", "worker", "-c", "2", "-l", "ERROR"]
+    command = [sys.executable, "-m", "celery", "-A", "program", "worker", "-c", "2", "-l", "ERROR", *options]
     environment = {**os.environ, "C_FORCE_ROOT": "1"}
     with subprocess.Popen(
         command, cwd=folder, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     ) as worker:
-        yield redis
-        worker.terminate()
+        try:
+            yield
+        finally:
+            worker.terminate()
 
 
-def measure(name, places):
+def measure(name, places, tasks=TASKS, lone=LONE, celery_options=(), **variables):
     """Returns the tasks per second, and the latency of a single task in milliseconds."""
     program = PROGRAMS[name].strip() + "\n"
     again = program.splitlines()[-1].strip()
     single = SINGLE.get(name, "client.submit(square, number).result()")
-    values = {**places, "tasks": TASKS, "lone": LONE, "again": again.format(**places, tasks=TASKS), "single": single}
+    values = {**places, "tasks": tasks, "lone": lone, "again": again.format(**places, tasks=tasks), "single": single}
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder, "program.py")
         path.write_text((program + MEASURED).format(**values))
-        with celery_worker(folder, places["redis"]) if name == "Celery" else contextlib.nullcontext():
+        with celery_worker(folder, celery_options) if name == "Celery" else contextlib.nullcontext():
             done = subprocess.run(
-                [sys.executable, path], cwd=folder, check=True, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+                [sys.executable, path], cwd=folder, env={**os.environ, **variables}, check=True, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
             )
     rate, lone = done.stdout.split()[-2:]
     return float(rate), float(lone)

@@ -15,6 +15,8 @@ TITLES = {
     "weak": "One-second sleeps, two for each slot, over 1 to 8 slots",
     "load": "From submitting to the result, while so many no-op tasks a second are asked for",
     "celery": "No-op tasks by faas and by Celery with Redis, by turns",
+    "beside-celery": "faas and Celery on the same Redis, through their Python clients, with two slots: medians of alternating rounds",
+    "beside-build": "Two builds of faas with the embedded log and two slots: medians of alternating rounds",
     "idle": "Seconds of processor time while nothing is asked",
     "queued": "100,000 tasks that nobody runs, and a restart",
 }
@@ -32,7 +34,7 @@ def facts(load_before):
     lines = pathlib.Path("/proc/cpuinfo").read_text().splitlines()
     processor = next((line.split(":")[1].strip() for line in lines if line.startswith("model name")), "unknown")
     return {
-        "command": "python scripts/clients/_faas_measure.py PROGRAM " + " ".join(sys.argv[2:]).split(" --save")[0],
+        "command": f"python scripts/clients/{pathlib.Path(sys.argv[0]).name} PROGRAM " + " ".join(sys.argv[2:]).split(" --save")[0],
         "commit": said("git", "rev-parse", "--short=12", "HEAD"),
         "date": time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()),
         "kernel": platform.release(),

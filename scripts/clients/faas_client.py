@@ -23,6 +23,7 @@ import sys
 import tempfile
 import time
 
+from _faas_stores import replace_store
 from _server import ready, run, stop
 from faas_large_data import MB, Relay
 
@@ -79,7 +80,8 @@ def check(*words, **how):
 @contextlib.contextmanager
 def served():
     """Runs a service whose workers use the virtual environment. Yields the environment variables for a client."""
-    words = [sys.argv[1], "serve", "--port", "0", "--store", "memory", "--workers", "2", "--python", python()]
+    store = replace_store("memory", sys.argv[1])
+    words = [sys.argv[1], "serve", "--port", "0", "--store", store, "--workers", "2", "--python", python()]
     process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
     try:
         yield {**os.environ, "RINGWISE_URL": "http://" + ready(process, "faas")["http"]}

@@ -2,7 +2,7 @@
 #
 #   redis-cli set apples 5           the hash table, as three replicated nodes at the ports 6379, 6380 and 6381
 #   curl localhost:5000/             the balancer, in front of three demo replicas
-#   http://localhost:8000/ui/        functions
+#   http://localhost:8000/ui/        functions, on three services behind a balancer, with the hash table as their store
 #   http://localhost:3001/           jobs
 #   http://localhost:7999/           waves
 #   docker compose run --rm loadgen  load for the hash table, for ten seconds
@@ -52,8 +52,17 @@ services:
   faas:
     <<: *ringwise
     image: ringwise-faas
-    ports: ["127.0.0.1:8000:8000"]
-    volumes: ["faas:/data"]
+    # Each service has its own workers. Kill a service or a dht node, and the others finish its tasks. Database 1 keeps the
+    # tasks apart from the keys of other clients.
+    command: serve --store redis+sentinel://dht:6379,dht-2:6379,dht-3:6379/mymaster/1 --workers 2 --host-name faas
+    deploy: { replicas: 3 }
+    depends_on: [dht, dht-2, dht-3]
+  faas-balancer:
+    <<: *ringwise
+    image: ringwise-balancer
+    command: serve --replica-address faas:8000 --health-path /healthz --response-timeout 90s
+    ports: ["127.0.0.1:8000:5000"]
+    depends_on: [faas]
   scheduler:
     <<: *ringwise
     image: ringwise-scheduler
@@ -69,4 +78,4 @@ services:
     command: run redis://dht:6379
     profiles: [load]
 
-volumes: { dht: {}, dht-2: {}, dht-3: {}, dht-key: {}, faas: {}, scheduler: {} }
+volumes: { dht: {}, dht-2: {}, dht-3: {}, dht-key: {}, scheduler: {} }

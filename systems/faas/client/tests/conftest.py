@@ -1,6 +1,7 @@
 """Fixtures that run a real service, whose workers use the same Python as the tests.
 
-The environment variable RINGWISE_FAAS must hold the path of the `faas` program.
+The environment variable RINGWISE_FAAS must hold the path of the `faas` program. In the Ringwise repository,
+RINGWISE_FAAS_STORE can select the store of all services: `log`, `redis` or `dht`.
 """
 
 import os
@@ -16,12 +17,22 @@ import ringwise
 PROGRAM = os.environ.get("RINGWISE_FAAS")
 
 
+def with_selected_store(command):
+    if not os.environ.get("RINGWISE_FAAS_STORE"):
+        return command
+    sys.path.append(os.path.join(os.path.dirname(__file__), "../../../../scripts/clients"))
+    from _faas_stores import replace_store
+
+    at = command.index("--store") + 1
+    return [*command[:at], replace_store(command[at], PROGRAM), *command[at + 1 :]]
+
+
 class Service:
     """A running `faas serve` with a free port."""
 
     def __init__(self, *options, port=0, workers=2):
         command = [PROGRAM, "serve", "--port", str(port), "--workers", str(workers)]
-        command += ["--python", sys.executable, *options]
+        command = with_selected_store([*command, "--python", sys.executable, *options])
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         line = self.process.stdout.readline()
         assert line.startswith("READY"), line

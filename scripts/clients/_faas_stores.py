@@ -1,0 +1,49 @@
+"""Lets the tests of faas run with the store that RINGWISE_FAAS_STORE names: `log`, `redis` or `dht`.
+
+One server is started for all tests of a process, and each service gets its own key prefix. RINGWISE_REDIS names a program
+to use instead of redis-server. `dht` must be in the same directory as `faas`.
+"""
+
+import atexit
+import contextlib
+import functools
+import os
+import tempfile
+import uuid
+from pathlib import Path
+
+from _faas_cluster import Process
+from _redis_server import Redis
+
+STORES = ("log", "redis", "dht")
+STORE = os.environ.get("RINGWISE_FAAS_STORE")
+assert not STORE or STORE in STORES, f"RINGWISE_FAAS_STORE must be one of {STORES}"
+IS_SHARED = STORE in ("redis", "dht")
+
+resources = contextlib.ExitStack()
+atexit.register(resources.close)
+
+
+def new_folder():
+    return resources.enter_context(tempfile.TemporaryDirectory(prefix="ringwise-store-"))
+
+
+@functools.cache
+def server_address(faas):
+    if STORE == "redis":
+        return "{}:{}".format(*resources.enter_context(Redis(os.environ.get("RINGWISE_REDIS"))).resp)
+    dht = Process(new_folder(), "dht", Path(faas).with_name("dht"), "serve", "--port", 0)
+    return resources.enter_context(dht).keys["resp"]
+
+
+def replace_store(store, faas):
+    """Returns the value of `--store` to use instead of `store`, for the program `faas`.
+
+    `memory` becomes a new, empty store, and `log:DIR` the same store for the same directory. Other values are kept.
+    """
+    if STORE == "log" and store == "memory":
+        return f"log:{new_folder()}"
+    if IS_SHARED and (store == "memory" or store.startswith("log:")):
+        prefix = uuid.uuid4() if store == "memory" else uuid.uuid5(uuid.NAMESPACE_URL, store)
+        return f"redis://{server_address(faas)}?prefix={prefix}"
+    return store

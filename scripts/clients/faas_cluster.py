@@ -1,0 +1,212 @@
+"""Tests faas processes around a shared store: roles, credentials, TLS, outages, failovers and the cluster scenario."""
+
+import contextlib
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import redis
+from _faas import Faas, pickled, sum_of
+from _faas_cluster import Process, fetch, until
+from _ports import claim
+from _redis_server import Redis, installed
+from _server import address, run
+from _tls_programs import AUTHORITY, DIAL, SERVER, TRUST, finished
+
+PASSWORD = "s3cr@t/ +x"
+ENCODED_PASSWORD = "s3cr%40t%2F%20+x"
+
+
+class Site(contextlib.ExitStack):
+    """The processes and files of one test."""
+
+    def __init__(self):
+        super().__init__()
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
+        self.folder.chmod(0o755)
+        self.count = 0
+
+    def redis(self, **options):
+        server = self.enter_context(Redis(**options))
+        server.at = "{}:{}".format(*server.resp)
+        server.ask = self.enter_context(redis.Redis(*server.resp, protocol=2)).execute_command
+        return server
+
+    def faas(self, *words, **variables):
+        self.count += 1
+        return self.enter_context(Process(self.folder, f"faas-{self.count}", sys.argv[1], *words, **variables))
+
+    def serve(self, *options, **variables):
+        """Starts `faas serve`, and returns a client for it."""
+        service = Faas()
+        service.program = self.faas("serve", "--port", 0, *options, **variables)
+        service.base = f"http://{service.program.keys['http']}"
+        return service
+
+    def serve_with_worker(self, store, *options, worker=None):
+        service = self.serve("--store", store, "-m", "push", *options)
+        service.dispatch = address(service.program.keys["dispatch"])
+        self.callback(service.worker(**worker or {}).stop)
+        return service
+
+
+def wait_until_ready(service):
+    until(lambda: sum_of(service, "faas_store_disconnected") == 0, "a connection to the store")
+    assert service.get("/readyz").status_code == 200
+
+
+def wait_for_log(service, text):
+    until(lambda: text in service.program.log.read_text(), f"{text!r} in the log")
+
+
+def check_works(service):
+    assert service.call(service.register(abs), -7) == ("COMPLETED", 7)
+
+
+def check_refused(words, expected):
+    action, *options = words.split()
+    done = finished(sys.argv[1], action, *(["--port", "0"] if action == "serve" else []), *options)
+    assert done.returncode > 0 and expected in done.stderr and not done.stdout, done
+    assert "s3cr" not in done.stderr, done.stderr
+
+
+def test_contradictory_options_are_refused():
+    store = f"--store redis://:s3cret@127.0.0.1:{claim()}"
+    check_refused("dispatcher", "add --store redis://")
+    check_refused("serve --no-dispatcher", "add --store redis://")
+    check_refused(f"serve --no-dispatcher -w 2 {store}", "--workers has no effect")
+    check_refused(f"serve -m pull --label gpu {store}", "only to local workers")
+    check_refused(f"serve {store}/first", "the database must be a number")
+    check_refused(f"serve {store} --store-lease 0", "--store-lease must")
+    check_refused(f"serve {store} --store-password-file /dev/null", "exactly one line")
+
+
+def test_roles_run_separately_without_a_data_directory():
+    with Site() as site:
+        server = site.redis()
+        config = site.folder / "faas.toml"
+        config.write_text(f"store = 'redis://{server.at}/3'")
+        home = {"XDG_STATE_HOME": str(site.folder / "state")}
+        api = site.serve("--config", config, "--no-dispatcher", **home)
+        body = {"name": "abs", "payload": pickled(abs), "queue": "gpu"}
+        task = api.execute(api.post("/register_function", json=body).json()["function_id"], -1)
+        assert api.get(f"/status/{task}").json()["status"] == "QUEUED"
+        dispatcher = site.faas("dispatcher", "--config", config, "-m", "local", "-w", 1, "--label", "gpu", **home)
+        assert api.result(task) == ("COMPLETED", 1)
+        assert "dispatch" not in api.program.keys and "http" not in dispatcher.keys
+        assert list(server.ask("INFO", "keyspace")) == ["db3"] and not (site.folder / "state").exists()
+        assert "evict" not in api.program.log.read_text()
+        for each in (api.program, dispatcher):
+            each.process.terminate()
+            assert each.process.wait(60) == 0
+
+
+def test_credentials_work_and_stay_secret():
+    with Site() as site:
+        server = site.redis(maxmemory_policy="allkeys-lru")
+        rights = ["~{faas}:*", "&{faas}:*", "+@all", "-@dangerous", "+info"]
+        server.ask("ACL", "SETUSER", "app", "on", f">{PASSWORD}", *rights)
+        check_refused(f"serve -m push --store redis://{server.at}/99", "DB index is out of range")
+        server.ask("CONFIG", "SET", "requirepass", "other")
+        check_refused(f"serve -m push --store redis://{server.at}", "requires a password")
+        check_refused(f"serve -m push --store redis://app:s3cret@{server.at}", "rejected the user name or password")
+        file = site.folder / "password"
+        file.write_text(f"\ufeff{PASSWORD}\r\n")
+        store = ["--store", f"redis://app@{server.at}"]
+        services = [
+            site.serve(*store, "-w", 1, "--store-password-file", file, RINGWISE_STORE_PASSWORD="s3cret"),
+            site.serve(*store, "--no-dispatcher", RINGWISE_STORE_PASSWORD=PASSWORD),
+            site.serve("--no-dispatcher", "--store", f"redis://app:{ENCODED_PASSWORD}@{server.at}"),
+        ]
+        for service in services:
+            state, seen = service.call(service.register(subprocess.getoutput), f"env; cat {file}")
+            assert state == "COMPLETED" and "FAAS_TASK_ID" in seen, seen
+            wait_for_log(service, "may evict tasks and results: its maxmemory-policy is allkeys-lru")
+            assert "s3cr" not in seen + service.program.log.read_text()
+
+
+def test_tls_verifies_both_sides():
+    with Site() as site:
+        port = claim()
+        site.redis(tls_port=port, tls_cert_file=SERVER.cert, tls_key_file=SERVER.key, tls_ca_cert_file=AUTHORITY.cert)
+        check_works(site.serve_with_worker(f"rediss://localhost:{port}", *DIAL))
+        for host, options in (("localhost", TRUST), ("127.0.0.1", DIAL)):
+            service = site.serve("--store", f"rediss://{host}:{port}", "--no-dispatcher", *options)
+            wait_for_log(service, "TLS")
+            assert not fetch(service.program.keys["http"], "/readyz")
+
+
+def test_another_service_takes_over():
+    with Site() as site:
+        store = f"redis://{site.redis().at}"
+        given = []
+        first = site.serve_with_worker(store, "--store-lease", "1s", worker={"run": lambda *task: given.append(task)})
+        task = first.execute(first.register(abs), -1)
+        until(lambda: given, "the first attempt")
+        first.program.kill()
+        assert site.serve_with_worker(store).result(task) == ("COMPLETED", 1)
+
+
+def test_an_outage_causes_503_and_loses_nothing():
+    with Site() as site:
+        server = site.redis(appendonly="yes", appendfsync="always")
+        api = site.serve("--store", f"redis://{server.at}", "--no-dispatcher")
+        function = api.register(abs)
+        task = api.execute(function, -1)
+        call = {"function_id": function, "payload": pickled(((-2,), {}))}
+        server.process.send_signal(signal.SIGSTOP)
+        try:
+            silent = api.post("/execute_function", json=call)
+        finally:
+            server.process.kill()
+            server.process.wait()
+        assert silent.status_code == 503, silent.text
+        assert [api.get(path).status_code for path in (f"/status/{task}", "/readyz", "/healthz")] == [503, 503, 200]
+        late = site.serve_with_worker(f"redis://{server.at}")
+        server.process = subprocess.Popen(server.process.args)
+        for service in (api, late):
+            wait_until_ready(service)
+        assert api.result(task) == ("COMPLETED", 1)
+        server.ask("SCRIPT", "FLUSH")
+        until(lambda: api.get(f"/result/{task}").status_code == 200, "the script to be loaded again")
+
+
+def test_a_sentinel_failover_is_followed():
+    with Site() as site:
+        master = site.redis(repl_diskless_sync_delay=0)
+        replica = site.redis()
+        replica.ask("REPLICAOF", *master.resp)
+        until(lambda: replica.ask("INFO")["master_link_status"] == "up", "the replica")
+        port = claim()
+        config = site.folder / "sentinel.conf"
+        config.write_text(f"bind 127.0.0.1\nport {port}\nsentinel monitor tasks 127.0.0.1 {master.resp[1]} 1\n")
+        sentinel = site.enter_context(subprocess.Popen([installed(), config, "--sentinel"], stdout=subprocess.DEVNULL))
+        site.callback(sentinel.kill)
+        service = site.serve_with_worker(f"redis+sentinel://127.0.0.1:{claim()},127.0.0.1:{port}/tasks")
+        wait_until_ready(service)
+        check_refused(f"serve -m push --store redis://127.0.0.1:{port}", "is a Sentinel")
+        with Site() as other:
+            check_works(other.serve("--store", f"redis://{replica.at},{master.at}", "--no-dispatcher"))
+        task = service.execute(service.register(abs), -1)
+        master.ask("SET", "marker", 1)
+        until(lambda: replica.ask("GET", "marker"), "replication")
+        failover = ["redis-cli", "-p", str(port), "sentinel", "failover", "tasks"]
+        until(lambda: finished(*failover).stdout == "OK\n", "the failover to begin")
+        wait_for_log(service, f"connected to the store at {replica.at}")
+        master.process.kill()
+        master.process.wait()
+        sentinel.kill()
+        wait_until_ready(service)
+        assert service.result(task) == ("COMPLETED", 1)
+        check_works(service)
+
+
+def test_the_scenario_passes_at_a_small_size():
+    script = Path(__file__).resolve().parents[1] / "faas-cluster"
+    subprocess.run([script, "--programs", Path(sys.argv[1]).parent, "--tasks", "4000", "--kills", "3"], check=True)
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
