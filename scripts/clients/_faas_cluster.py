@@ -123,7 +123,9 @@ class Cluster(contextlib.ExitStack):
         return json.loads(until(lambda: fetch(self.address, "/"), "a response through the balancer"))["tasks"]
 
     def leader(self):
-        return until(lambda: [node for node in self.nodes if fetch(node.keys["metrics"], "/healthz/leader")], "a leader")[0]
+        return until(
+            lambda: [node for node in self.nodes if fetch(node.keys["metrics"], "/healthz/leader")], "a leader"
+        )[0]
 
 
 def listed(processes, key):

@@ -103,7 +103,13 @@ def measure(name, places, tasks=TASKS, lone=LONE, celery_options=(), **variables
         path.write_text((program + MEASURED).format(**values))
         with celery_worker(folder, celery_options) if name == "Celery" else contextlib.nullcontext():
             done = subprocess.run(
-                [sys.executable, path], cwd=folder, env={**os.environ, **variables}, check=True, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+                [sys.executable, path],
+                cwd=folder,
+                env={**os.environ, **variables},
+                check=True,
+                capture_output=True,
+                text=True,
+                timeout=WAIT_SECONDS_MAX,
             )
     rate, lone = done.stdout.split()[-2:]
     return float(rate), float(lone)
