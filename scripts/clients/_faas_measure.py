@@ -22,6 +22,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import types
 
 from _faas import Faas, eventually, pickled, scratch
 from _faas_processes import children
@@ -43,7 +44,8 @@ def sleeps(seconds):
 def warm(faas, slots):
     """A function that every slot has run."""
     eventually(lambda: faas.get("/").json()["slots"] == slots)
-    function = faas.register(no_op)
+    # The copy is pickled by value even if another script has imported this module.
+    function = faas.register(types.FunctionType(no_op.__code__, {"__name__": "__main__"}))
     for _ in range(3):
         for task in [faas.execute(function) for _ in range(4 * slots)]:
             assert faas.result(task) == ("COMPLETED", None)

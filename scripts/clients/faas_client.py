@@ -23,7 +23,7 @@ import sys
 import tempfile
 import time
 
-from _faas_stores import replace_store
+from _faas_stores import STORE, replace_store
 from _server import ready, run, stop
 from faas_large_data import MB, Relay
 
@@ -63,7 +63,9 @@ def environment():
     check(*words, cwd=PACKAGE, env={**os.environ, "PYTHONPATH": str(folder / "build")})
     check(sys.executable, "-m", "venv", folder / "user")
     wheel = next((folder / "dist").glob("*.whl"))
-    check(python(folder), *PIP, "install", "--prefer-binary", wheel, "pytest", "numpy", "pandas")
+    check(python(folder), *PIP, "install", "--prefer-binary", "--no-compile", wheel, "pytest", "numpy", "pandas")
+    # Compile only the modules that are used. -I overrides PYTHONDONTWRITEBYTECODE.
+    check(python(folder), "-I", "-c", "import numpy.random, pandas, pytest, ringwise")
     if "--notebook" in sys.argv:
         check(python(folder), *PIP, "install", "nbconvert", "ipykernel")
     return folder
@@ -103,8 +105,18 @@ def output(words, env, **how):
 def test_the_test_suite_of_the_package_passes():
     names = [file.name for file in (environment() / "dist").iterdir()]
     assert sorted(name.rpartition(".")[2] for name in names) == ["gz", "whl"], names
-    env = {**os.environ, "RINGWISE_FAAS": os.path.abspath(sys.argv[1]), "PYTHONDONTWRITEBYTECODE": "1"}
-    check(python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", PACKAGE / "tests", env=env)
+    pytest()
+
+
+def test_the_main_tests_of_the_package_pass_with_shared_stores():
+    """`faas_stores.py --full` runs all tests with each store."""
+    for store in () if STORE else ("redis", "dht"):
+        pytest("-k", "(test_client or test_data or test_executor) and not older", RINGWISE_FAAS_STORE=store)
+
+
+def pytest(*options, **variables):
+    env = {**os.environ, "RINGWISE_FAAS": os.path.abspath(sys.argv[1]), "PYTHONDONTWRITEBYTECODE": "1", **variables}
+    check(python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", *options, PACKAGE / "tests", env=env)
 
 
 def test_a_script():

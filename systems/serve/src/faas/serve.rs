@@ -86,7 +86,7 @@ pub struct Dispatcher {
     mount: Vec<PathBuf>,
     /// Label of the local workers, which lets them run the functions that ask for this queue. For several, repeat the option or
     /// separate them with commas
-    #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME")]
+    #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME", value_parser = super::worker::label)]
     label: Vec<String>,
     /// Let functions of local workers use the network
     #[arg(long, env = "RINGWISE_ALLOW_NETWORK")]
