@@ -6,20 +6,20 @@
 mod broadcast_query;
 mod data;
 mod execute;
-mod execute_batch;
 mod groups;
 mod many_results;
 mod register_function;
 mod requests;
 mod responses;
 mod routes;
+mod submissions;
 mod task_requests;
 pub mod validation;
 
 use crate::config::Config;
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
-use crate::message::{Cx, DispatchMessage, Message, Requester, Response, TaskRequest};
+use crate::message::{Cx, DispatchMessage, Message, Requester, Response, TaskRequest, Verdict};
 use crate::persistence::{AfterCommit, Store};
 use crate::tasks::{TaskState, Waiters};
 use crate::uuid::Uuid;
@@ -58,6 +58,7 @@ pub(crate) struct Api {
     group_queries: BTreeMap<u64, groups::GroupQuery>,
     last_query: u64,
     questions: Questions,
+    submissions: submissions::Submissions,
     /// Responses that must be forwarded to the cores that received their requests.
     replies: VecDeque<(Requester, Response)>,
     uploads: data::Uploads,
@@ -77,6 +78,7 @@ impl Api {
             group_queries: BTreeMap::new(),
             last_query: 0,
             questions: Questions::default(),
+            submissions: submissions::Submissions::default(),
             replies: VecDeque::new(),
             uploads: data::Uploads::default(),
             readers: BTreeMap::new(),
@@ -170,11 +172,12 @@ impl Api {
             match next {
                 AfterCommit::Respond(requester, response) => self.respond(requester, response, cx),
                 AfterCommit::Wait(requester, id, wait_ms) => {
-                    self.respond_or_wait(id, requester, wait_ms, store, cx);
+                    self.await_result(id, requester, wait_ms, store, cx);
                 }
                 AfterCommit::ResultsStored(core) => {
                     cx.send_to_core(core, Message::Dispatch(DispatchMessage::ResultsStored));
                 }
+                AfterCommit::PartStored(id) => submissions::send_verdict(id, Verdict::Accepted, store),
                 AfterCommit::FunctionStored(id) => self.on_function_added(id, cx),
                 AfterCommit::DataStored(id, core) => self.on_data_stored(id, core, cx),
                 AfterCommit::Changed { core, query: number, count, ids } => {
@@ -211,6 +214,9 @@ impl Api {
             AfterCommit::ResultsStored(_) => {}
             AfterCommit::Respond(requester, _) | AfterCommit::Wait(requester, ..) => {
                 self.respond(requester, refusal(503, DISK_FULL), cx);
+            }
+            AfterCommit::PartStored(id) => {
+                submissions::send_verdict(id, refusal(503, DISK_FULL).into(), store)
             }
             AfterCommit::FunctionStored(id) => {
                 // The function will still be stored once the disk has space.

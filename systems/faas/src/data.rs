@@ -69,7 +69,7 @@ pub(crate) struct DataStore {
     /// Data that arrived on this core and is not yet known to be durable. The value is `true` if the data is blocked by
     /// a full disk.
     pub awaited: BTreeMap<DataId, bool>,
-    /// Messages about data that wait to be sent. Each goes to the given core, or to all other cores if the core is
+    /// Messages that wait to be sent. Each goes to the given core, or to all other cores if the core is
     /// `None`. Only a limited number are sent per event.
     pub outbox: VecDeque<(Option<CoreId>, Message, Option<Blob>)>,
     /// The entry that is being reassembled from log records during recovery.

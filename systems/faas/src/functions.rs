@@ -111,6 +111,10 @@ impl Functions {
         self.get(id).map_or("", |function| &function.name)
     }
 
+    pub(crate) fn concurrency(&self, id: Uuid) -> Option<u32> {
+        self.get(id)?.settings.concurrency
+    }
+
     /// Finds a registered function with the same name, Python version, code and settings.
     pub(crate) fn find(&self, wanted: &Function) -> Option<Uuid> {
         let is_match = |function: &Function| {

@@ -3,6 +3,13 @@
 //! A request carries its [`Requester`], so the core that answers it keeps no state for it. Small code, arguments and
 //! results are sent inline, and large ones as the message's blob.
 
+mod tasks;
+
+pub(crate) use tasks::{
+    ArchivedPackedPartCall, ArchivedPermitMessage, ArchivedPipelineMessage, ArchivedSubmissionMessage,
+    ArchivedVerdict, PackedPartCall, PermitMessage, PipelineMessage, SubmissionMessage, Verdict,
+};
+
 use machine::blob::BLOB_MIN;
 use machine::{Blob, Context};
 use rkyv::vec::ArchivedVec;
@@ -23,6 +30,12 @@ pub enum Message {
     Execute { requester: Requester, call: PackedCall, wait_ms: u64, key: Vec<u8> },
     /// A batch request whose idempotency key the receiver owns. `body` is the request's unparsed body.
     ExecuteBatch { requester: Requester, key: Vec<u8>, body: Vec<u8> },
+    /// A step of the submission that has this number on its coordinator.
+    Submission { number: u64, message: SubmissionMessage },
+    /// A message about the inputs of tasks.
+    Pipeline(PipelineMessage),
+    /// A message about a task's permit. `name` is the hash of its function's name.
+    Permit { name: u64, task: u128, message: PermitMessage },
     /// The response to an HTTP request that arrived on the receiving core, which sends it on to the client.
     Response { requester: Requester, status: u16, body: Vec<u8> },
     /// Announces a newly registered function. The receiver replies with `FunctionAdded`.

@@ -4,6 +4,7 @@ use crate::uuid::Uuid;
 use machine::{CoreId, NodeId, Rng, Seed, ShardInfo};
 use state::hash::hash64;
 use state::ring::Ring;
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Ownership {
@@ -25,6 +26,15 @@ impl Ownership {
 
     pub(crate) fn owner_of_key(&self, key: &[u8]) -> CoreId {
         self.ring.owner(hash64(key, 0)).map_or(CoreId(0), |(_, core)| core)
+    }
+
+    /// Groups tasks by the core that owns them.
+    pub(crate) fn by_owner(&self, tasks: impl IntoIterator<Item = Uuid>) -> BTreeMap<CoreId, Vec<u128>> {
+        let mut found: BTreeMap<CoreId, Vec<u128>> = BTreeMap::new();
+        for task in tasks {
+            found.entry(self.owner(task)).or_default().push(task.0);
+        }
+        found
     }
 
     pub(crate) fn new_id(&self, core: CoreId, rng: &mut Rng) -> Uuid {

@@ -9,11 +9,15 @@ mod data;
 mod data_files;
 mod functions;
 mod log;
+mod permits;
+mod pipelines;
 mod record;
 mod snapshot;
+mod submissions;
 
 pub(crate) use data_files::Loaded;
 pub(crate) use log::AfterCommit;
+pub(crate) use submissions::{Part, PartCall, SubmissionId};
 
 use crate::config::{Config, Workers};
 use crate::data::{DataId, DataStore, ids};
@@ -31,11 +35,14 @@ use data_files::{DataFiles, Loads};
 use functions::Removal;
 use log::Log;
 use machine::{Blob, Context, CoreId, Instant, Now, Recovered, Rng, StorageEvent, WallTime};
+use permits::Permits;
+use pipelines::Watches;
 use record::Record;
 use snapshot::Snapshot;
 use state::queue::{Keys, Lost, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use submissions::Staged;
 
 /// The core that logs data and decides what is removed.
 const DATA_CORE: CoreId = CoreId(0);
@@ -64,6 +71,11 @@ pub(crate) struct Store {
     stalled: BTreeSet<Uuid>,
     /// The tasks that this core owns. Only the store's methods may change their logged state.
     pub tasks: Tasks,
+    pub staged: Staged,
+    watches: Watches,
+    permits: Permits,
+    /// The number of cores that have not yet restored their watches and permits after startup.
+    recovering_cores: u16,
     pub worker_kinds: WorkerKinds,
     /// The number of tasks that were failed in this event because no worker can run them, and the time at which to look
     /// for more such tasks.
@@ -93,6 +105,10 @@ impl Store {
             loads: Loads::default(),
             stalled: BTreeSet::new(),
             tasks: Tasks::default(),
+            staged: Staged::default(),
+            watches: Watches::default(),
+            permits: Permits::default(),
+            recovering_cores: cx.shard().cores,
             worker_kinds: WorkerKinds::new(cx.shard().cores, matches!(config.workers, Workers::Local(_))),
             refused: (0, None),
             idempotency_keys: Keys::new(),
@@ -137,7 +153,11 @@ impl Store {
                     let (options, data) = self.options.remove(&id).unwrap_or_default();
                     let links =
                         self.links.remove(&id).and_then(|(at, links)| (at == accepted).then_some(links));
-                    tasks.accept(id, Call { function, payload, timeout_ms, options, data, links }, accepted);
+                    tasks.recover_task(
+                        id,
+                        Call { function, payload, timeout_ms, options, data, links },
+                        accepted,
+                    );
                 }
                 if !key.is_empty() && self.ownership.owner_of_key(key) == self.core {
                     self.idempotency_keys.put(key, id, WallTime::from_micros(accepted));
@@ -200,35 +220,12 @@ impl Store {
             self.worker_kinds.on_restart(cx.now());
         }
         self.distribute_data(cx);
+        self.restore_permits();
+        self.start_pipelines(cx);
     }
 
     pub(crate) fn new_id(&mut self) -> Uuid {
         self.ownership.new_id(self.core, &mut self.ids)
-    }
-
-    /// Accepts a call as the task `id`, which this core owns. A non-empty `key` is recorded as its idempotency key.
-    pub(crate) fn accept(
-        &mut self,
-        id: Uuid,
-        call: Call,
-        key: &[u8],
-        then: Option<AfterCommit>,
-        cx: &mut impl Context,
-    ) {
-        let accepted = cx.wall_time().micros();
-        let Call { function, options, .. } = call;
-        record::of_call(id, &call, accepted, key, |record| self.log.append(record, None, cx));
-        if let Some(then) = then {
-            self.log.after_all(then);
-        }
-        if !key.is_empty() {
-            self.idempotency_keys.put(key, id, cx.wall_time());
-        }
-        self.functions.mark_used(function, cx.now());
-        self.tasks.accept(id, call, accepted);
-        if options.delay_ms > 0 {
-            self.tasks.pause(id, cx.clocks());
-        }
     }
 
     /// Looks up the task of an idempotency key.
@@ -237,20 +234,10 @@ impl Store {
         self.idempotency_keys.get(key)
     }
 
-    /// Accepts a batch of calls as tasks of this core. A non-empty `key` is recorded as the batch's idempotency key.
-    pub(crate) fn accept_batch(&mut self, calls: Vec<Call>, key: &[u8], cx: &mut impl Context) -> Vec<Uuid> {
-        let (first, at) = (self.ownership.first_of_batch(self.core, &mut self.ids), cx.wall_time());
-        let ids = self.ownership.batch(first, calls.len());
-        for (id, call) in ids.iter().zip(calls) {
-            self.accept(*id, call, b"", None, cx);
-        }
-        if !key.is_empty() {
-            // Log the key after the tasks. A crash that loses a task then loses the key too, so the client can resubmit
-            // the batch.
-            self.log.append(&Record::Key { id: first, at: at.micros(), key }, None, cx);
-            self.idempotency_keys.put(key, first, at);
-        }
-        ids
+    /// Returns the IDs of the batch that begins with `first`, or of a new batch that this core owns.
+    pub(crate) fn batch_ids(&mut self, first: Option<Uuid>, count: usize) -> Vec<Uuid> {
+        let first = first.unwrap_or_else(|| self.ownership.first_of_batch(self.core, &mut self.ids));
+        self.ownership.batch(first, count)
     }
 
     /// If no connected worker can run the task, returns the reason.
@@ -298,9 +285,14 @@ impl Store {
 
     /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
     /// skipped.
+    ///
+    /// A task that needs a permit is held back instead. For a worker, the result is then `None` even if more tasks are
+    /// ready, because the caller must choose a worker for the next task.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
-            self.next_priority_for(core);
+            while self.next_priority_for(core).is_some() && self.hold_next() {}
+        } else if self.hold_next() {
+            return None;
         }
         let task = self.tasks.lease_next(holder, self.core, cx.wall_time())?;
         self.log.append(&Record::Sent { id: task.attempt.task, attempt: task.attempt.number }, None, cx);
@@ -323,6 +315,7 @@ impl Store {
     pub(crate) fn resume(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) -> bool {
         let is_granted = self.tasks.reassign(attempt, holder, cx.clocks());
         if is_granted {
+            self.request_permit(attempt.task, true);
             self.log.append(&Record::Sent { id: attempt.task, attempt: attempt.number }, None, cx);
         }
         is_granted
@@ -343,6 +336,7 @@ impl Store {
             && let Some((retried, not_before)) = self.tasks.retry_later(result.attempt, holder, cx.clocks())
         {
             let id = result.attempt.task;
+            self.release_permit(id);
             return self.log.append(&Record::RetryLater { id, retried, not_before }, None, cx);
         }
         if self.tasks.complete(result, holder, cx.wall_time()) {
@@ -362,7 +356,10 @@ impl Store {
         let id = attempt.task;
         match self.tasks.lose_attempt(attempt, holder, &self.config.limits.retries, cx.clocks()) {
             None | Some((Lost::Late, _)) => {}
-            Some((Lost::Again(_), attempts)) => self.log.append(&Record::Lost { id, attempts }, None, cx),
+            Some((Lost::Again(_), attempts)) => {
+                self.release_permit(id);
+                self.log.append(&Record::Lost { id, attempts }, None, cx);
+            }
             Some((Lost::Dead, attempts)) => {
                 let limit = self.config.limits.retries.attempts_max;
                 let message = given_up(attempts, limit, reason);
@@ -384,19 +381,16 @@ impl Store {
         message: &str,
         cx: &mut impl Context,
     ) -> Option<State<LeaseHolder>> {
-        let value = failure(self.config.compatibility.failure_format, class, message);
-        let output = TaskOutput { error: message.into(), ..TaskOutput::default() };
-        let result = TaskResult {
-            outcome,
-            value,
-            at: cx.wall_time().micros(),
-            output,
-            data: Arc::default(),
-            cause: None,
-        };
-        let state = self.tasks.end(id, result)?;
+        let state = self.tasks.end(id, self.failure(outcome, class, message, cx))?;
         self.log_end(id, cx);
         Some(state)
+    }
+
+    /// Builds the result of a task that the service ends.
+    fn failure(&self, outcome: Outcome, class: &str, message: &str, cx: &impl Context) -> TaskResult {
+        let value = failure(self.config.compatibility.failure_format, class, message);
+        let output = TaskOutput { error: message.into(), ..TaskOutput::default() };
+        TaskResult { outcome, value, at: cx.wall_time().micros(), output, data: Arc::default(), cause: None }
     }
 
     fn log_end(&mut self, id: Uuid, cx: &mut impl Context) {
@@ -449,14 +443,19 @@ impl Store {
         let is_retried = self.log.takes_records() && self.tasks.retry(id);
         if is_retried {
             self.log.append(&Record::Retried { id }, Some(then), cx);
+            self.await_inputs(id, cx);
         }
         is_retried
     }
 
     /// Removes old results. Returns when to call this again.
     pub(crate) fn expire_results(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        if self.recovering_cores > 0 {
+            return None;
+        }
+        let is_pinned = |id| self.watches.contains(id);
         let mut removed = Vec::new();
-        let until = self.tasks.expire(cx.now(), &self.config.limits, |id| removed.push(id));
+        let until = self.tasks.expire(cx.now(), &self.config.limits, is_pinned, |id| removed.push(id));
         for id in removed {
             self.log.append(&Record::Removed { id }, None, cx);
         }
@@ -474,6 +473,10 @@ impl Store {
             let next = self.log.next_ready()?;
             match next {
                 AfterCommit::TaskEnded(id) if !self.tasks.set_ended(id, now) => continue,
+                AfterCommit::TaskEnded(id) => {
+                    self.release_permit(id);
+                    self.publish_result(id);
+                }
                 AfterCommit::DataStored(id, from) => self.on_data_stored(id, from),
                 _ => {}
             }

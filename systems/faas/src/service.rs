@@ -222,6 +222,11 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
             "tasks waiting for their start time or a retry",
             queued.delayed as i64,
         );
+        into.gauge(
+            "faas_tasks_held",
+            "tasks waiting for an input or a concurrency limit",
+            tasks.held() as i64,
+        );
         into.gauge("faas_tasks_running", "tasks assigned to a worker", queued.leased as i64);
         into.gauge("faas_tasks", "stored tasks, including ended ones", tasks.len() as i64);
         let bytes = tasks.bytes();
@@ -271,6 +276,21 @@ impl<C> Faas<C> {
             ArchivedMessage::ExecuteBatch { requester, key, body } => {
                 let body = unpack(body, blob);
                 api.on_execute_batch(requester.into(), &body, key, &mut dispatcher.store, cx);
+            }
+            ArchivedMessage::Submission { number, message } => {
+                api.on_submission_message(
+                    (from, number.to_native()),
+                    message,
+                    blob,
+                    &mut dispatcher.store,
+                    cx,
+                );
+            }
+            ArchivedMessage::Pipeline(message) => {
+                dispatcher.store.on_pipeline_message(from, message, blob, cx)
+            }
+            ArchivedMessage::Permit { name, task, message } => {
+                dispatcher.store.on_permit_message(name.to_native(), uuid(task), message, cx.clocks());
             }
             ArchivedMessage::Response { requester, status, body } => {
                 let body = blob.map_or(ResponseBody::Bytes(body), ResponseBody::Blob);
@@ -416,12 +436,14 @@ impl<C> Faas<C> {
         api.end_waits(&mut dispatcher.store, cx);
         // This must follow every step that can lose an attempt, because each loss starts a backoff.
         let pause = dispatcher.store.tasks.next_pause_end();
-        let data = dispatcher.store.poll_data(cx);
         let expiry = dispatcher.store.expire_results(cx);
+        let inputs = dispatcher.store.poll_pipelines(cx);
+        // This sends the messages that the steps above have queued in the store.
+        let data = dispatcher.store.poll_data(cx);
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
         let waits = api.next_due(cx.now());
-        let due = [pause, recheck, leases, data, expiry, start, snapshot, waits];
+        let due = [pause, recheck, leases, data, expiry, inputs, start, snapshot, waits];
         let due = due.into_iter().flatten().min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))

@@ -4,20 +4,23 @@
 //! attempts are used up. A result is accepted only if it comes from the current holder of the lease.
 
 mod groups;
+mod inputs;
 mod links;
 mod queue;
 mod results;
 mod resuming;
+mod retention;
 mod retries;
 mod task;
 mod waiters;
 
 use groups::Groups;
+use inputs::Inputs;
 pub(crate) use links::{Links, Membership, TaskInput};
 pub(crate) use queue::at_concurrency_limit;
-use results::EndedTasks;
 pub(crate) use results::failure;
 pub(crate) use resuming::RESUME_GRACE;
+use retention::EndedTasks;
 pub(crate) use retries::given_up;
 pub(crate) use task::{
     Attempt, AttemptResult, Call, CallOptions, LastAttempt, LeaseHolder, LeasedTask, Outcome, Owner, Stage,
@@ -96,6 +99,7 @@ pub(crate) struct Tasks {
     /// The tasks that were leased to `LeaseHolder::Absent`, and the end of their grace period.
     absent: BTreeSet<Uuid>,
     absent_until: Instant,
+    pub inputs: Inputs,
     ended: EndedTasks,
     bytes: Bytes,
     /// The counts since this process started.
@@ -112,11 +116,11 @@ impl Tasks {
     /// Returns the limit that `count` more tasks with `bytes` bytes would exceed, if any.
     pub(crate) fn is_full(&self, count: usize, bytes: usize, limits: &Limits) -> Option<Full> {
         let queued = self.queue.counts();
-        let open = queued.ready + queued.delayed + queued.leased;
+        let open = queued.ready + queued.delayed + queued.leased + self.held();
         if open + count > limits.tasks_max {
             return Some(Full::Tasks);
         }
-        (self.bytes.open + bytes > limits.bytes_max).then_some(Full::Bytes)
+        (self.bytes.open + self.ended.overdue_bytes + bytes > limits.bytes_max).then_some(Full::Bytes)
     }
 
     /// Returns the bytes of payloads and results, including the overhead per task.
@@ -157,6 +161,7 @@ impl Tasks {
             Stage::Queued(item) => match self.queue.state(*item) {
                 Some(State::Leased(_)) => TaskState::Running,
                 Some(State::Delayed(_)) => TaskState::Delayed,
+                Some(State::Dead) if self.inputs.is_waiting(task.id) => TaskState::Waiting,
                 Some(State::Ready | State::Dead) | None => TaskState::Queued,
             },
             Stage::Ending(_) => TaskState::Running,

@@ -191,7 +191,7 @@ fn summary(dispatcher: &Dispatcher) -> String {
     format!(
         "{} {} {} {} {} {} {} {} {} {}",
         total(|counts| counts.accepted),
-        queued.ready + queued.delayed,
+        queued.ready + queued.delayed + store.tasks.held(),
         queued.leased,
         total(|counts| counts.completed),
         total(|counts| counts.failed + counts.cancelled + counts.dead),

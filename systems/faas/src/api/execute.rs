@@ -1,17 +1,20 @@
-//! `POST /execute_function`: accepts a call as a task that this core owns.
+//! `POST /execute_function` and `POST /execute_functions`.
+//!
+//! A request with an `Idempotency-Key` is submitted by the core that owns the key. The key is therefore in the same log
+//! as the tasks whose IDs that core generates, and is never recovered without them.
 
-use super::Api;
-use super::responses::{DISK_FULL, created, missing_data, refusal};
+use super::responses::{DISK_FULL, refusal};
 use super::routes::Endpoint;
-use super::{requests, validation};
-use crate::data::DataId;
-use crate::message::{Cx, Message, Requester, Response, TaskRequest};
-use crate::persistence::{AfterCommit, Store};
-use crate::tasks::{Call, Full};
-use crate::uuid::Uuid;
-use machine::Peer;
-use std::collections::BTreeSet;
+use super::submissions::Reply;
+use super::{Api, requests, validation};
+use crate::message::{Cx, Message, Requester, Response, pack};
+use crate::persistence::Store;
+use crate::tasks::{Call, Full, Submission};
+use machine::{Blob, Peer};
 use web::Request;
+
+/// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
+const BATCH_PREFIX: &[u8] = b"batch ";
 
 /// The longest idempotency key, in bytes.
 const KEY_MAX: usize = 255;
@@ -23,24 +26,86 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let call = requests::call(&request.body, &self.config)?.call;
-        check_data(call.data.iter().copied(), store)?;
-        self.check_function(call.function, store)?;
+        let Submission { id, call } = requests::call(&request.body, &self.config)?;
         let wait_ms = self.wait_ms(request)?;
         let requester = Requester::new(request.id, cx);
-        if let Some(key) = request.head.fields.get("idempotency-key") {
-            return self.execute_once(requester, call, key, wait_ms, store, cx);
+        let (Some(key), None) = (request.head.fields.get("idempotency-key"), id) else {
+            self.submit(
+                (requester, Reply::Single { wait_ms }),
+                vec![Submission { id, call }],
+                None,
+                store,
+                cx,
+            );
+            return Ok(());
+        };
+        check_key(key)?;
+        // The same key and function always map to the same task.
+        let key = [&call.function.0.to_be_bytes()[..], key].concat();
+        let owner = store.ownership.owner_of_key(&key);
+        if owner == cx.core() {
+            self.on_execute(requester, call, &key, wait_ms, store, cx);
+        } else {
+            let (call, blob) = call.pack();
+            cx.send_with_blob(Peer::Core(owner), Message::Execute { requester, call, wait_ms, key }, blob);
         }
-        self.check_room(1, call.payload.len(), store)?;
-        self.accept(requester, call, b"", wait_ms, store, cx);
         Ok(())
     }
 
-    pub(super) fn check_function(&self, id: Uuid, store: &Store) -> Result<(), Response> {
-        if store.functions.can_be_called(id) {
+    /// Submits a call whose idempotency key this core owns.
+    pub(crate) fn on_execute(
+        &mut self,
+        requester: Requester,
+        call: Call,
+        key: &[u8],
+        wait_ms: u64,
+        store: &mut Store,
+        cx: &mut impl Cx,
+    ) {
+        let calls = vec![Submission { id: None, call }];
+        self.submit((requester, Reply::Single { wait_ms }), calls, Some(key), store, cx);
+    }
+
+    pub(super) fn execute_batch(
+        &mut self,
+        request: &Request<'_, Endpoint>,
+        store: &mut Store,
+        cx: &mut impl Cx,
+    ) -> Result<(), Response> {
+        let requester = Requester::new(request.id, cx);
+        let Some(key) = request.head.fields.get("idempotency-key") else {
+            let calls = requests::batch(&request.body, &self.config)?;
+            self.submit((requester, Reply::Batch), calls, None, store, cx);
             return Ok(());
+        };
+        check_key(key)?;
+        let key = [BATCH_PREFIX, key].concat();
+        let owner = store.ownership.owner_of_key(&key);
+        if owner == cx.core() {
+            self.on_execute_batch(requester, &request.body, &key, store, cx);
+        } else {
+            let (body, blob) = pack(&Blob::from(request.body.to_vec()));
+            cx.send_with_blob(Peer::Core(owner), Message::ExecuteBatch { requester, key, body }, blob);
         }
-        Err(refusal(self.config.compatibility.unknown_status, &format!("there is no function {id}")))
+        Ok(())
+    }
+
+    /// Submits a batch whose idempotency key this core owns.
+    pub(crate) fn on_execute_batch(
+        &mut self,
+        requester: Requester,
+        body: &[u8],
+        key: &[u8],
+        store: &mut Store,
+        cx: &mut impl Cx,
+    ) {
+        match requests::batch(body, &self.config) {
+            Ok(calls) => {
+                let key = calls.iter().any(|call| call.id.is_none()).then_some(key);
+                self.submit((requester, Reply::Batch), calls, key, store, cx);
+            }
+            Err(response) => self.respond(requester, response, cx),
+        }
     }
 
     /// Returns how long the client wants to wait for a result, in milliseconds, capped at `wait_max`.
@@ -68,7 +133,8 @@ impl Api {
             );
             return Err(refusal(413, &sentence));
         }
-        let (what, option, share) = match store.tasks.is_full(count, bytes, limits) {
+        let full = store.tasks.is_full(count + store.staged.count, bytes + store.staged.bytes, limits);
+        let (what, option, share) = match full {
             None => return Ok(()),
             Some(Full::Tasks) => ("too many tasks are waiting", "--tasks-max", limits.tasks_max),
             Some(Full::Bytes) => {
@@ -81,94 +147,10 @@ impl Api {
         );
         Err(refusal(429, &sentence))
     }
-
-    /// Accepts a call. Once the task is durable, the client gets its ID or starts to wait for the result.
-    fn accept(
-        &mut self,
-        requester: Requester,
-        call: Call,
-        key: &[u8],
-        wait_ms: u64,
-        store: &mut Store,
-        cx: &mut impl Cx,
-    ) {
-        let id = store.new_id();
-        let then = if wait_ms > 0 {
-            AfterCommit::Wait(requester, id, wait_ms)
-        } else {
-            AfterCommit::Respond(requester, created(&self.config.compatibility, "task_id", id))
-        };
-        store.accept(id, call, key, Some(then), cx);
-    }
-
-    /// Routes a call with an idempotency key to the core that owns the key. The same key and function always map to the
-    /// same task.
-    fn execute_once(
-        &mut self,
-        requester: Requester,
-        call: Call,
-        key: &[u8],
-        wait_ms: u64,
-        store: &mut Store,
-        cx: &mut impl Cx,
-    ) -> Result<(), Response> {
-        check_key(key)?;
-        let key = [&call.function.0.to_be_bytes()[..], key].concat();
-        let owner = store.ownership.owner_of_key(&key);
-        if owner == cx.core() {
-            self.on_execute(requester, call, &key, wait_ms, store, cx);
-        } else {
-            let (call, blob) = call.pack();
-            cx.send_with_blob(Peer::Core(owner), Message::Execute { requester, call, wait_ms, key }, blob);
-        }
-        Ok(())
-    }
-
-    /// Accepts a call with an idempotency key that this core owns, unless the key already maps to a task.
-    pub(crate) fn on_execute(
-        &mut self,
-        requester: Requester,
-        call: Call,
-        key: &[u8],
-        wait_ms: u64,
-        store: &mut Store,
-        cx: &mut impl Cx,
-    ) {
-        let Some(id) = store.task_of_key(key, cx.wall_time()) else {
-            // Check the call again. If another core received the request, that core checked it, but the function or
-            // data may have been removed from this core since then.
-            let checked = self
-                .check_function(call.function, store)
-                .and_then(|()| check_data(call.data.iter().copied(), store))
-                .and_then(|()| self.check_room(1, call.payload.len(), store));
-            return match checked {
-                Ok(()) => self.accept(requester, call, key, wait_ms, store, cx),
-                Err(response) => self.respond(requester, response, cx),
-            };
-        };
-        if wait_ms == 0 {
-            let response = created(&self.config.compatibility, "task_id", id);
-            return store.log.after_all(AfterCommit::Respond(requester, response));
-        }
-        // Another core may own the task if the number of cores has changed since it was accepted.
-        let owner = store.ownership.owner(id);
-        if owner == cx.core() {
-            store.log.after_all(AfterCommit::Wait(requester, id, wait_ms));
-        } else {
-            let request = TaskRequest::Result(wait_ms);
-            cx.send_to_core(owner, Message::TaskRequest { requester, request, task: id.0 });
-        }
-    }
 }
 
 /// Checks the length of an idempotency key.
 pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
     let is_valid = (1..=KEY_MAX).contains(&key.len());
     if is_valid { Ok(()) } else { Err(refusal(400, "an Idempotency-Key must have 1 to 255 bytes")) }
-}
-
-/// Checks that all data that the calls refer to is stored.
-pub(super) fn check_data(named: impl Iterator<Item = DataId>, store: &Store) -> Result<(), Response> {
-    let missing: BTreeSet<DataId> = named.filter(|id| !store.data.has(id)).collect();
-    if missing.is_empty() { Ok(()) } else { Err(missing_data(&missing)) }
 }

@@ -96,7 +96,7 @@ impl Api {
             self.respond_here(request.id, 200, b"{\"results\":[]}".to_vec(), cx);
             return Ok(());
         }
-        let by_owner = by_owner(&tasks, store);
+        let by_owner = store.ownership.by_owner(tasks);
         let wait_s = if self.answer_by.is_some() { 0.0 } else { wait_s.min(WAIT_MAX_S) };
         let questions = &mut self.questions;
         questions.last_number += 1;
@@ -300,13 +300,4 @@ impl Api {
         let Questions { asked, deadlines, .. } = &mut self.questions;
         asked.keys().for_each(|number| deadlines.set(TimerId(*number), Some(now)));
     }
-}
-
-/// Groups tasks by the core that owns them.
-pub(super) fn by_owner(tasks: &[Uuid], store: &Store) -> BTreeMap<CoreId, Vec<u128>> {
-    let mut found: BTreeMap<CoreId, Vec<u128>> = BTreeMap::new();
-    for task in tasks {
-        found.entry(store.ownership.owner(*task)).or_default().push(task.0);
-    }
-    found
 }

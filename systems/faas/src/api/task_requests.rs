@@ -1,7 +1,6 @@
 //! Requests about existing tasks: status, result, cancellation and retry. The core that owns the task answers.
 
 use super::broadcast_query::Topic;
-use super::many_results::by_owner;
 use super::responses::{self, DISK_FULL, TaskView, refusal};
 use super::routes::Endpoint;
 use super::{Api, Reader, validation};
@@ -61,7 +60,10 @@ impl Api {
             TaskRequest::Status => {
                 let missing = dispatcher.missing_worker().or_else(|| dispatcher.store.missing_kind(task));
                 let view = TaskView::new(task, state, &dispatcher.store.functions);
-                responses::status(compatibility, &view, &[], missing)
+                let missing = missing.or_else(|| dispatcher.store.missing_permit(task));
+                let inputs = dispatcher.store.tasks.inputs.waiting_for(id);
+                let waiting_for: Vec<Uuid> = inputs.take(responses::LISTED_INPUTS_MAX).collect();
+                responses::status(compatibility, &view, &waiting_for, missing)
             }
             TaskRequest::Result(wait_ms) => {
                 return self.respond_or_wait(id, requester, wait_ms, &mut dispatcher.store, cx);
@@ -84,7 +86,9 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         let (tasks, _) = validation::task_ids(&request.body, CANCEL_MAX)?;
-        let steps: Vec<(CoreId, Vec<u128>)> = by_owner(&tasks, store)
+        let steps: Vec<(CoreId, Vec<u128>)> = store
+            .ownership
+            .by_owner(tasks)
             .iter()
             .flat_map(|(owner, tasks)| tasks.chunks(CANCEL_STEP).map(move |step| (*owner, step.to_vec())))
             .collect();

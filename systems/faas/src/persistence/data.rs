@@ -110,6 +110,9 @@ impl Store {
     /// Evicts the results that refer to this data, unless an unfinished task also needs it.
     pub(crate) fn expire_data(&mut self, id: DataId, cx: &mut impl Context) {
         for id in self.tasks.data_uses.only_results(&id) {
+            if self.recovering_cores > 0 || self.watches.contains(id) {
+                continue;
+            }
             self.tasks.remove(id);
             self.log.append(&Record::Removed { id }, None, cx);
         }

@@ -69,7 +69,8 @@ impl Store {
         // A task still needs its function if its end is not durable yet, or if it is dead and may be retried.
         let is_over = |state| matches!(state, TaskState::Ended(result) if result.outcome != Outcome::Dead);
         let open = self.tasks.iter().filter(|(_, state)| !is_over(*state));
-        let open = open.map(|(task, _)| task.call.function).filter(|id| functions.contains(id));
+        let open = open.map(|(task, _)| &task.call).chain(self.staged.calls());
+        let open = open.map(|call| call.function).filter(|id| functions.contains(id));
         let mut needed: BTreeSet<Uuid> = open.collect();
         for id in functions {
             match self.functions.get_mut(*id) {

@@ -17,6 +17,8 @@ pub(crate) enum AfterCommit {
     Respond(Requester, Response),
     /// A client starts to wait up to this many milliseconds for a task's result.
     Wait(Requester, Uuid, u64),
+    /// This core has stored its part of the submission with this coordinator and number.
+    PartStored((CoreId, u64)),
     /// A task has ended.
     TaskEnded(Uuid),
     /// The results that the given core has delivered so far are durable.
@@ -35,7 +37,7 @@ impl AfterCommit {
     /// and the action is dropped.
     fn is_response(&self) -> bool {
         match self {
-            Self::Respond(..) | Self::Wait(..) | Self::Changed { .. } => true,
+            Self::Respond(..) | Self::Wait(..) | Self::PartStored(_) | Self::Changed { .. } => true,
             Self::TaskEnded(_) | Self::ResultsStored(_) | Self::FunctionStored(_) | Self::DataStored(..) => {
                 false
             }

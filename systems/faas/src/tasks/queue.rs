@@ -7,7 +7,8 @@ use super::task::{
 };
 use crate::uuid::Uuid;
 use machine::id::Key;
-use machine::{CoreId, WallTime};
+use machine::{CoreId, Now, WallTime};
+use state::queue::State;
 
 impl Tasks {
     /// Adds a task that was accepted at `accepted` (Unix microseconds). An existing task is left unchanged. To apply
@@ -40,6 +41,17 @@ impl Tasks {
         self.by_id.insert(id, key);
     }
 
+    /// Restores a task during recovery. It may exist already, from the log of an earlier number of cores. Since then,
+    /// the task may have left its group, or it may have been evicted and a client may have reused its ID.
+    pub(crate) fn recover_task(&mut self, id: Uuid, call: Call, accepted: u64) {
+        match self.get(id) {
+            Some(task) if task.times.accepted != accepted => self.remove(id),
+            Some(_) if call.group().is_none() => self.leave_group(id),
+            Some(_) | None => {}
+        }
+        self.accept(id, call, accepted);
+    }
+
     /// Adds a task to the queue, and returns its key in the queue.
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
         let next = self.lines.len() as u32;
@@ -50,6 +62,31 @@ impl Tasks {
             self.queue.prioritize(item, call.options.priority);
         }
         item
+    }
+
+    /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called, unless it is already leased. A held
+    /// task is a dead item of the queue. That state is otherwise unused, because a task without attempts left ends.
+    pub(crate) fn hold(&mut self, id: Uuid) {
+        if let Some(item) = self.queue_key(id)
+            && !matches!(self.queue.state(item), Some(State::Leased(_)))
+        {
+            self.queue.insert_dead(item);
+        }
+    }
+
+    /// Makes a held task ready, or delayed if its start time has not come.
+    pub(crate) fn end_hold(&mut self, id: Uuid, now: Now) {
+        let Some(item) = self.queue_key(id) else { return };
+        let tried = self.queue.tried(item);
+        if self.queue.revive(item) {
+            self.queue.resume(item, self.get(id).map_or(0, |task| task.attempts), tried);
+            self.pause(id, now);
+        }
+    }
+
+    /// Returns the number of tasks that are waiting for an input or a permit.
+    pub(crate) fn held(&self) -> usize {
+        self.queue.counts().dead
     }
 
     /// Returns the next task that is not being skipped.
@@ -83,7 +120,8 @@ impl Tasks {
         task.last_attempt = LastAttempt::Sent;
         task.times.sent = wall.micros();
         let attempt = Attempt { task: task.id, number: lease.attempt };
-        Some(LeasedTask { attempt, owner: Owner::Core(owner), call: task.call.clone() })
+        let call = task.call.clone().with_values(self.inputs.values(task.id));
+        Some(LeasedTask { attempt, owner: Owner::Core(owner), call })
     }
 
     /// Accepts a result from the lease holder and marks the task as ending. Any other result is counted as late and

@@ -1,53 +1,17 @@
-//! Results: how tasks end, and how long their results are kept.
+//! Results: how tasks end.
 //!
 //! A finished task is *ending* until its result is durable, and only then *ended* and visible to clients. A result that
 //! a client has seen is therefore never undone.
-//!
-//! Results expire after a TTL. If they exceed the count or size limit, those that a client has fetched are evicted
-//! first.
 
 use super::Tasks;
 use super::task::{LeaseHolder, Outcome, Stage, Task, TaskResult, Times};
-use crate::config::{FailureFormat, Limits};
+use crate::config::FailureFormat;
 use crate::data::DataId;
 use crate::pickle;
 use crate::uuid::Uuid;
-use core::time::Duration;
 use machine::{Blob, Instant, Now, WallTime};
 use state::queue::State;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The maximum number of results removed per call.
-const EXPIRE_MAX: usize = 1000;
-
-/// Ended tasks, keyed by a sequence number in the order in which they ended.
-#[derive(Debug, Default)]
-pub(super) struct EndedTasks {
-    /// Each task, with the time at which its TTL started.
-    tasks: BTreeMap<u64, (Uuid, Instant)>,
-    /// The tasks whose result a client has fetched.
-    fetched: BTreeSet<u64>,
-    last_number: u64,
-}
-
-impl EndedTasks {
-    fn add(&mut self, id: Uuid, now: Instant) -> u64 {
-        self.last_number += 1;
-        self.tasks.insert(self.last_number, (id, now));
-        self.last_number
-    }
-
-    pub(super) fn remove(&mut self, number: u64) {
-        self.tasks.remove(&number);
-        self.fetched.remove(&number);
-    }
-
-    /// Returns the oldest task whose result has been fetched.
-    fn first_fetched(&self) -> Option<Uuid> {
-        self.fetched.first().and_then(|number| self.tasks.get(number)).map(|(id, _)| *id)
-    }
-}
 
 impl Tasks {
     /// Ends a task without a report from a worker. Returns its previous state, or `None` if it had already ended.
@@ -82,7 +46,7 @@ impl Tasks {
 
     /// Publishes a task's result once it is durable. Returns `false` if the task was not ending.
     pub(crate) fn set_ended(&mut self, id: Uuid, now: Now) -> bool {
-        let Self { by_id, tasks, ended, counts, data_uses, .. } = self;
+        let Self { by_id, tasks, ended, counts, data_uses, inputs, .. } = self;
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get_mut(*key)) else { return false };
         let Stage::Ending(result) = &task.stage else { return false };
         match result.outcome {
@@ -94,6 +58,9 @@ impl Tasks {
         for data in [&task.call.data, &result.data] {
             data_uses.add_result(id, data, false);
             data_uses.remove(data);
+        }
+        if result.outcome != Outcome::Dead && task.call.links.is_some() {
+            inputs.remove_dependent(id);
         }
         task.times.stored_us = now.wall.micros().saturating_sub(result.at);
         task.stage = Stage::Ended(result.clone());
@@ -116,55 +83,18 @@ impl Tasks {
     /// was down. Also reapplies the delays of tasks.
     pub(crate) fn start(&mut self, now: Now) {
         self.recovered = core::mem::take(&mut self.counts);
-        self.ended.tasks.values_mut().for_each(|(_, since)| *since = now.at);
+        self.ended.restart_ttls(now.at);
         let early = self.tasks.iter().filter(|(_, task)| task.not_before > now.wall.micros());
         for id in early.map(|(_, task)| task.id).collect::<Vec<_>>() {
             self.pause(id, now);
         }
     }
 
-    /// Records that a client has fetched the task's result.
-    pub(crate) fn set_fetched(&mut self, id: Uuid) {
-        let Self { by_id, tasks, ended, data_uses, .. } = self;
-        let Some(task) = by_id.get(&id).and_then(|key| tasks.get(*key)) else { return };
-        if let Stage::Ended(result) = &task.stage
-            && ended.tasks.contains_key(&task.end)
-            && ended.fetched.insert(task.end)
-        {
-            data_uses.add_result(id, &result.data, true);
-        }
-    }
-
-    /// Removes up to `EXPIRE_MAX` tasks whose results have expired or exceed the limits. Returns when to call this
-    /// again.
-    pub(crate) fn expire(
-        &mut self,
-        now: Instant,
-        limits: &Limits,
-        mut removed: impl FnMut(Uuid),
-    ) -> Option<Instant> {
-        for _ in 0..EXPIRE_MAX {
-            let (oldest, since) = *self.ended.tasks.first_key_value()?.1;
-            let (until, count) = (since + limits.result_ttl, self.ended.tasks.len());
-            // If only one result is left, keep it regardless of its size, because its client may be about to fetch it.
-            let is_full = count > limits.results_max || (self.bytes.ended > limits.bytes_max && count > 1);
-            let id = if until <= now {
-                oldest
-            } else if is_full {
-                self.ended.first_fetched().unwrap_or(oldest)
-            } else {
-                return Some(until);
-            };
-            self.remove(id);
-            removed(id);
-        }
-        Some(now + Duration::from_millis(1))
-    }
-
     pub(crate) fn remove(&mut self, id: Uuid) {
         let Some(task) = self.by_id.remove(&id).and_then(|key| self.tasks.remove(key)) else { return };
         self.bytes.remove(&task);
         self.groups.remove(&task);
+        self.inputs.remove_dependent(id);
         let (uses, arguments) = (&mut self.data_uses, &task.call.data);
         match &task.stage {
             Stage::Queued(item) => {

@@ -134,7 +134,7 @@ impl Task {
 /// A task's internal state.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// The task is in the queue under this key: ready, delayed, leased or dead.
+    /// The task is in the queue under this key: ready, delayed, leased or held.
     Queued(Key),
     /// The task has ended, but its result is not durable yet. Clients still see it as running.
     Ending(Box<TaskResult>),

@@ -1,0 +1,126 @@
+//! An owner's side of a submission: receives a part, checks it, and accepts or discards it.
+
+use crate::api::Api;
+use crate::api::responses::{missing_data, refusal, unknown_function};
+use crate::data::DataId;
+use crate::message::{
+    ArchivedPackedPartCall, Cx, Message, PackedPartCall, Response, SubmissionMessage, Verdict,
+};
+use crate::persistence::{AfterCommit, Part, PartCall, Store, SubmissionId};
+use crate::tasks::Call;
+use crate::uuid::Uuid;
+use machine::{Blob, CoreId};
+use std::collections::BTreeSet;
+
+/// The maximum number of calls in one message.
+const CALLS_MAX: usize = 256;
+
+/// Why a part cannot be accepted.
+pub(super) enum Refusal {
+    /// The coordinator merges the lists of all parts, so that the client can upload everything at once.
+    MissingData(BTreeSet<DataId>),
+    Other(Response),
+}
+
+impl From<Refusal> for Response {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::MissingData(ids) => missing_data(&ids),
+            Refusal::Other(response) => response,
+        }
+    }
+}
+
+impl Api {
+    /// Drops the calls whose tasks exist, and checks everything about the other calls except their inputs.
+    pub(super) fn check_part(&self, part: &mut Part, store: &Store) -> Result<(), Refusal> {
+        part.calls.retain(|call| store.tasks.find(call.id).is_none());
+        if part.calls.is_empty() {
+            return Ok(());
+        }
+        let data = part.calls().flat_map(|call| call.data.iter().copied());
+        let missing: BTreeSet<DataId> = data.filter(|id| !store.data.has(id)).collect();
+        if !missing.is_empty() {
+            return Err(Refusal::MissingData(missing));
+        }
+        for PartCall { id, call, .. } in &part.calls {
+            if !store.functions.can_be_called(call.function) {
+                return Err(Refusal::Other(unknown_function(&self.config.compatibility, call.function)));
+            }
+            // The log uses the same record to remove a task and to remove a function.
+            if store.functions.get(*id).is_some() {
+                return Err(Refusal::Other(refusal(
+                    400,
+                    &format!("the task_id {id} is the ID of a function"),
+                )));
+            }
+        }
+        self.check_room(part.calls.len(), part.bytes(), store).map_err(Refusal::Other)
+    }
+
+    /// Checks and stages a part that this core owns.
+    pub(super) fn prepare(&self, id: SubmissionId, mut part: Part, store: &mut Store, cx: &mut impl Cx) {
+        match self.check_part(&mut part, store) {
+            Ok(()) => {
+                store.stage(id, part);
+                vote(id, store, cx);
+            }
+            Err(Refusal::MissingData(ids)) => {
+                send_verdict(id, Verdict::MissingData(ids.iter().map(|id| id.0).collect()), store)
+            }
+            Err(Refusal::Other(response)) => send_verdict(id, response.into(), store),
+        }
+    }
+}
+
+/// Sends the verdict on a staged part, unless some of its inputs are still being checked.
+pub(super) fn vote(id: SubmissionId, store: &mut Store, cx: &mut impl Cx) {
+    let Some((part, missing)) = store.staged.checked(id) else { return };
+    if !missing.is_empty() {
+        decide(id, false, store, cx);
+        send_verdict(id, Verdict::MissingInputs(missing), store);
+    } else if part.is_whole {
+        decide(id, true, store, cx);
+    } else {
+        send_verdict(id, Verdict::Accepted, store);
+    }
+}
+
+pub(super) fn decide(id: SubmissionId, is_accepted: bool, store: &mut Store, cx: &mut impl Cx) {
+    store.unstage(id, is_accepted, cx);
+    if is_accepted {
+        store.log.after_all(AfterCommit::PartStored(id));
+    }
+}
+
+pub(crate) fn send_verdict((coordinator, number): SubmissionId, verdict: Verdict, store: &mut Store) {
+    store.send(
+        coordinator,
+        Message::Submission { number, message: SubmissionMessage::Verdict(verdict) },
+        None,
+    );
+}
+
+/// Sends a part to its owner. A message has at most one blob, so a call with a large payload ends its message.
+pub(super) fn send(owner: CoreId, number: u64, part: &Part, store: &mut Store) {
+    let mut calls = Vec::new();
+    for (index, PartCall { id, call, required }) in part.calls.iter().enumerate() {
+        let (call, blob) = call.pack();
+        calls.push(PackedPartCall { id: id.0, call, required: required.iter().map(|id| id.0).collect() });
+        let is_last = index + 1 == part.calls.len();
+        if is_last || blob.is_some() || calls.len() == CALLS_MAX {
+            let calls = core::mem::take(&mut calls);
+            let message = SubmissionMessage::Part { calls, is_last, is_whole: part.is_whole };
+            store.send(owner, Message::Submission { number, message }, blob);
+        }
+    }
+}
+
+/// Appends the calls of one message from `send`.
+pub(super) fn unpack(calls: &[ArchivedPackedPartCall], mut blob: Option<Blob>, into: &mut Vec<PartCall>) {
+    into.extend(calls.iter().enumerate().map(|(index, packed)| PartCall {
+        id: Uuid(packed.id.to_native()),
+        call: Call::unpack(&packed.call, if index + 1 == calls.len() { blob.take() } else { None }),
+        required: packed.required.iter().map(|id| Uuid(id.to_native())).collect(),
+    }));
+}

@@ -1,0 +1,73 @@
+//! The messages with which cores coordinate submissions, pipelines and concurrency limits.
+
+use super::{PackedCall, Response};
+use rkyv::{Archive, Serialize};
+
+/// A step of a submission. See `api/submissions.rs`.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum SubmissionMessage {
+    /// Calls that the receiver owns. The blob is the payload of the last call.
+    Part { calls: Vec<PackedPartCall>, is_last: bool, is_whole: bool },
+    /// The reply to a `Watch` for a staged part, with the watched tasks that do not exist.
+    InputsChecked { coordinator: u16, absent: Vec<u128> },
+    /// An owner's reply to its part, or to a positive decision.
+    Verdict(Verdict),
+    /// The receiver must accept or discard its staged part.
+    Decision { is_accepted: bool },
+}
+
+/// A `PartCall` in a message.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub struct PackedPartCall {
+    pub id: u128,
+    pub call: PackedCall,
+    pub required: Vec<u128>,
+}
+
+/// Whether an owner accepts its part of a submission.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Accepted,
+    Refused { status: u16, body: Vec<u8> },
+    MissingData(Vec<[u8; 32]>),
+    MissingInputs(Vec<u128>),
+}
+
+impl From<Response> for Verdict {
+    fn from(Response { status, body }: Response) -> Self {
+        Self::Refused { status, body }
+    }
+}
+
+/// A message about the inputs of tasks. See `persistence/pipelines.rs`.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum PipelineMessage {
+    /// The sender needs the results of these tasks. `stage` identifies a submission that waits for `InputsChecked`.
+    Watch { tasks: Vec<u128>, stage: Option<(u16, u64)> },
+    /// The sender no longer needs the results of these tasks.
+    Unwatch { tasks: Vec<u128> },
+    /// The result of a watched task. It has a `cause` unless the task completed.
+    Ended {
+        task: u128,
+        cause: Option<u128>,
+        traceback: String,
+        error: String,
+        data: Vec<[u8; 32]>,
+        value: Vec<u8>,
+    },
+    /// The sender has sent the watches and taken the permits of all tasks that it recovered.
+    Recovered,
+}
+
+/// A message about a task's permit. See `persistence/permits.rs`.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum PermitMessage {
+    /// The task waits for a permit.
+    Request { limit: u32, priority: i8, accepted: u64, number: u64 },
+    /// The reply to the `Request` with this number.
+    Grant { number: u64 },
+    /// The task is already running, and counts towards the limit.
+    Take,
+    /// The task no longer holds or wants a permit.
+    Release,
+}

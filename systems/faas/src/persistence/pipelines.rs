@@ -1,0 +1,228 @@
+//! Pipelines: tasks that wait for the results of other tasks.
+//!
+//! A task and its inputs may belong to different cores. The task's core *watches* each input. The input's owner sends
+//! the result to its watchers once it is durable, and does not evict a result that has a watcher. A core stops watching
+//! only when the ends of its dependent tasks are durable, so a recovered task always finds its inputs. A core sends
+//! these messages to itself too, so a failure travels along a chain of any length without recursion.
+//!
+//! Watches are not logged. After a restart, each core rebuilds them from its tasks, and no core evicts anything until
+//! all cores have done so.
+
+use super::Store;
+use crate::data::{hashes, ids};
+use crate::message::{ArchivedPipelineMessage, Message, PipelineMessage, SubmissionMessage, pack, unpack};
+use crate::tasks::{Outcome, TaskOutput, TaskResult};
+use crate::uuid::Uuid;
+use core::time::Duration;
+use machine::{Blob, Context, CoreId, Instant};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long tasks wait, at least, for an input that does not exist. A crash can store one core's part of a batch and
+/// lose another core's part. That batch was not acknowledged, so its client normally submits it again.
+const ABSENT_INPUT_WAIT: Duration = Duration::from_secs(600);
+
+/// The watches on the tasks that this core owns.
+#[derive(Debug, Default)]
+pub(super) struct Watches {
+    by_task: BTreeMap<Uuid, Watch>,
+    /// When to look for watched tasks that do not exist.
+    check_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Watch {
+    cores: BTreeSet<CoreId>,
+    /// When a core last asked for the task.
+    since: Instant,
+}
+
+impl Watches {
+    pub(super) fn contains(&self, id: Uuid) -> bool {
+        self.by_task.contains_key(&id)
+    }
+}
+
+impl Store {
+    /// Queues a message, which is sent at the end of this event or soon after. Queued messages keep their order.
+    pub(crate) fn send(&mut self, to: CoreId, message: Message, blob: Option<Blob>) {
+        self.data.outbox.push_back((Some(to), message, blob));
+    }
+
+    /// Adds a reference to each input, and watches those that are not known to have completed. If `stage` is given,
+    /// their owners reply with `InputsChecked`. Returns the number of those owners.
+    pub(super) fn watch<'a>(
+        &mut self,
+        inputs: impl Iterator<Item = &'a Uuid>,
+        stage: Option<(u16, u64)>,
+    ) -> usize {
+        let unknown: BTreeSet<Uuid> = inputs.copied().filter(|id| self.tasks.acquire_input(*id)).collect();
+        let by_owner = self.ownership.by_owner(unknown);
+        let owners = by_owner.len();
+        for (owner, tasks) in by_owner {
+            self.send(owner, Message::Pipeline(PipelineMessage::Watch { tasks, stage }), None);
+        }
+        owners
+    }
+
+    /// Rebuilds the watches after recovery, and then announces that this core has recovered.
+    pub(super) fn start_pipelines(&mut self, cx: &mut impl Context) {
+        let mut dependents = Vec::new();
+        for (task, state) in self.tasks.iter().filter(|(task, _)| !task.call.inputs().is_empty()) {
+            if state.result().is_none_or(|result| result.outcome == Outcome::Dead) {
+                dependents.extend(task.call.links.clone().map(|links| (task.id, links)));
+            }
+        }
+        self.watch(dependents.iter().flat_map(|(_, links)| &links.inputs), None);
+        for (id, links) in dependents {
+            self.tasks.inputs.add_dependent(id, links);
+            self.await_inputs(id, cx);
+        }
+        for core in cx.shard().all_cores() {
+            self.send(core, Message::Pipeline(PipelineMessage::Recovered), None);
+        }
+    }
+
+    /// Holds a queued task back until its inputs have completed, or fails the task if one of them has failed.
+    pub(super) fn await_inputs(&mut self, id: Uuid, cx: &mut impl Context) {
+        if let Some(failure) = self.tasks.inputs.failure(id).cloned() {
+            self.fail_dependent(id, failure, cx);
+        } else if self.tasks.inputs.is_waiting(id) {
+            self.tasks.hold(id);
+        }
+    }
+
+    fn fail_dependent(&mut self, id: Uuid, failure: TaskResult, cx: &mut impl Context) {
+        let failure = TaskResult { at: cx.wall_time().micros(), ..failure };
+        if self.tasks.end(id, failure.clone()).is_some() {
+            self.log_end(id, cx);
+            // The cause is already durable, so the failure need not wait for an fsync at each link of a chain.
+            self.send_to_watchers(id, &failure);
+        }
+    }
+
+    pub(crate) fn on_pipeline_message(
+        &mut self,
+        from: CoreId,
+        message: &ArchivedPipelineMessage,
+        blob: Option<Blob>,
+        cx: &mut impl Context,
+    ) {
+        match message {
+            ArchivedPipelineMessage::Watch { tasks, stage } => {
+                let tasks = tasks.iter().map(|id| id.to_native());
+                let absent = tasks.filter(|id| !self.add_watcher(Uuid(*id), from, cx.now())).collect();
+                if let Some(stage) = stage.as_ref() {
+                    let message =
+                        SubmissionMessage::InputsChecked { coordinator: stage.0.to_native(), absent };
+                    self.send(from, Message::Submission { number: stage.1.to_native(), message }, None);
+                }
+            }
+            ArchivedPipelineMessage::Unwatch { tasks } => {
+                tasks.iter().for_each(|id| self.remove_watcher(Uuid(id.to_native()), from));
+            }
+            ArchivedPipelineMessage::Ended { task, cause, traceback, error, data, value } => {
+                let [traceback, error] = [traceback, error].map(|text| text.as_str().into());
+                let result = TaskResult {
+                    outcome: if cause.is_some() { Outcome::Failed } else { Outcome::Completed },
+                    value: unpack(value, blob),
+                    at: 0,
+                    output: TaskOutput { traceback, error, ..TaskOutput::default() },
+                    data: ids(data),
+                    cause: cause.as_ref().map(|id| Box::new(Uuid(id.to_native()))),
+                };
+                for id in self.tasks.resolve_input(Uuid(task.to_native()), &result) {
+                    if result.outcome == Outcome::Completed {
+                        self.tasks.end_hold(id, cx.clocks());
+                    } else {
+                        self.fail_dependent(id, result.clone(), cx);
+                    }
+                }
+            }
+            ArchivedPipelineMessage::Recovered => {
+                self.recovering_cores = self.recovering_cores.saturating_sub(1);
+                self.grant_all_permits();
+            }
+        }
+    }
+
+    /// Adds a watcher, and sends it the task's result if there is one. Returns whether the task exists.
+    fn add_watcher(&mut self, id: Uuid, core: CoreId, now: Instant) -> bool {
+        let watch = self.watches.by_task.entry(id).or_insert(Watch { cores: BTreeSet::new(), since: now });
+        watch.cores.insert(core);
+        watch.since = now;
+        if let Some(result) = self.result_for_dependents(id) {
+            let (message, blob) = ended(id, &result);
+            self.send(core, message, blob);
+        }
+        let exists = self.tasks.find(id).is_some();
+        if !exists {
+            self.watches.check_at.get_or_insert(now + ABSENT_INPUT_WAIT);
+        }
+        exists
+    }
+
+    fn remove_watcher(&mut self, id: Uuid, core: CoreId) {
+        let Some(watch) = self.watches.by_task.get_mut(&id) else { return };
+        watch.cores.remove(&core);
+        if watch.cores.is_empty() {
+            self.watches.by_task.remove(&id);
+            self.tasks.unpin(id);
+        }
+    }
+
+    fn result_for_dependents(&self, id: Uuid) -> Option<TaskResult> {
+        let (task, state) = self.tasks.find(id)?;
+        Some(state.result()?.for_dependents(id, self.functions.name(task.call.function)))
+    }
+
+    /// Sends a result that has become durable to the task's watchers.
+    pub(super) fn publish_result(&mut self, id: Uuid) {
+        if self.watches.contains(id)
+            && let Some(result) = self.result_for_dependents(id)
+        {
+            self.send_to_watchers(id, &result);
+        }
+    }
+
+    fn send_to_watchers(&mut self, id: Uuid, result: &TaskResult) {
+        for core in self.watches.by_task.get(&id).map(|watch| watch.cores.clone()).unwrap_or_default() {
+            let (message, blob) = ended(id, result);
+            self.send(core, message, blob);
+        }
+    }
+
+    /// Runs after each event. Ends the watches that this core no longer needs, and fails the dependents of inputs that
+    /// never arrived. Returns when to call this again.
+    pub(crate) fn poll_pipelines(&mut self, cx: &impl Context) -> Option<Instant> {
+        for (owner, tasks) in self.ownership.by_owner(self.tasks.take_unused_inputs()) {
+            self.send(owner, Message::Pipeline(PipelineMessage::Unwatch { tasks }), None);
+        }
+        if self.watches.check_at.take_if(|at| *at <= cx.now()).is_some() {
+            let absent = self.watches.by_task.iter().filter(|(id, _)| self.tasks.find(**id).is_none());
+            for (id, since) in absent.map(|(id, watch)| (*id, watch.since)).collect::<Vec<_>>() {
+                if since + ABSENT_INPUT_WAIT > cx.now() {
+                    self.watches.check_at = Some(cx.now() + ABSENT_INPUT_WAIT);
+                    continue;
+                }
+                let error = format!("input task {id} does not exist, because its submission was interrupted");
+                let failure = self.failure(Outcome::Failed, "RuntimeError", &error, cx);
+                self.send_to_watchers(id, &TaskResult { cause: Some(Box::new(id)), ..failure });
+            }
+        }
+        self.watches.check_at
+    }
+}
+
+/// Builds the message that carries a result to a watcher, and the message's blob.
+fn ended(id: Uuid, result: &TaskResult) -> (Message, Option<Blob>) {
+    let (value, blob) = pack(&result.value);
+    let message = PipelineMessage::Ended {
+        task: id.0,
+        cause: result.cause.as_ref().map(|cause| cause.0),
+        traceback: result.output.traceback.to_string(),
+        error: result.output.error.to_string(),
+        data: hashes(&result.data),
+        value,
+    };
+    (Message::Pipeline(message), blob)
+}
