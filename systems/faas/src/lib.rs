@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! - An accepted task ends exactly once, even if the service, a worker or a function's process is killed.
-//! - The result of an attempt whose lease has ended is ignored. A lease ends when its worker's session ends. Each result
-//!   carries its session number, and session numbers are unique even across restarts.
+//! - The result of an attempt whose lease has ended is ignored. A lease ends with its worker's session, unless the
+//!   worker resumes it in its next session. Each result carries its session number, which is unique even across restarts.
 //! - A durable service sends no response or result that a power failure could undo.
 //! - An idle service uses no CPU: nothing polls, and a timer is set only when something is due.
 //!

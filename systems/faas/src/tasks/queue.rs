@@ -29,6 +29,7 @@ impl Tasks {
             call,
             attempts: 0,
             last_attempt: LastAttempt::Reported,
+            previous_attempt: LastAttempt::Reported,
             retried: 0,
             not_before,
             stage,
@@ -117,7 +118,7 @@ impl Tasks {
         let lease = self.queue.take(holder)?;
         let task = self.tasks.get_mut(Key::from_bits(lease.token))?;
         task.attempts = lease.attempt;
-        task.last_attempt = LastAttempt::Sent;
+        task.previous_attempt = core::mem::replace(&mut task.last_attempt, LastAttempt::Sent);
         task.times.sent = wall.micros();
         let attempt = Attempt { task: task.id, number: lease.attempt };
         let call = task.call.clone().with_values(self.inputs.values(task.id));
@@ -165,7 +166,7 @@ impl Tasks {
         };
         let starts = attempt.number.saturating_sub(1);
         task.attempts = starts;
-        task.last_attempt = LastAttempt::Reported;
+        task.last_attempt = core::mem::replace(&mut task.previous_attempt, LastAttempt::Reported);
         self.queue.resume(item, starts, self.queue.tried(item));
     }
 }

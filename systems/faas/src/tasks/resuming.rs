@@ -30,6 +30,7 @@ impl Tasks {
         }
         let is_counted = is_leased || (is_latest && task.last_attempt == LastAttempt::Lost);
         task.attempts = attempt.number;
+        task.previous_attempt = LastAttempt::Reported;
         task.last_attempt = LastAttempt::Sent;
         if task.times.sent == 0 {
             task.times.sent = now.wall.micros();
@@ -85,12 +86,6 @@ impl Tasks {
     /// Whether any task is running on a connected worker.
     pub(crate) fn expects_results(&self) -> bool {
         self.queued().leased > self.absent.iter().filter(|id| self.is_absent(**id)).count()
-    }
-
-    pub(crate) fn set_last_attempt(&mut self, id: Uuid, state: LastAttempt) {
-        if let Some(task) = self.get_mut(id) {
-            task.last_attempt = state;
-        }
     }
 
     fn is_leased_to(&self, id: Uuid, holder: LeaseHolder) -> bool {

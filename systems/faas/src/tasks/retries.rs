@@ -28,7 +28,7 @@ impl Tasks {
             return None;
         }
         self.counts.lost += 1;
-        self.set_last_attempt(attempt.task, LastAttempt::Lost);
+        self.get_mut(attempt.task)?.last_attempt = LastAttempt::Lost;
         Some((lost, self.queue.tried(item)))
     }
 
@@ -125,6 +125,9 @@ impl Tasks {
     pub(crate) fn recover_attempt(&mut self, id: Uuid, number: u32, used: Option<u32>) {
         let Some(item) = self.queue_key(id) else { return };
         let Some(task) = self.get_mut(id) else { return };
+        if number > task.attempts {
+            task.previous_attempt = task.last_attempt;
+        }
         task.attempts = task.attempts.max(number);
         task.last_attempt = if used.is_some() { LastAttempt::Lost } else { LastAttempt::Sent };
         let attempts = task.attempts;

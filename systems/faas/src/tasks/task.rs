@@ -107,6 +107,8 @@ pub(crate) struct Task {
     /// The number of attempts that were started, including the one that a worker holds now.
     pub attempts: u32,
     pub last_attempt: LastAttempt,
+    /// The state of the attempt before that, which becomes the latest again if the latest is returned unstarted.
+    pub previous_attempt: LastAttempt,
     /// The number of retries that were scheduled after exceptions.
     pub retried: u16,
     /// The earliest start time, in Unix microseconds, or 0 if the task is not delayed.
