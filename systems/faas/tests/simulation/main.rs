@@ -8,6 +8,8 @@ mod data_files;
 mod features;
 mod http;
 mod played;
+mod resuming;
+mod routing;
 mod scenario;
 
 use scenario::{NODE, Scenario, WORKERS};

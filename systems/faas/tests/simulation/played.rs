@@ -5,8 +5,8 @@ use crate::scenario::{FUNCTION, NODE, TIMEOUT, config};
 use faas::config::{Limits, Mode};
 use faas::dispatch::WorkerMode;
 use faas::dispatch::protocol::{
-    self, Ack, AttemptEnd, DataPiece, FailureKind, Frame, Registration, Report, ReportFrame, ReturnReason,
-    Session,
+    self, Ack, AnyFrame, AttemptEnd, DataPiece, Extension, FailureKind, Frame, Registration, Report,
+    ReportFrame, ReturnReason, Session,
 };
 use faas::{Faas, Uuid, base64};
 use serde_json::{Value, json};
@@ -27,6 +27,9 @@ struct Worker {
     received: Vec<u8>,
     tasks: VecDeque<(Uuid, u32)>,
     data: Vec<u8>,
+    /// The service's answers to the attempts that the worker has asked to resume.
+    answers: Vec<((Uuid, u32), bool)>,
+    acks: Vec<(Uuid, u32)>,
 }
 
 /// Returns the body of a registration with this function name and Python version.
@@ -117,6 +120,34 @@ impl Played {
         self.worker_of(protocol::VERSION_WITH_PARTS, python, 1)
     }
 
+    /// Connects a version 3 worker that asks to resume the `held` attempts, and waits for the answers.
+    pub(crate) fn join(&mut self, slots: u16, labels: &[&str], held: &[(Uuid, u32)]) -> usize {
+        let at = self.worker_of(protocol::VERSION_WITH_EXTENSIONS, "3.11.7", slots);
+        for frame in [Extension::Held(held.to_vec()), Extension::Join { labels: labels.to_vec() }] {
+            self.simulation.send(self.workers[at].client, frame.to_bytes());
+        }
+        let until = self.simulation.now() + TIMEOUT;
+        while self.workers[at].session.is_none() || self.workers[at].answers.len() < held.len() {
+            assert!(self.simulation.now() < until, "the worker received no answer");
+            self.simulation.run_for(Duration::from_millis(1));
+            self.read_worker(at);
+        }
+        at
+    }
+
+    pub(crate) fn is_granted(&self, worker: usize, attempt: (Uuid, u32)) -> bool {
+        self.workers[worker].answers.contains(&(attempt, true))
+    }
+
+    pub(crate) fn is_acknowledged(&mut self, worker: usize, attempt: (Uuid, u32)) -> bool {
+        self.read_worker(worker);
+        self.workers[worker].acks.contains(&attempt)
+    }
+
+    pub(crate) fn status(&mut self, task: impl std::fmt::Display) -> Value {
+        self.ask("GET", &format!("/status/{task}"), Value::Null).1
+    }
+
     /// Resets a worker's connection.
     pub(crate) fn lose(&mut self, worker: usize) {
         self.simulation.reset(self.workers[worker].client);
@@ -142,7 +173,15 @@ impl Played {
         protocol::write_registration(&mut bytes, &registration);
         self.simulation.send(client, &bytes);
         let tasks = VecDeque::new();
-        self.workers.push(Worker { client, session: None, received: Vec::new(), tasks, data: Vec::new() });
+        self.workers.push(Worker {
+            client,
+            session: None,
+            received: Vec::new(),
+            tasks,
+            data: Vec::new(),
+            answers: Vec::new(),
+            acks: Vec::new(),
+        });
         self.workers.len() - 1
     }
 
@@ -156,12 +195,17 @@ impl Played {
             }
             used = protocol::OPENING;
         }
-        while let Outcome::Done { value, used: more } = protocol::read_frame(&worker.received[used..]) {
+        while let Outcome::Done { value, used: more } = protocol::read_any_frame(&worker.received[used..]) {
             used += more;
+            if let AnyFrame::Extension(Extension::Resumed { attempt, is_granted }) = value {
+                worker.answers.push((attempt, is_granted));
+            }
+            let AnyFrame::Base(value) = value else { continue };
             match value {
                 Frame::NewTask(tasks) => worker.tasks.extend(tasks.map(|task| (task.id, task.attempt))),
                 Frame::Data(piece) => worker.data.extend_from_slice(piece.bytes),
                 Frame::Ack(Ack::Welcome { session, .. }) => worker.session = Some(session),
+                Frame::Ack(Ack::Reports(reports)) => worker.acks.extend(reports),
                 Frame::Ack(Ack::Refused(why)) => panic!("a worker is refused: {why}"),
                 _ => {}
             }
