@@ -18,7 +18,7 @@
 //! | REST interface: routes, validation, responses | [`api`] |
 //! | the task queue, retries, results, and clients that wait for results | `tasks` |
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
-//! | log, snapshots, recovery | `persistence` |
+//! | log, snapshots, recovery, and pipelines and concurrency limits across cores | `persistence` |
 //! | the connection to a shared store | `redis` |
 //! | large arguments and results | `data` |
 //! | the worker program: connection to the service, process pool | [`worker`] |

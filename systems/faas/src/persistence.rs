@@ -12,6 +12,7 @@ mod log;
 mod permits;
 mod pipelines;
 mod record;
+mod recovery;
 mod snapshot;
 mod submissions;
 
@@ -20,24 +21,24 @@ pub(crate) use log::AfterCommit;
 pub(crate) use submissions::{Part, PartCall, SubmissionId};
 
 use crate::config::{Config, Workers};
-use crate::data::{DataId, DataStore, ids};
-use crate::functions::{Function, FunctionSettings, Functions};
-use crate::message::Cx;
+use crate::data::{DataId, DataStore};
+use crate::functions::Functions;
 use crate::ownership::Ownership;
 use crate::tasks::{
-    Attempt, AttemptResult, Call, CallOptions, LeaseHolder, LeasedTask, Links, Outcome, Task, TaskOutput,
-    TaskResult, TaskState, Tasks, Times, failure, given_up,
+    Attempt, AttemptResult, LeaseHolder, LeasedTask, Outcome, Task, TaskOutput, TaskResult, TaskState, Tasks,
+    failure, given_up,
 };
-use crate::uuid::{Uuid, UuidMap};
+use crate::uuid::Uuid;
 use crate::worker_kinds::{Needs, WorkerKinds};
 use core::time::Duration;
 use data_files::{DataFiles, Loads};
 use functions::Removal;
 use log::Log;
-use machine::{Blob, Context, CoreId, Instant, Now, Recovered, Rng, StorageEvent, WallTime};
+use machine::{Blob, Context, CoreId, Instant, Now, Rng, StorageEvent, WallTime};
 use permits::Permits;
 use pipelines::Watches;
 use record::Record;
+use recovery::Recovery;
 use snapshot::Snapshot;
 use state::queue::{Keys, Lost, State};
 use std::collections::BTreeSet;
@@ -84,12 +85,7 @@ pub(crate) struct Store {
     idempotency_keys: Keys<Uuid>,
     pub log: Log,
     snapshot: Snapshot,
-    /// Recovery holds each `Options` or `Output` record here until it reads the `Task` or `Ended` record that follows.
-    options: UuidMap<(CallOptions, Arc<[DataId]>)>,
-    outputs: UuidMap<(TaskOutput, Arc<[DataId]>)>,
-    /// The `Links` and `Cause` records are held in the same way, with their times.
-    links: UuidMap<(u64, Arc<Links>)>,
-    causes: UuidMap<(u64, Uuid)>,
+    recovery: Recovery,
 }
 
 impl Store {
@@ -114,114 +110,13 @@ impl Store {
             idempotency_keys: Keys::new(),
             log: Log::new(config.is_durable),
             snapshot: Snapshot::default(),
-            options: UuidMap::default(),
-            outputs: UuidMap::default(),
-            links: UuidMap::default(),
-            causes: UuidMap::default(),
+            recovery: Recovery::default(),
             config,
         }
     }
 
     pub(crate) fn reload(&mut self, config: Arc<Config>) {
         self.config = config;
-    }
-
-    /// Applies a recovered record. Each core reads the logs of all cores and keeps the tasks that it now owns, because
-    /// a task's owner changes when the number of cores changes. Every core recovers all functions. Applying a record
-    /// twice has no further effect.
-    pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
-        let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = stored;
-        let Ok(record) = record::read(bytes) else { return };
-        let is_own = |id| self.ownership.owner(id) == self.core;
-        let tasks = &mut self.tasks;
-        match record {
-            Record::Function { id, name, code } => {
-                let code = Blob::from(code.to_vec());
-                self.functions
-                    .add(id, Function::new(name, "", code, FunctionSettings::default(), Instant::ZERO));
-            }
-            Record::Settings { id, settings } => {
-                if let (Some(function), Ok(settings)) =
-                    (self.functions.get_mut(id), FunctionSettings::from_bytes(settings))
-                {
-                    function.settings = settings;
-                }
-            }
-            Record::Task { id, function, timeout_ms, accepted, key, payload } => {
-                if is_own(id) {
-                    let payload = Blob::from(payload.to_vec());
-                    let (options, data) = self.options.remove(&id).unwrap_or_default();
-                    let links =
-                        self.links.remove(&id).and_then(|(at, links)| (at == accepted).then_some(links));
-                    tasks.recover_task(
-                        id,
-                        Call { function, payload, timeout_ms, options, data, links },
-                        accepted,
-                    );
-                }
-                if !key.is_empty() && self.ownership.owner_of_key(key) == self.core {
-                    self.idempotency_keys.put(key, id, WallTime::from_micros(accepted));
-                }
-            }
-            Record::Ended { id, outcome, at, times, attempts, value } => {
-                let accepted = tasks.find(id).map_or(at, |(task, _)| task.times.accepted);
-                let value = Blob::from(value.to_vec());
-                let (output, data) = self.outputs.remove(&id).unwrap_or_default();
-                let cause =
-                    self.causes.remove(&id).and_then(|(time, cause)| (time == at).then(|| cause.into()));
-                let result = TaskResult { outcome, value, at, output, data, cause };
-                tasks.recover_end(id, result, Times { accepted, ..times }, attempts);
-            }
-            Record::Sent { id, attempt } => tasks.recover_attempt(id, attempt, None),
-            Record::Returned { id, attempt } => tasks.release_number(Attempt { task: id, number: attempt }),
-            Record::Lost { id, attempts } => tasks.recover_attempt(id, attempts, Some(attempts)),
-            Record::Retried { id } => drop(tasks.retry(id)),
-            Record::Removed { id } => {
-                tasks.remove(id);
-                self.functions.remove(id);
-            }
-            Record::Key { id, at, key } => {
-                if self.ownership.owner_of_key(key) == self.core {
-                    self.idempotency_keys.put(key, id, WallTime::from_micros(at));
-                }
-            }
-            Record::Output { id, output, traceback, error, data } if is_own(id) => {
-                let [output, traceback, error] = [output, traceback, error].map(Box::from);
-                self.outputs.insert(id, (TaskOutput { output, traceback, error }, ids(data)));
-            }
-            Record::Options { id, options, data } if is_own(id) => {
-                self.options.insert(id, (options, ids(data)));
-            }
-            Record::Links { id, accepted, links } if is_own(id) => {
-                self.links.extend(Links::from_bytes(links).map(|links| (id, (accepted, Arc::new(links)))));
-            }
-            Record::Cause { id, at, cause } if is_own(id) => drop(self.causes.insert(id, (at, cause))),
-            Record::Output { .. } | Record::Options { .. } | Record::Links { .. } | Record::Cause { .. } => {}
-            Record::LeftGroup { id } => tasks.leave_group(id),
-            Record::RetryLater { id, retried, not_before } => tasks.recover_retry(id, retried, not_before),
-            Record::Python { id, python } => self.functions.set_python(id, python),
-            Record::Data { id, length, offset, bytes } => self.recover_data(id, length, offset, bytes),
-            Record::DataRemoved { id } => self.data.remove(&id),
-            Record::DataInFile { id, length } if self.core == DATA_CORE => {
-                self.data.set_in_file(id, length as usize, Instant::ZERO)
-            }
-            Record::DataInFile { .. } => {}
-        }
-    }
-
-    /// Finishes recovery and starts the service.
-    pub(crate) fn on_ready(&mut self, cx: &mut impl Cx) {
-        (self.options, self.outputs) = (UuidMap::default(), UuidMap::default());
-        self.tasks.start(cx.clocks());
-        if matches!(self.config.workers, Workers::External(_)) {
-            self.tasks.await_workers(cx.clocks());
-        }
-        if self.functions.len() > 0 {
-            self.worker_kinds.on_restart(cx.now());
-        }
-        self.distribute_data(cx);
-        self.restore_permits();
-        self.start_pipelines(cx);
     }
 
     pub(crate) fn new_id(&mut self) -> Uuid {
