@@ -7,6 +7,7 @@ mod data;
 mod data_files;
 mod features;
 mod http;
+mod pipelines;
 mod played;
 mod resuming;
 mod routing;

@@ -11,7 +11,7 @@ use faas::dispatch::protocol::{
 use faas::{Faas, Uuid, base64};
 use serde_json::{Value, json};
 use sim::{Client, Setup, Simulation};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use wire::Outcome;
 
@@ -27,6 +27,7 @@ struct Worker {
     received: Vec<u8>,
     tasks: VecDeque<(Uuid, u32)>,
     data: Vec<u8>,
+    inputs: BTreeMap<(Uuid, u32), Vec<Vec<u8>>>,
     /// The service's answers to the attempts that the worker has asked to resume.
     answers: Vec<((Uuid, u32), bool)>,
     acks: Vec<(Uuid, u32)>,
@@ -179,6 +180,7 @@ impl Played {
             received: Vec::new(),
             tasks,
             data: Vec::new(),
+            inputs: BTreeMap::new(),
             answers: Vec::new(),
             acks: Vec::new(),
         });
@@ -199,6 +201,13 @@ impl Played {
             used += more;
             if let AnyFrame::Extension(Extension::Resumed { attempt, is_granted }) = value {
                 worker.answers.push((attempt, is_granted));
+            }
+            if let AnyFrame::Extension(Extension::Inputs { attempt, inputs, .. }) = &value {
+                worker
+                    .inputs
+                    .entry(*attempt)
+                    .or_default()
+                    .extend(inputs.iter().map(|(value, _)| value.to_vec()));
             }
             let AnyFrame::Base(value) = value else { continue };
             match value {
@@ -231,6 +240,11 @@ impl Played {
     #[track_caller]
     pub(crate) fn task(&mut self, worker: usize) -> (Uuid, u32) {
         self.task_within(worker, Duration::from_secs(20)).expect("the worker received no task")
+    }
+
+    /// Returns the values of the inputs that a worker has received for an attempt.
+    pub(crate) fn take_inputs(&mut self, worker: usize, attempt: (Uuid, u32)) -> Vec<Vec<u8>> {
+        self.workers[worker].inputs.remove(&attempt).unwrap_or_default()
     }
 
     /// All data that a worker was sent.
