@@ -8,6 +8,7 @@ mod data;
 mod execute;
 mod groups;
 mod many_results;
+mod output;
 mod register_function;
 mod requests;
 mod responses;
@@ -19,7 +20,7 @@ pub mod validation;
 use crate::config::Config;
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
-use crate::message::{Cx, DispatchMessage, Message, Requester, Response, TaskRequest, Verdict};
+use crate::message::{Cx, DispatchMessage, Message, OutputQuery, Requester, Response, TaskRequest, Verdict};
 use crate::persistence::{AfterCommit, Store};
 use crate::tasks::{TaskState, Waiters};
 use crate::uuid::Uuid;
@@ -51,6 +52,8 @@ pub(crate) struct Api {
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
     waiters: Waiters,
+    /// Clients that are waiting for more output.
+    followers: Waiters<(Requester, OutputQuery)>,
     /// The function registrations in progress on this core. Each has the requests that wait for it, and the number of
     /// cores that have not confirmed the function yet.
     registrations: BTreeMap<Uuid, (Vec<Requester>, u16)>,
@@ -73,6 +76,7 @@ impl Api {
         Self {
             http: routes::http_server(&config),
             waiters: Waiters::default(),
+            followers: Waiters::default(),
             registrations: BTreeMap::new(),
             queries: BTreeMap::new(),
             group_queries: BTreeMap::new(),
@@ -145,6 +149,10 @@ impl Api {
                 let wait_ms = self.wait_ms(request)?;
                 self.task_request(request, TaskRequest::Result(wait_ms), dispatcher, cx)?;
             }
+            Endpoint::TaskOutput => {
+                let query = self.output_query(request)?;
+                self.task_request(request, TaskRequest::Output(query), dispatcher, cx)?;
+            }
             Endpoint::ManyResults => self.many_results(request, &dispatcher.store, cx)?,
             Endpoint::CancelTasks | Endpoint::CancelQueued => {
                 self.cancel_tasks(request, &dispatcher.store, cx)?
@@ -185,6 +193,7 @@ impl Api {
                 }
                 AfterCommit::TaskEnded(id) => {
                     self.answer_questions_about(id);
+                    self.followers.expire(id, cx.now());
                     for requester in self.waiters.take(id) {
                         self.respond_result(id, requester, store, cx);
                     }

@@ -14,6 +14,7 @@ mod owners;
 pub mod protocol;
 mod resuming;
 mod sending;
+mod urgent_tasks;
 mod worker_frames;
 mod worker_registry;
 
@@ -23,6 +24,7 @@ pub use protocol::{PAYLOAD_MAX, WorkerMode};
 pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
+use crate::live_output::OutputWindows;
 use crate::persistence::Store;
 use acknowledgements::Confirmations;
 use leases::HeldResult;
@@ -33,6 +35,7 @@ use offers::Offers;
 use resuming::Resuming;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use urgent_tasks::UrgentTasks;
 use web::Logins;
 
 #[derive(Debug)]
@@ -43,6 +46,9 @@ pub(crate) struct Dispatcher {
     workers: BTreeMap<ConnId, Worker>,
     logins: Logins,
     lending: Lending,
+    urgent: UrgentTasks,
+    /// The live output of the tasks that this core owns.
+    pub output: OutputWindows,
     offers: Offers,
     resuming: Resuming,
     confirmations: Confirmations,
@@ -74,6 +80,8 @@ impl Dispatcher {
             config,
             workers: BTreeMap::new(),
             logins: Logins::default(),
+            urgent: UrgentTasks::default(),
+            output: OutputWindows::default(),
             lending: Lending::new(cx.shard().cores),
             offers: Offers::default(),
             resuming: Resuming::default(),

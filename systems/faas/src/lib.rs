@@ -33,6 +33,7 @@ mod data;
 pub mod dispatch;
 mod encoding;
 mod functions;
+mod live_output;
 mod message;
 mod ownership;
 mod persistence;

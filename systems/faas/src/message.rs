@@ -146,6 +146,10 @@ pub enum DispatchMessage {
     Offer { tasks: u32, kinds: Vec<WorkerKind>, priority_min: i8 },
     /// The reply to `Offer`, which follows any lent tasks.
     OfferAnswered,
+    /// The priority of the sender's next task, or 0 if it has no task with a positive priority.
+    NextPriority { priority: i8 },
+    /// New output of an attempt of the receiver's task.
+    Output { task: u128, attempt: u32, offset: u64, text: String },
 }
 
 /// The properties that determine which tasks a worker can run.
@@ -264,10 +268,21 @@ pub enum TaskRequest {
     Status,
     /// Returns the result, after waiting up to this many milliseconds.
     Result(u64),
+    /// Returns the output.
+    Output(OutputQuery),
     /// Cancels the task.
     Cancel,
     /// Retries a task that has used up its attempts.
     Retry,
+}
+
+/// The parameters of a request for output.
+#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutputQuery {
+    pub offset: u64,
+    /// The attempt that `offset` refers to, or 0 for the latest attempt.
+    pub attempt: u64,
+    pub wait_ms: u64,
 }
 
 impl From<&ArchivedTaskRequest> for TaskRequest {
@@ -275,6 +290,11 @@ impl From<&ArchivedTaskRequest> for TaskRequest {
         match it {
             ArchivedTaskRequest::Status => Self::Status,
             ArchivedTaskRequest::Result(wait_ms) => Self::Result(wait_ms.to_native()),
+            ArchivedTaskRequest::Output(query) => Self::Output(OutputQuery {
+                offset: query.offset.to_native(),
+                attempt: query.attempt.to_native(),
+                wait_ms: query.wait_ms.to_native(),
+            }),
             ArchivedTaskRequest::Cancel => Self::Cancel,
             ArchivedTaskRequest::Retry => Self::Retry,
         }

@@ -16,14 +16,34 @@ pub const SOURCE: &str = concat!(
     module!("versions"),
     module!("limits"),
     module!("pickling"),
+    module!("live_output"),
     module!("output"),
     module!("data"),
+    module!("inputs"),
+    module!("nested"),
     module!("libraries"),
     module!("state"),
     module!("sandbox"),
     module!("slot"),
     module!("zygote"),
 );
+
+/// Embeds modules of the client package as pairs of name and source.
+macro_rules! client {
+    ($($name:ident)*) => {
+        &[$((
+            stringify!($name),
+            include_str!(concat!("../client/src/ringwise/", stringify!($name), ".py")),
+        )),*]
+    };
+}
+
+/// The client package, which tasks import to submit tasks. The zygote receives it with its settings.
+pub(crate) const CLIENT: &[(&str, &str)] = client! {
+    __init__ _version addresses background calls children client connection data errors function futures
+    generators groups inner_imports inspection mapping modules nested notebook outcomes pickler pickling
+    progress registration states task_ids tasks tls tracking unchanged
+};
 
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.
 pub const SOURCE_VARIABLE: &str = "RINGWISE_SLOT";

@@ -100,6 +100,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Cx) {
+        if let Some(from) = self.dispatcher.release_relay(conn, input) {
+            self.api.http.on_open_from(conn, &from, cx);
+        }
         if self.api.http.owns(conn) {
             self.api.on_bytes(conn, input, &mut self.dispatcher, cx);
         } else if !self.dispatcher.on_output(conn, input) {
@@ -433,6 +436,7 @@ impl<C> Faas<C> {
         let recheck = dispatcher.store.recheck_at();
         let leases = dispatcher.poll_leases(cx);
         api.follow_up(&mut dispatcher.store, cx);
+        let followers = api.poll_followers(dispatcher, cx);
         api.end_waits(&mut dispatcher.store, cx);
         // This must follow every step that can lose an attempt, because each loss starts a backoff.
         let pause = dispatcher.store.tasks.next_pause_end();
@@ -443,7 +447,7 @@ impl<C> Faas<C> {
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
         let waits = api.next_due(cx.now());
-        let due = [pause, recheck, leases, data, expiry, inputs, start, snapshot, waits];
+        let due = [pause, recheck, leases, data, expiry, inputs, start, snapshot, followers, waits];
         let due = due.into_iter().flatten().min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))

@@ -121,6 +121,6 @@ pub(super) fn group_page(request: &Request<'_, Endpoint>) -> Result<(usize, usiz
     Ok((offset as usize, integer(request, "limit", PAGE_MAX)?.min(PAGE_MAX) as usize))
 }
 
-fn integer(request: &Request<'_, Endpoint>, name: &str, default: u64) -> Result<u64, Response> {
+pub(super) fn integer(request: &Request<'_, Endpoint>, name: &str, default: u64) -> Result<u64, Response> {
     Ok(request.query().get(name).map_or(Ok(default), |text| validation::query_integer(&text, name))?)
 }

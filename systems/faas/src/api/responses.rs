@@ -143,7 +143,7 @@ pub(super) fn created_batch(compatibility: &ApiCompatibility, ids: &[Uuid]) -> R
 }
 
 /// Returns the status name that clients see for a task's state.
-fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'static str {
+pub(super) fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'static str {
     match state {
         TaskState::Queued | TaskState::Delayed | TaskState::Waiting => "QUEUED",
         TaskState::Running => "RUNNING",

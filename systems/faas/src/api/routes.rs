@@ -12,6 +12,7 @@ pub(crate) enum Endpoint {
     ExecuteBatch,
     TaskStatus,
     TaskResult,
+    TaskOutput,
     ManyResults,
     CancelTasks,
     CancelQueued,
@@ -48,6 +49,7 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/status/{id}", Endpoint::TaskStatus).read_only(),
         // Fetching a result gives it priority for eviction, so a read-only token is not allowed to fetch results.
         Route::get("/result/{id}", Endpoint::TaskResult).read_only().for_readers(false),
+        Route::get("/output/{id}", Endpoint::TaskOutput).read_only().for_readers(false),
         Route::post("/results", Endpoint::ManyResults).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::post("/cancel", Endpoint::CancelTasks).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::post("/cancel/queued", Endpoint::CancelQueued).body(BodyRule::Whole(TASK_IDS_BODY)),

@@ -68,6 +68,7 @@ impl Api {
             TaskRequest::Result(wait_ms) => {
                 return self.respond_or_wait(id, requester, wait_ms, &mut dispatcher.store, cx);
             }
+            TaskRequest::Output(query) => return self.respond_output(id, (requester, query), dispatcher, cx),
             TaskRequest::Cancel if dispatcher.cancel_task(id, cx) => {
                 return dispatcher.store.log.after_all(changed("FAILED"));
             }

@@ -55,7 +55,7 @@ impl Dispatcher {
                 }
                 continue;
             };
-            if !is_borrowed && self.offer_room(priority, cx) {
+            if self.offer_to_urgent(conn, priority, cx) || (!is_borrowed && self.offer_room(priority, cx)) {
                 return;
             }
             let lease = || self.store.lease_next(LeaseHolder::Worker(conn), cx);

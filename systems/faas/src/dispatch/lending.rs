@@ -79,9 +79,11 @@ impl Lending {
 }
 
 impl Dispatcher {
-    /// Queues a task of another owner for this core's workers.
+    /// Queues a task of another owner for this core's workers, in order of priority.
     pub(crate) fn borrow(&mut self, task: LeasedTask) {
-        self.lending.borrowed.push_back(task);
+        let borrowed = &mut self.lending.borrowed;
+        let at = borrowed.partition_point(|other| other.call.options.priority >= task.call.options.priority);
+        borrowed.insert(at, task);
     }
 
     /// Sends the next borrowed task back to its owner, because no worker here has room for it. Returns `false` if there
@@ -123,6 +125,7 @@ impl Dispatcher {
         if (is_idle || !self.store.tasks.has_next()) && !self.workers.is_empty() {
             self.announce_room(cx);
         }
+        self.publish_priority(cx);
     }
 
     fn lend(&mut self, cx: &mut impl Cx) {
@@ -157,8 +160,10 @@ impl Dispatcher {
             if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {
                 break;
             }
+            self.urgent.on_offer_used();
         }
         self.lending.room[core.index()] = 0;
+        self.publish_priority(cx);
         cx.send_to_core(core, Message::Dispatch(DispatchMessage::OfferAnswered));
     }
 

@@ -23,7 +23,7 @@ pub(super) struct Offers {
     left: u16,
     /// The round has reached this core, so the remaining cores need a higher priority than its tasks have.
     is_own_turn: bool,
-    is_waiting: bool,
+    pub is_waiting: bool,
 }
 
 impl Offers {

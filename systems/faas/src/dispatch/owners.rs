@@ -1,6 +1,7 @@
 //! Delivers the changes of a lease to the task's owner, which is this core, another core or the shared store.
 
 use super::Dispatcher;
+use crate::live_output::OutputPiece;
 use crate::message::{ArchivedDispatchMessage, Cx, DispatchMessage, Message, WorkerKind};
 use crate::persistence::AfterCommit;
 use crate::tasks::{Attempt, AttemptResult, LeaseHolder, Owner};
@@ -21,6 +22,8 @@ pub(crate) enum LeaseEvent {
     Detached(Attempt),
     /// A worker asks to continue the attempt. It gets no tasks until [`Dispatcher::on_resume_answer`] is called.
     Resume(Attempt),
+    /// The attempt has printed more output.
+    Output(OutputPiece),
 }
 
 impl Dispatcher {
@@ -35,6 +38,7 @@ impl Dispatcher {
             LeaseEvent::Lost(attempt, reason) => self.store.lose_attempt(attempt, holder, &reason, cx),
             LeaseEvent::Returned(attempt) => self.store.give_back(attempt, holder, cx),
             LeaseEvent::Detached(attempt) => self.store.tasks.detach(attempt, holder, cx.clocks()),
+            LeaseEvent::Output(piece) => self.output.append(&piece),
             LeaseEvent::Resume(attempt) => {
                 let is_granted = self.store.resume(attempt, holder, cx);
                 self.on_resume_answer(attempt, is_granted, cx);
@@ -59,6 +63,10 @@ impl Dispatcher {
                     core,
                     Message::Dispatch(DispatchMessage::Detached { task: task.0, attempt: number }),
                 );
+            }
+            LeaseEvent::Output(OutputPiece { attempt: Attempt { task, number }, offset, text }) => {
+                let output = DispatchMessage::Output { task: task.0, attempt: number, offset, text };
+                cx.send_to_core(core, Message::Dispatch(output));
             }
             LeaseEvent::Resume(Attempt { task, number }) => {
                 self.resuming.requests.entry(core).or_default().push((task.0, number));
@@ -94,6 +102,20 @@ impl Dispatcher {
             ArchivedDispatchMessage::Offer { tasks, kinds, priority_min } => {
                 self.on_room(from, tasks.to_native(), kinds.iter().map(WorkerKind::from).collect());
                 self.answer_offer(from, *priority_min, cx);
+            }
+            ArchivedDispatchMessage::Output { task, attempt: number, offset, text } => {
+                let attempt = attempt(*task, *number);
+                self.output.append(&OutputPiece {
+                    attempt,
+                    offset: offset.to_native(),
+                    text: text.to_string(),
+                });
+            }
+            ArchivedDispatchMessage::NextPriority { priority } => {
+                self.urgent.priorities.insert(from, *priority);
+            }
+            ArchivedDispatchMessage::OfferAnswered if self.urgent.is_offering => {
+                self.urgent.is_offering = false
             }
             ArchivedDispatchMessage::OfferAnswered => self.offers.on_answer(cx.now()),
         }

@@ -81,6 +81,9 @@ pub const VERSION_WITH_EXTENSIONS: u16 = 3;
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
 
+/// A worker sends this opening on a connection that relays a task's HTTP requests. HTTP follows both sides' openings.
+pub(crate) const RELAY_OPENING: [u8; OPENING] = *b"RWFW\x01\0\x01\0";
+
 /// The size of a frame header, in bytes.
 pub const HEADER: usize = 8;
 

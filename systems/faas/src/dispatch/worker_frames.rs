@@ -8,10 +8,12 @@ use super::worker_registry::{Worker, WorkerInfo};
 use super::{Dispatcher, LeaseEvent};
 use crate::config::FailureFormat;
 use crate::data::{self, DataId, add_piece};
+use crate::live_output::OutputPiece;
 use crate::message::Cx;
 use crate::pickle;
 use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
 use machine::{Address, Blob, ConnId, Context, Input, User};
+use std::net::SocketAddr;
 use web::Login;
 use wire::Outcome as Read;
 
@@ -27,6 +29,16 @@ impl Dispatcher {
         let mut opening = Vec::new();
         protocol::write_opening(&mut opening);
         cx.write(conn, &opening);
+    }
+
+    /// Gives up a new connection if it relays a task's HTTP requests. Returns the peer's address for the REST interface.
+    pub(crate) fn release_relay(&mut self, conn: ConnId, input: &mut Input<'_>) -> Option<Address> {
+        if !input.bytes().starts_with(&protocol::RELAY_OPENING) || self.workers.get(&conn)?.has_opened {
+            return None;
+        }
+        input.consume(protocol::OPENING);
+        let from = self.workers.remove(&conn)?.from;
+        Some(from.map_or_else(|| Address::Unix("".into()), |ip| Address::Ip(SocketAddr::new(ip, 0))))
     }
 
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Cx) {
@@ -90,7 +102,8 @@ impl Dispatcher {
                 }
             }
             Frame::Heartbeat(heartbeat) => {
-                worker.is_unavailable = heartbeat.is_leaving || (worker.is_unavailable && worker.tasks() > 0);
+                worker.is_unavailable =
+                    heartbeat.is_leaving || (worker.is_unavailable && worker.active_tasks() > 0);
                 self.scratch.clear();
                 protocol::write_heartbeat(&mut self.scratch, heartbeat);
                 cx.write(conn, &self.scratch);
@@ -127,6 +140,16 @@ impl Dispatcher {
             }
             Extension::Held(attempts) => worker.add_held(&attempts)?,
             Extension::Join { labels } => self.join(conn, &labels, cx),
+            Extension::Blocked(count) => {
+                worker.is_unavailable &= count <= worker.blocked;
+                worker.blocked = count;
+            }
+            Extension::Output { attempt: (task, number), offset, text } => {
+                let piece = OutputPiece { attempt: Attempt { task, number }, offset, text: text.to_owned() };
+                if let Some(owner) = worker.owner_of(piece.attempt) {
+                    self.notify_owner(owner, conn, LeaseEvent::Output(piece), cx);
+                }
+            }
             Extension::Resumed { .. } | Extension::Environment(_) | Extension::Inputs { .. } => {
                 return Err("only the service may send this kind of frame".to_owned());
             }

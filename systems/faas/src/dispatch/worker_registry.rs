@@ -47,6 +47,8 @@ pub(crate) struct Worker {
     /// The worker has no room or is shutting down. It gets no tasks until it requests more or has finished all of its
     /// tasks.
     pub(super) is_unavailable: bool,
+    /// The number of the worker's tasks that wait for other tasks, and therefore occupy no slot.
+    pub(super) blocked: u32,
     /// The connection's output buffer is full.
     pub(super) is_congested: bool,
     /// The state of multi-part transfers to and from the worker.
@@ -138,6 +140,7 @@ impl Worker {
             has_opened: false,
             requested: 0,
             is_unavailable: false,
+            blocked: 0,
             is_congested: false,
             sender: FrameSender::default(),
             parts: FrameParts::default(),
@@ -158,6 +161,21 @@ impl Worker {
 
     pub(crate) fn tasks(&self) -> u32 {
         self.leases.len() as u32
+    }
+
+    /// Returns the number of tasks that occupy a slot or wait for one.
+    pub(super) fn active_tasks(&self) -> u32 {
+        self.tasks().saturating_sub(self.blocked)
+    }
+
+    /// Returns the expected run time of the tasks that are not blocked. It assumes that the longest ones are blocked.
+    fn active_load_us(&self) -> u64 {
+        if self.blocked == 0 {
+            return self.load_us;
+        }
+        let mut costs: Vec<u64> = self.leases.values().map(|lease| lease.cost_us).collect();
+        costs.sort_unstable();
+        costs.iter().take(self.active_tasks() as usize).sum()
     }
 
     /// Completes the worker's registration.
@@ -181,12 +199,12 @@ impl Worker {
             && self.resuming.is_empty()
             && !self.unacked.is_full();
         let Some(info) = self.info.as_ref().filter(|_| is_ready) else { return 0 };
-        let free = info.slots.saturating_sub(self.tasks());
+        let free = info.slots.saturating_sub(self.active_tasks());
         let room = match run_us.filter(|run_us| *run_us <= SHORT_US) {
             None => free,
             Some(run_us) => {
-                let window = (info.slots + info.window).saturating_sub(self.tasks());
-                let reserve_us = (u64::from(info.slots) * RESERVE_US).saturating_sub(self.load_us);
+                let window = (info.slots + info.window).saturating_sub(self.active_tasks());
+                let reserve_us = (u64::from(info.slots) * RESERVE_US).saturating_sub(self.active_load_us());
                 free.max(window.min((reserve_us / (run_us + OVERHEAD_US)) as u32))
             }
         };
@@ -234,7 +252,7 @@ impl Worker {
         let lease = self.leases.remove(&attempt)?;
         self.load_us -= lease.cost_us;
         // A worker that had no room is available again once all of its tasks have ended, whatever their outcome.
-        self.is_unavailable &= !self.leases.is_empty();
+        self.is_unavailable &= self.active_tasks() > 0;
         Some(lease)
     }
 
@@ -251,7 +269,7 @@ impl Worker {
     pub(super) fn into_leases(self) -> (Vec<(Attempt, Lease)>, usize) {
         let mut leases: Vec<_> = self.leases.into_iter().collect();
         leases.sort_unstable_by_key(|(_, lease)| lease.order);
-        (leases, self.info.map_or(0, |info| 2 * info.slots as usize))
+        (leases, self.info.map_or(0, |info| 2 * info.slots as usize + self.blocked as usize))
     }
 }
 
@@ -263,7 +281,7 @@ pub(super) fn least_loaded(
 ) -> Option<ConnId> {
     let load = |worker: &Worker| {
         let slots = worker.info.as_ref().map_or(1, |info| info.slots.max(1));
-        (worker.tasks() * 1000 / slots, worker.load_us / u64::from(slots))
+        (worker.active_tasks() * 1000 / slots, worker.load_us / u64::from(slots))
     };
     let free = workers.values().filter(|worker| worker.room(run_us) > 0 && needs.are_met_by(&worker.kind));
     free.min_by_key(|worker| load(worker)).map(|worker| worker.conn)

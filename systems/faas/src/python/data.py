@@ -14,6 +14,7 @@ import io
 import mmap
 import os
 import pickle
+import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -35,7 +36,12 @@ class Reader(pickle.Unpickler):
         super().__init__(io.BytesIO(payload), buffers=mapped(paths))
         self.paths = paths
 
-    def persistent_load(self, id: Any) -> bytes:
+    def find_class(self, module: str, name: str) -> Any:
+        if (module, name) == ("__builtin__", "__main__"):  # This is dill's name for the globals of a script.
+            return vars(sys.modules["__main__"])
+        return super().find_class(module, name)
+
+    def persistent_load(self, id: Any) -> Any:
         kind, number = id
         if kind != KIND or not 0 <= number < len(self.paths):
             raise pickle.UnpicklingError("the pickle refers to data that was not sent")

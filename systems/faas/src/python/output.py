@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import io
 import os
 import sys
 import traceback
 import types
 
+from .live_output import OutputFile
 from .pickling import install_hint
-from .restrictions import call
 
 PRINTED = 501  # High enough to avoid the descriptors that user code expects.
 NOTHING = 499
-MFD_CLOEXEC = 1
 HEAD = TAIL = 8 * 1024
 TRACEBACK_MAX = 16 * 1024
 OURS = "<ringwise_slot/"
@@ -40,12 +38,12 @@ class Print(io.FileIO):
 class Output:
     """Captures a slot's standard output and standard error, including those of its subprocesses."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, most: int, file: OutputFile) -> None:
         self.most = most or sys.maxsize  # 0 means no limit.
-        # A Python built against an old C library, such as conda's, has no `os.memfd_create`.
-        printed = call("memfd_create", b"printed", MFD_CLOEXEC)
-        fcntl.fcntl(printed, fcntl.F_SETFL, os.O_RDWR | os.O_APPEND)
-        os.dup2(printed, PRINTED, inheritable=False)
+        if file.fd != PRINTED:
+            os.dup2(file.fd, PRINTED, inheritable=False)
+            os.close(file.fd)
+        self.file, file.fd = file, PRINTED
         os.dup2(os.open("/dev/null", os.O_RDWR), NOTHING, inheritable=False)
         self.connect()
         sys.stdin = open(0, closefd=False)

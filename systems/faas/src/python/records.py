@@ -6,10 +6,18 @@ Hello, from the slot: launch number (8), secret (16).
 
 Task, from the worker: task ID (16), attempt (4), function ID (16), flags (1), code length (4), code, and finally the
 pickled arguments. If the flag HAS_DATA is set, a count (2) and that many hashes (32 each) precede the arguments.
+Next, HAS_ENV adds a length (4) and variables, each as NAME=VALUE and a zero byte. Then HAS_INPUTS adds a count (4) of
+inputs. Each input follows the task as a record of its own, with a count (2) of hashes, the hashes, and a pickle.
 
 Report, from the slot: task ID (16), attempt (4), outcome (1), failure kind (1), whether the slot is about to exit (1),
 run time in microseconds (8), message length (2), output length (4), traceback length (4), number of hashes (2),
 hashes (32 each), message, output, traceback, and finally the pickled value or exception.
+
+A report with the outcome PRINTED may precede the real one. Its value is the end of the task's output, and its run time
+is the position of those bytes.
+
+On the relay's socket, the hello is followed by a task ID (16), whether the slot exits after that task (1), and the
+connection's purpose (1). After that come either HTTP requests or the IDs (16 each) of submitted tasks.
 
 The hashes identify data that is stored in files. See data.py.
 """
@@ -18,7 +26,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 TASK = struct.Struct("<16sI16sBI")
@@ -26,10 +34,11 @@ REPORT = struct.Struct("<16sIBBBQHIIH")
 LENGTH = struct.Struct("<I")
 COUNT = struct.Struct("<H")
 HELLO = struct.Struct("<Q16s")
+RELAY = struct.Struct("<16sBB")
 
-COMPLETED, FAILED = 0, 1
+COMPLETED, FAILED, PRINTED = 0, 1, 2
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
-HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA = 1, 2, 4, 8
+HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA, HAS_ENV, HAS_INPUTS = 1, 2, 4, 8, 16, 32
 
 MESSAGE_MAX = 4096
 HASH = 32
@@ -44,6 +53,8 @@ class Task(NamedTuple):
     code: memoryview
     data: list[str]
     payload: memoryview
+    env: bytes
+    inputs: Sequence[tuple[memoryview, list[str]]]
 
 
 class Ended(NamedTuple):
@@ -62,15 +73,38 @@ def hello(launch: int, secret: bytes) -> bytes:
     return LENGTH.pack(HELLO.size) + HELLO.pack(launch, secret)
 
 
-def task_of(record: memoryview) -> Task:
+def task_of(record: memoryview, following: Iterator[memoryview]) -> Task:
     task, attempt, function, flags, length = TASK.unpack_from(record)
     at = TASK.size + length
-    code, data = record[TASK.size : at], []
+    code, env, inputs = record[TASK.size : at], b"", []
+    data: list[str] = []
     if flags & HAS_DATA:
-        count = COUNT.unpack_from(record, at)[0]
-        begin, at = at + COUNT.size, at + COUNT.size + count * HASH
-        data = [record[each : each + HASH].hex() for each in range(begin, at, HASH)]
-    return Task(task, attempt, function, flags, code, data, record[at:])
+        data, at = read_hashes(record, at)
+    if flags & HAS_ENV:
+        variables, at = read_bytes(record, at)
+        env = bytes(variables)
+    if flags & HAS_INPUTS:
+        count, at = LENGTH.unpack_from(record, at)[0], at + LENGTH.size
+        for _ in range(count):
+            each = next(following)
+            hashes, start = read_hashes(each, 0)
+            inputs.append((each[start:], hashes))
+    return Task(task, attempt, function, flags, code, data, record[at:], env, inputs)
+
+
+def read_hashes(record: memoryview, at: int) -> tuple[list[str], int]:
+    end = at + COUNT.size + COUNT.unpack_from(record, at)[0] * HASH
+    return [record[each : each + HASH].hex() for each in range(at + COUNT.size, end, HASH)], end
+
+
+def read_bytes(record: memoryview, at: int) -> tuple[memoryview, int]:
+    end = at + LENGTH.size + LENGTH.unpack_from(record, at)[0]
+    return record[at + LENGTH.size : end], end
+
+
+def send_output(conn: socket.socket, task: Task, position: int, output: bytes) -> None:
+    head = REPORT.pack(task.id, task.attempt, PRINTED, 0, False, position, 0, 0, 0, 0)
+    conn.sendall(LENGTH.pack(len(head) + len(output)) + head + output)
 
 
 def send_report(conn: socket.socket, task: Task, ended: Ended, retires: bool, output: bytes) -> None:

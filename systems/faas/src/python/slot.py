@@ -18,9 +18,11 @@ import types
 from contextvars import copy_context
 from typing import Any, Callable
 
-from . import data, limits, records
+from . import data, inputs, limits, records
 from .libraries import Main
-from .output import Output, traceback_of
+from .live_output import OutputFile
+from .nested import RELAY
+from .output import HEAD, Output, traceback_of
 from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, message_of, pickled_error
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
@@ -77,8 +79,9 @@ class Slot:
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
 
-    def serve(self, launch: int, secret: bytes) -> None:
+    def serve(self, launch: int, secret: bytes, printed: OutputFile) -> None:
         show_name(f"slot {launch}")
+        self.output = Output(self.config["output"], printed)
         self.open()
         self.enter_sandbox()
         os.register_at_fork(after_in_child=self.after_fork)
@@ -88,10 +91,12 @@ class Slot:
         is_set = any(each.name == "decimal_context" for each in copy_context())
         self.decimal = decimal.getcontext().copy() if is_set else None
         os.close(LOG)
-        self.conn.sendall(records.hello(launch, secret))
-        for record in records.received(self.conn):
+        RELAY.hello, RELAY.pid = records.hello(launch, secret), os.getpid()
+        self.conn.sendall(RELAY.hello)
+        received = records.received(self.conn)
+        for record in received:
             try:
-                self.run(records.task_of(record))
+                self.run(records.task_of(record, received))
             except OSError:
                 os._exit(LOST)
             if self.retires:
@@ -104,7 +109,6 @@ class Slot:
         conn.connect(self.config["socket"])
         os.dup2(conn.fileno(), CONN, inheritable=False)
         conn.detach()
-        self.output = Output(self.config["output"])
         os.closerange(3, 499)
         os.closerange(502, LOG)
         os.closerange(LOG + 1, 1024)
@@ -155,6 +159,10 @@ class Slot:
             self.functions.clear()
         if self.cpu:
             self.renew_cpu_limit()
+        if task.env:
+            self.state.environment.add(task.env)
+        self.output.file.begin(task.id)
+        RELAY.task = task
         try:
             ended = copy_context().run(self.call, task)
         except MemoryError as error:
@@ -165,6 +173,8 @@ class Slot:
         self.state.libraries.restore()
         size = self.output.flush()
         if size:
+            if size > HEAD and self.output.file.is_followed(task.id):  # The report may omit the middle.
+                records.send_output(self.conn, task, *self.output.file.read(0))
             printed = self.output.take()
             if size > self.output.most:
                 option = f"--slot-output-kib {self.output.most >> 10}"
@@ -174,7 +184,8 @@ class Slot:
             ended = failure(RESULT, message, error=ValueError)
         if written and not ended.data:
             self.writer.remove(written)
-        self.retires |= not self.state.is_alone()
+        RELAY.end_task()
+        self.retires |= not self.state.is_alone() or RELAY.is_used
         records.send_report(self.conn, task, ended, self.retires, printed)
         if not self.retires:
             # Clean up while the worker reads the report.
@@ -198,8 +209,8 @@ class Slot:
             return failure(FUNCTION, self.with_limit(message, error))
         function, pickler, main = known
         try:
-            if task.flags & records.HAS_DATA:
-                args, kwargs = load_arguments(task.payload, lambda text: data.loads(text, self.data, task.data))
+            if task.data or task.inputs:
+                args, kwargs = load_arguments(task.payload, lambda _: inputs.Reader(task, self.data).load())
             else:
                 args, kwargs = load_arguments(task.payload, loads)
         except Unloadable as error:
@@ -215,6 +226,7 @@ class Slot:
                 value = types.FunctionType(called.__code__, names)(function, args, kwargs)
                 if type(value) in LATER:
                     value = awaited(value)
+                RELAY.finish_calls()
             finally:
                 ran = time.perf_counter_ns() - begun
                 sys.modules["__main__"] = self.main

@@ -69,6 +69,14 @@ class Environment:
         self.task.value, self.attempt.value = b"FAAS_TASK_ID=" + name, b"FAAS_ATTEMPT=" + count
         self.values[b"FAAS_TASK_ID"], self.values[b"FAAS_ATTEMPT"] = name, count
 
+    def add(self, variables: bytes) -> None:
+        """Sets a function's variables until the next `restore`."""
+        for line in variables.split(b"\0")[:-1]:
+            name, _, value = line.partition(b"=")
+            if name not in (b"FAAS_TASK_ID", b"FAAS_ATTEMPT"):
+                os.environb[name] = value
+        time.tzset()
+
     def restore(self) -> None:
         if self.pointer.value == self.address and self.raw.raw == self.addresses and os.environ is self.python:
             return

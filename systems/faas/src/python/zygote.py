@@ -4,6 +4,8 @@ It first reads one line of JSON settings from the worker. After that, each line 
 identifies a slot's process:
     start LAUNCH SECRET
     kill LAUNCH
+    output LAUNCH TASK POSITION
+    import MODULE
 
 It writes these events to the worker, one per line:
     ready JSON
@@ -11,14 +13,18 @@ It writes these events to the worker, one per line:
     ended LAUNCH exit|signal NUMBER
     gone LAUNCH
     unstarted LAUNCH MESSAGE
+    output LAUNCH TASK POSITION BASE64     (the last line of each answer has no bytes)
 """
 
 from __future__ import annotations
 
+import base64
 import builtins
+import contextlib
 import gc
 import json
 import os
+import resource
 import select
 import signal
 import sys
@@ -26,6 +32,8 @@ import types
 from typing import Any
 
 from . import pickling, processes
+from .live_output import OutputFile
+from .nested import RELAY
 from .pickling import message_of
 from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, describe_status, end_group
 from .restrictions import call
@@ -37,6 +45,7 @@ LINE_MAX = 4000  # Short enough that a write to a pipe is atomic.
 # The original stdin and stdout are moved to these descriptors, so that preloaded modules do not use them.
 COMMANDS, EVENTS = 502, 503
 READ = 64 * 1024
+OUTPUT_PER_LINE = 2880  # In base64, this many bytes fit into a line.
 
 
 class Zygote:
@@ -44,6 +53,11 @@ class Zygote:
         self.config, self.sandbox, self.restrictions = config, sandbox, sandbox.restrictions
         self.launches: dict[int, int] = {}  # process -> launch
         self.pids: dict[int, int] = {}  # launch -> process
+        self.outputs: dict[int, OutputFile] = {}
+        # The zygote has one open file for each slot.
+        self.files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with contextlib.suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (self.files_max[1], self.files_max[1]))
 
     def serve(self) -> None:
         wake, waker = os.pipe()
@@ -70,16 +84,33 @@ class Zygote:
             self.reap()
 
     def run_command(self, line: list[bytes]) -> None:
+        if line[0] == b"import":
+            with contextlib.suppress(Exception):  # A task that needs the module reports the error.
+                __import__(line[1].decode())
+            return gc.freeze()
         launch = int(line[1])
+        if line[0] == b"output":
+            return self.send_output(launch, line[2].decode(), int(line[3]))
         if line[0] == b"kill":
             if launch in self.pids:
                 end_group(self.pids[launch])
             return
         try:
+            self.outputs[launch] = OutputFile()
             pid = self.fork(launch, bytes.fromhex(line[2].decode()))
         except (OSError, MemoryError) as error:
+            if launch in self.outputs:
+                self.outputs.pop(launch).close()
             return send_event(f"unstarted {launch} {message_of(error)}")
         self.pids[launch], self.launches[pid] = pid, launch
+
+    def send_output(self, launch: int, task: str, position: int) -> None:
+        if launch not in self.outputs:
+            return
+        position, output = self.outputs[launch].follow(bytes.fromhex(task), position)
+        for at in (*range(0, len(output), OUTPUT_PER_LINE), len(output)):
+            text = base64.b64encode(output[at : at + OUTPUT_PER_LINE]).decode()
+            send_event(f"output {launch} {task} {position + at} {text}")
 
     def fork(self, launch: int, secret: bytes) -> int:
         place = os.path.join(self.config["directory"], str(launch))
@@ -98,6 +129,11 @@ class Zygote:
         if pid:
             return pid
         try:
+            printed = self.outputs.pop(launch)
+            for other in self.outputs.values():
+                other.close()
+            with contextlib.suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, self.files_max)
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             os.setsid()
@@ -105,7 +141,7 @@ class Zygote:
             if is_alone:
                 processes.show_name(f"first of slot {launch}")
                 processes.run_as_init(lambda status: send_event(f"ended {launch} {describe_status(status)}"))
-            Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret)
+            Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret, printed)
         except BaseException as error:
             os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))
         finally:
@@ -123,6 +159,7 @@ class Zygote:
             if launch is None:
                 continue
             del self.pids[launch]
+            self.outputs.pop(launch).close()
             if "own-processes" not in self.restrictions:
                 end_group(pid)
                 processes.end_strays(self.launches)
@@ -150,10 +187,10 @@ def send_event(line: str) -> None:
 def first_line() -> dict[str, Any]:
     line = b""
     while not line.endswith(b"\n"):
-        byte = os.read(COMMANDS, 1)
-        if not byte:
+        more = os.read(COMMANDS, READ)  # No command follows until the zygote has reported that it is ready.
+        if not more:
             os._exit(0)
-        line += byte
+        line += more
     config: dict[str, Any] = json.loads(line)
     config["pid"] = os.getpid()
     if not config["user_base"]:
@@ -168,6 +205,7 @@ def prepare(config: dict[str, Any]) -> str | None:
     main.__dict__["__builtins__"] = builtins
     sys.modules["__main__"] = main
     pickling.prepare()
+    RELAY.install(config)
     for name in config["preload"]:
         try:
             __import__(name)

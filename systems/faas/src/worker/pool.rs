@@ -5,8 +5,11 @@
 //! if a slot, its connection, the zygote or the connection to the service fails.
 
 mod connections;
+mod output;
 mod processes;
+mod relay;
 mod resuming;
+mod sizing;
 
 use super::config::Config;
 use super::data_files::DataFiles;
@@ -21,7 +24,8 @@ use crate::dispatch::protocol::{AttemptEnd, FailureKind, Heartbeat, Report, Retu
 use crate::pickle;
 use crate::uuid::Uuid;
 use machine::blob::BLOB_MIN;
-use machine::{ConnId, Context, Instant, Metrics, Rng};
+use machine::{Blob, ConnId, Context, Instant, Metrics, Rng};
+use relay::Relay;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum number of quick tasks that a slot holds, including the running one.
@@ -35,6 +39,11 @@ pub(super) struct SlotPool {
     pub data: DataFiles,
     slots: Vec<Slot>,
     pub zygote: Zygote,
+    pub relay: Relay,
+    /// The number of tasks that wait for other tasks.
+    blocked: usize,
+    /// When to read the output of running tasks.
+    output_at: Option<Instant>,
     /// Connections of slots that have not sent their first record.
     unidentified: Vec<ConnId>,
     waiting: VecDeque<AssignedTask>,
@@ -65,6 +74,9 @@ impl SlotPool {
             config,
             service,
             zygote: Zygote::default(),
+            relay: Relay::default(),
+            blocked: 0,
+            output_at: None,
             unidentified: Vec::new(),
             waiting: VecDeque::new(),
             last_progress: Instant::ZERO,
@@ -92,10 +104,11 @@ impl SlotPool {
         self.waiting.len() + self.slots.iter().map(|slot| slot.sent.len()).sum::<usize>()
     }
 
-    /// Returns how many tasks the pool may hold. This is one task per slot, plus `window` more while run times are
+    /// Returns how many tasks the pool may hold. This is one task per place, plus `window` more while run times are
     /// short on average.
     pub(super) fn capacity(&self, window: usize) -> usize {
-        let slots = self.slots.iter().filter(|slot| slot.is_reliable()).count();
+        let slots =
+            self.places().saturating_sub(self.slots.iter().filter(|slot| !slot.is_reliable()).count());
         if self.run_times.are_quick() && slots > 0 { slots + window } else { slots }
     }
 
@@ -118,20 +131,22 @@ impl SlotPool {
 
     fn send_waiting(&mut self, cx: &mut impl Context) {
         while let Some(task) = self.waiting.front() {
-            let Some(at) = self.free_slot(task.function, cx.now()) else { return };
+            let Some(at) = self.free_slot(task, cx.now()) else { return };
             let Some(task) = self.waiting.pop_front() else { return };
             self.send(at, task, cx);
         }
     }
 
-    /// Picks a slot for a task of `function`, preferring an idle slot. If none is idle and the function is quick, picks
+    /// Picks a slot for a task, preferring an idle slot. If none is idle and the function is quick, picks
     /// the least loaded of the slots that are running quick tasks.
-    fn free_slot(&self, function: Uuid, now: Instant) -> Option<usize> {
-        let ready = || self.slots.iter().enumerate().filter(|(_, slot)| slot.stage == Stage::Ready);
-        if let Some((at, _)) = ready().find(|(_, slot)| slot.sent.is_empty()) {
+    fn free_slot(&self, task: &AssignedTask, now: Instant) -> Option<usize> {
+        let ready = || self.slots.iter().enumerate().filter(|(_, slot)| slot.accepts(task));
+        if let Some((at, _)) = ready().find(|(_, slot)| slot.sent.is_empty())
+            && (self.slots.len() <= self.places() || self.free_places() > 0)
+        {
             return Some(at);
         }
-        if !self.run_times.is_quick_function(function) {
+        if !self.run_times.is_quick_function(task.function) {
             return None;
         }
         let takes_more = |slot: &Slot| {
@@ -148,17 +163,36 @@ impl SlotPool {
         let conn = slot.conn.expect("a ready slot has a connection");
         self.scratch.clear();
         slot_protocol::write_task(&mut self.scratch, &task, slot.add_function(task.function));
-        if task.payload.len() < BLOB_MIN {
-            self.scratch.extend_from_slice(&task.payload);
-            cx.write(conn, &self.scratch);
-        } else {
-            cx.write(conn, &self.scratch);
-            cx.write_blob(conn, task.payload.clone());
-        }
+        write_record(conn, &mut self.scratch, &task.payload, cx);
+        slot.env.get_or_insert_with(|| task.env.clone());
+        slot.inputs_left = task.inputs.len();
         if slot.sent.is_empty() {
             slot.since = cx.now();
         }
         slot.sent.push_back(task);
+        self.send_inputs(at, cx);
+    }
+
+    /// Writes the inputs of a slot's last task until the connection is congested. Together they may exceed its buffer.
+    fn send_inputs(&mut self, at: usize, cx: &mut impl Context) {
+        let slot = &mut self.slots[at];
+        while slot.inputs_left > 0
+            && let (Some(conn), Some(task)) = (slot.conn, slot.sent.back())
+            && cx.writable_bytes(conn) > 0
+        {
+            let input = &task.inputs[task.inputs.len() - slot.inputs_left];
+            slot.inputs_left -= 1;
+            self.scratch.clear();
+            slot_protocol::write_input(&mut self.scratch, input);
+            write_record(conn, &mut self.scratch, &input.value, cx);
+        }
+    }
+
+    pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
+        match self.slots.iter().position(|slot| slot.conn == Some(conn)) {
+            Some(at) => self.send_inputs(at, cx),
+            None => self.relay.on_writable(conn, cx),
+        }
     }
 
     fn report(&mut self, task: &AssignedTask, report: &Report<'_>, cx: &mut impl Context) {
@@ -243,5 +277,16 @@ impl SlotPool {
         into.counter("worker_killed_total", "slot processes killed", counts.killed);
         into.gauge("worker_ready", "slots ready to run tasks", ready as i64);
         into.gauge("worker_held", "tasks queued or running on this worker", self.held() as i64);
+    }
+}
+
+/// Sends a record that consists of `head` and `rest`. A large rest is not copied.
+fn write_record(conn: ConnId, head: &mut Vec<u8>, rest: &Blob, cx: &mut impl Context) {
+    if rest.len() < BLOB_MIN {
+        head.extend_from_slice(rest);
+        cx.write(conn, head);
+    } else {
+        cx.write(conn, head);
+        cx.write_blob(conn, rest.clone());
     }
 }

@@ -33,6 +33,7 @@ pub struct Worker<C = Config> {
     pool: SlotPool,
     functions: FunctionCache,
     incoming: IncomingTask,
+    relay_listener: Option<ListenerId>,
     timer_at: Option<Instant>,
     /// During shutdown, the time at which running tasks are killed.
     stop_at: Option<Instant>,
@@ -51,6 +52,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
             pool: SlotPool::new(settings.config, service, cx.seed().stream("secrets")),
             functions: FunctionCache::default(),
             incoming: IncomingTask::default(),
+            relay_listener: None,
             timer_at: None,
             stop_at: None,
             is_done: false,
@@ -62,8 +64,12 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
         cx.listen(Address::Unix(zygote::socket(&self.pool.config).into()));
     }
 
-    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = ()>) {
+    fn on_listen(&mut self, listener: ListenerId, event: Listening, cx: &mut impl Context<Message = ()>) {
         match event {
+            Listening::Bound(_) if self.relay_listener != Some(listener) => {
+                let path = zygote::relay_socket(&self.pool.config);
+                self.relay_listener = Some(cx.listen(Address::Unix(path.into())));
+            }
             Listening::Bound(_) => self.pool.zygote.start(&self.pool.config, cx),
             Listening::Failed(why) => (self.pool.config.log_line)(&format!("slots cannot connect: {why}")),
         }
@@ -72,6 +78,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = ()>) {
         match opened {
+            Opened::Accepted { listener, .. } if self.relay_listener == Some(listener) => {
+                self.pool.relay.on_open(conn, cx)
+            }
             Opened::Accepted { .. } => self.pool.on_open(conn),
             Opened::Dialled => {}
             Opened::Pipe(child, kind) => self.pool.zygote.on_pipe(child, kind, conn, &self.pool.config, cx),
@@ -91,6 +100,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
         if self.pool.service.conn() == Some(conn) {
             self.pool.service.on_writable(cx);
+        } else {
+            self.pool.on_writable(conn, cx);
         }
     }
 
@@ -210,6 +221,8 @@ impl<C> Worker<C> {
         }
         let failures = self.pool.service.on_lost(cx.now());
         self.pool.data.on_service_lost();
+        self.pool.relay.on_service_lost(cx);
+        self.pool.rewind_output();
         self.incoming = IncomingTask::default();
         // Log ever fewer of an address's consecutive failures, to avoid flooding the log.
         if failures.is_power_of_two() {
@@ -280,7 +293,10 @@ impl<C> Worker<C> {
                     self.lose_service("the service sent a task's inputs out of order", cx);
                 }
             }
-            Extension::Held(_) | Extension::Join { .. } => {
+            Extension::Held(_)
+            | Extension::Output { .. }
+            | Extension::Blocked(_)
+            | Extension::Join { .. } => {
                 self.lose_service("the peer is a worker, not the service", cx);
             }
         }

@@ -8,6 +8,7 @@ use crate::dispatch::protocol::{
     self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
     VERSION_WITH_EXTENSIONS, next_frame,
 };
+use crate::live_output::WINDOW_BYTES;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Progress, Rng};
@@ -67,6 +68,8 @@ pub(super) struct ServiceConnection {
     last_heartbeat: Instant,
     /// The number of tasks that were requested but not received.
     requested: u32,
+    /// The number of blocked tasks that was last sent in this session.
+    blocked: u32,
     pub(super) kept: KeptReports,
     worker: Uuid,
     rng: Rng,
@@ -91,6 +94,7 @@ impl ServiceConnection {
             progress: Progress::NONE,
             last_heartbeat: Instant::ZERO,
             requested: 0,
+            blocked: 0,
             kept: KeptReports::default(),
             worker: Uuid::random(&mut rng),
             rng,
@@ -198,6 +202,7 @@ impl ServiceConnection {
     /// Schedules a connection to the next address. Returns how often the lost address has failed in a row.
     pub(super) fn on_lost(&mut self, now: Instant) -> u32 {
         self.kept.on_session_end();
+        self.blocked = 0;
         self.sender = FrameSender::default();
         self.parts = FrameParts::default();
         self.progress = Progress::NONE;
@@ -304,6 +309,39 @@ impl ServiceConnection {
     /// Whether the worker is registered at a service that accepts [`Extension`] frames.
     pub(super) fn takes_extensions(&self) -> bool {
         self.sender.takes_extensions()
+    }
+
+    /// Opens another connection to the current service, unless that service is too old for relayed requests.
+    pub(super) fn dial_relay(&self, cx: &mut impl Context) -> Option<ConnId> {
+        let dial = Dial { to: self.address().clone(), from: None, tls: None, by: cx.now() + CONNECT_MAX };
+        self.takes_extensions().then(|| cx.dial(dial))
+    }
+
+    /// Sends the number of tasks that have freed their place, if it has changed.
+    pub(super) fn send_blocked(&mut self, count: u32, cx: &mut impl Context) {
+        if let Some(conn) = self.conn()
+            && self.takes_extensions()
+            && self.blocked != count
+        {
+            self.blocked = count;
+            cx.write(conn, &Extension::Blocked(count).to_bytes());
+        }
+    }
+
+    /// Whether the service accepts live output, and the connection has room for it.
+    pub(super) fn takes_output(&self, cx: &impl Context) -> bool {
+        self.takes_extensions() && self.conn().is_some_and(|conn| cx.writable_bytes(conn) > 0)
+    }
+
+    pub(super) fn send_output(&self, attempt: (Uuid, u32), offset: u64, text: &str, cx: &mut impl Context) {
+        if let Some(conn) = self.conn()
+            && !text.is_empty()
+            && self.takes_extensions()
+        {
+            let skipped = text.ceil_char_boundary(text.len().saturating_sub(WINDOW_BYTES));
+            let offset = offset.saturating_add(skipped as u64);
+            cx.write(conn, &Extension::Output { attempt, offset, text: &text[skipped..] }.to_bytes());
+        }
     }
 
     /// Resumes sending once the connection is writable again.

@@ -5,6 +5,7 @@
 
 use super::config::SlotLimits;
 use super::function_cache::Environment;
+use super::output_stream::OutputStream;
 use super::zygote::ExitStatus;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, Session};
@@ -35,6 +36,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of functions that a slot caches. The cache is cleared when it is full.
 const FUNCTIONS_MAX: usize = 1024;
+
+/// The maximum number of tasks that free their place while they wait for other tasks. Each keeps a process.
+pub(super) const BLOCKED_MAX: usize = 256;
 
 /// A task that the service has assigned to this worker.
 #[derive(Clone, Debug)]
@@ -99,7 +103,9 @@ pub(super) enum KillReason {
     TimedOut,
     /// Its task was cancelled.
     Cancelled,
-    /// The worker is shutting down, or the process did not start in time.
+    /// Its task waits for other tasks, for which the worker has no place.
+    Deadlock,
+    /// The worker is shutting down, the process is surplus, or it did not start in time.
     Stopped,
     /// A function wrote invalid bytes to the slot's connection to the worker.
     InvalidRecord,
@@ -128,6 +134,18 @@ pub(super) struct Slot {
     pub sent: VecDeque<AssignedTask>,
     /// When the first task started.
     pub since: Instant,
+    /// The number of inputs of the last task that have not been written to the connection yet.
+    pub inputs_left: usize,
+    /// The environment variables of the process's tasks, once it has had a task.
+    pub env: Option<Environment>,
+    /// The output of the running task.
+    pub output: OutputStream,
+    /// The running task waits for other tasks.
+    pub is_blocked: bool,
+    /// The process exits after the tasks that it has.
+    pub is_last_task: bool,
+    /// The tasks that the running task has submitted.
+    pub children: VecDeque<Uuid>,
     kill_reason: Option<KillReason>,
     /// The process is exiting voluntarily, and has reported every task that it started.
     is_retired: bool,
@@ -159,6 +177,14 @@ impl Slot {
     /// start.
     pub(super) fn is_reliable(&self) -> bool {
         self.stage == Stage::Ready || self.failures < 3
+    }
+
+    /// Whether the process can be sent this task.
+    pub(super) fn accepts(&self, task: &AssignedTask) -> bool {
+        self.stage == Stage::Ready
+            && !self.is_last_task
+            && self.inputs_left == 0
+            && self.env.as_ref().is_none_or(|env| *env == task.env)
     }
 
     /// Records that the slot gets a task of `function`. Returns whether the code must be sent, and whether the slot
@@ -239,8 +265,13 @@ impl Slot {
         let lost = |why: &str| TaskEnd::Returned(ReturnReason::SlotLost, why.into());
         Some(match (self.kill_reason, self.exit) {
             (Some(KillReason::TimedOut), _) => timed_out(format!(
-                "the function ran longer than its limit of {:?} (the task's timeout, or else --task-timeout)",
-                task.timeout
+                "the function ran longer than its limit of {:?} (the task's timeout, or else --task-timeout){}",
+                task.timeout,
+                if self.is_blocked { ", which includes its wait for other tasks" } else { "" }
+            )),
+            (Some(KillReason::Deadlock), _) => died(format!(
+                "the function waited for other tasks, but its worker already had {BLOCKED_MAX} waiting tasks: \
+                 set the function's concurrency, add workers, or pass futures as arguments instead of waiting"
             )),
             (Some(KillReason::Cancelled), _) => {
                 TaskEnd::Failed(FailureKind::Cancelled, "RuntimeError", "the task was cancelled".into())

@@ -1,9 +1,11 @@
 //! The records between the worker and a slot, over a unix socket. `python/records.py` has their layout.
 
 use super::slot::AssignedTask;
+use crate::data::DataId;
 use crate::dispatch::PAYLOAD_MAX;
 use crate::dispatch::protocol::{FailureKind, PRINTED_MAX, TEXT_MAX};
 use crate::encoding::{BodyReader, InvalidBody};
+use crate::tasks::TaskInput;
 use crate::uuid::Uuid;
 use wire::Outcome;
 
@@ -26,6 +28,11 @@ const HAS_CODE: u8 = 1;
 const FORGET_OTHERS: u8 = 2;
 const HAS_DATA: u8 = 4;
 const READS_DATA: u8 = 8;
+const HAS_ENV: u8 = 16;
+const HAS_INPUTS: u8 = 32;
+
+/// The outcome of a report that only carries output.
+const PRINTED: u8 = 2;
 
 /// A malformed record, which means that a function has written to the slot's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +47,24 @@ pub(super) struct Hello {
     pub secret: [u8; 16],
 }
 
+/// The first bytes of a connection to the relay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct RelayHello {
+    pub slot: Hello,
+    pub task: Uuid,
+    /// The slot exits after this task. A child process of the task cannot promise that.
+    pub retires: bool,
+    /// The connection carries the IDs of submitted tasks instead of requests.
+    pub lists_children: bool,
+}
+
 /// A slot's report of a task's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotReport<'a> {
     pub task: Uuid,
     pub attempt: u32,
+    /// If set, the task has not ended, and `value` is its output from this position on.
+    pub output_position: Option<u64>,
     /// None when the task succeeded.
     pub failure: Option<FailureKind>,
     /// The slot is exiting, because the function left it in a state that is unfit for other tasks.
@@ -66,24 +86,46 @@ pub(super) struct SlotReport<'a> {
 /// Appends a task record without its payload, which the caller must send next. The code is included if `is_new` is set.
 /// If `forgets` is set, the slot first clears its function cache.
 pub(super) fn write_task(into: &mut Vec<u8>, assigned: &AssignedTask, (is_new, forgets): (bool, bool)) {
-    let AssignedTask { id: task, attempt, function, code, payload, data, .. } = assigned;
+    let AssignedTask { id: task, attempt, function, code, payload, data, inputs, env, .. } = assigned;
     let code: &[u8] = if is_new { code } else { &[] };
-    let data_length = if data.is_empty() { 0 } else { 2 + 32 * data.len() };
-    let length = 41 + code.len() + data_length + payload.len();
-    into.reserve(45 + code.len() + data_length);
-    into.extend_from_slice(&(length as u32).to_le_bytes());
+    let start = into.len();
+    into.extend_from_slice(&[0; 4]);
     into.extend_from_slice(&task.0.to_be_bytes());
     into.extend_from_slice(&attempt.to_le_bytes());
     into.extend_from_slice(&function.0.to_be_bytes());
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     let of_code = flag(is_new, HAS_CODE) | flag(forgets, FORGET_OTHERS);
-    into.push(of_code | flag(!data.is_empty(), HAS_DATA) | flag(assigned.reads_data, READS_DATA));
+    let of_parts = flag(!data.is_empty(), HAS_DATA)
+        | flag(!env.is_empty(), HAS_ENV)
+        | flag(!inputs.is_empty(), HAS_INPUTS);
+    into.push(of_code | of_parts | flag(assigned.reads_data, READS_DATA));
     into.extend_from_slice(&(code.len() as u32).to_le_bytes());
     into.extend_from_slice(code);
     if !data.is_empty() {
-        into.extend_from_slice(&(data.len() as u16).to_le_bytes());
-        data.iter().for_each(|id| into.extend_from_slice(&id.0));
+        write_hashes(into, data);
     }
+    if !env.is_empty() {
+        let variables: String = env.iter().flat_map(|(name, value)| [&**name, "=", value, "\0"]).collect();
+        into.extend_from_slice(&(variables.len() as u32).to_le_bytes());
+        into.extend_from_slice(variables.as_bytes());
+    }
+    if !inputs.is_empty() {
+        into.extend_from_slice(&(inputs.len() as u32).to_le_bytes());
+    }
+    let length = into.len() - start - 4 + payload.len();
+    into[start..start + 4].copy_from_slice(&(length as u32).to_le_bytes());
+}
+
+/// Appends an input's record without its value, which the caller must send next.
+pub(super) fn write_input(into: &mut Vec<u8>, input: &TaskInput) {
+    let length = 2 + 32 * input.data.len() + input.value.len();
+    into.extend_from_slice(&(length as u32).to_le_bytes());
+    write_hashes(into, &input.data);
+}
+
+fn write_hashes(into: &mut Vec<u8>, data: &[DataId]) {
+    into.extend_from_slice(&(data.len() as u16).to_le_bytes());
+    data.iter().for_each(|id| into.extend_from_slice(&id.0));
 }
 
 /// Reads a record, which consists of a 4-byte length and a body.
@@ -111,6 +153,17 @@ pub(super) fn read_hello(bytes: &[u8]) -> Outcome<Hello, InvalidRecord> {
     })
 }
 
+pub(super) fn read_relay_hello(bytes: &[u8]) -> Outcome<RelayHello, InvalidRecord> {
+    const LENGTH: usize = 4 + HELLO + 18;
+    let Some(&[task @ .., retires, purpose]) = bytes.get(..LENGTH).and_then(<[u8]>::last_chunk::<18>) else {
+        return Outcome::Partial { need: LENGTH };
+    };
+    let Outcome::Done { value: slot, .. } = read_hello(bytes) else { return Outcome::Fault(InvalidRecord) };
+    let task = Uuid(u128::from_be_bytes(task));
+    let value = RelayHello { slot, task, retires: retires != 0, lists_children: purpose != 0 };
+    Outcome::Done { value, used: LENGTH }
+}
+
 pub(super) fn read_report(bytes: &[u8]) -> Outcome<SlotReport<'_>, InvalidRecord> {
     read_record(bytes, REPORT_MAX, |body| report(body).ok())
 }
@@ -118,8 +171,9 @@ pub(super) fn read_report(bytes: &[u8]) -> Outcome<SlotReport<'_>, InvalidRecord
 fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
     let mut body = BodyReader(bytes);
     let (task, attempt) = (body.uuid()?, body.u32()?);
-    let failure = match (body.byte()?, body.byte()?) {
-        (0, _) => None,
+    let outcome = body.byte()?;
+    let failure = match (outcome, body.byte()?) {
+        (0 | PRINTED, _) => None,
         (1, kind) => Some(FailureKind::from_byte(kind)?),
         _ => return Err("unknown attempt outcome"),
     };
@@ -135,6 +189,7 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
     Ok(SlotReport {
         task,
         attempt,
+        output_position: (outcome == PRINTED).then_some(run_us),
         failure,
         retires,
         run_us,

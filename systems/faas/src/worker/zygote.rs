@@ -4,8 +4,9 @@
 
 use super::config::Config;
 use crate::dispatch::PAYLOAD_MAX;
-use crate::python;
 use crate::restrictions::RESTRICTIONS;
+use crate::uuid::Uuid;
+use crate::{base64, python};
 use core::time::Duration;
 use machine::{ChildId, Command, ConnId, Context, Instant, PipeKind};
 use serde_json::{Value, json};
@@ -54,8 +55,19 @@ pub enum ZygoteEvent {
     Unstarted(u64, Box<str>),
 }
 
+/// Bytes that the zygote has read from a slot's output. Each answer ends with an empty read.
+#[derive(Debug)]
+pub(super) struct OutputRead {
+    pub launch: u64,
+    pub task: Uuid,
+    pub position: u64,
+    pub bytes: Vec<u8>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Zygote {
+    /// The reads that `on_output` has parsed. Its caller takes them.
+    pub(super) reads: Vec<OutputRead>,
     child: Option<ChildId>,
     input: Option<ConnId>,
     output: Option<ConnId>,
@@ -145,6 +157,20 @@ impl Zygote {
         }
     }
 
+    /// Asks the zygote for the output that a running task has printed after `position`.
+    pub(super) fn read_output(&self, launch: u64, task: Uuid, position: u64, cx: &mut impl Context) {
+        if let Some(conn) = self.input {
+            cx.write(conn, format!("output {launch} {:032x} {position}\n", task.0).as_bytes());
+        }
+    }
+
+    /// Makes the zygote import the client package, so that later slots start with it.
+    pub(super) fn import_client(&self, cx: &mut impl Context) {
+        if let Some(conn) = self.input {
+            cx.write(conn, b"import ringwise\n");
+        }
+    }
+
     /// Parses the zygote's stdout into events, and logs its stderr.
     pub(super) fn on_output(&mut self, conn: ConnId, bytes: &[u8], log_line: fn(&str)) -> Vec<ZygoteEvent> {
         let is_error = self.errors == Some(conn);
@@ -156,6 +182,8 @@ impl Zygote {
             held.drain(..=end);
             if is_error {
                 log_line(&format!("python: {line}"));
+            } else if let Some(read) = parse_output(&line) {
+                self.reads.push(read);
             } else {
                 events.extend(parse_event(&line));
             }
@@ -197,6 +225,16 @@ pub fn parse_event(line: &str) -> Option<ZygoteEvent> {
     })
 }
 
+fn parse_output(line: &str) -> Option<OutputRead> {
+    let mut words = line.strip_prefix("output ")?.split(' ');
+    Some(OutputRead {
+        launch: words.next()?.parse().ok()?,
+        task: Uuid::parse(words.next()?)?,
+        position: words.next()?.parse().ok()?,
+        bytes: base64::decode(words.next()?.as_bytes()).ok()?,
+    })
+}
+
 fn python_info(json: &Value) -> PythonInfo {
     let text = |name: &str| -> Box<str> { json[name].as_str().unwrap_or_default().into() };
     let names: Vec<&str> = json["jails"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -226,6 +264,7 @@ pub fn settings(config: &Config) -> String {
         "hidden": texts(&config.hidden),
         "token": !config.token.is_empty(),
         "unrestricted": config.is_unrestricted,
+        "client": python::CLIENT,
         "user_base": config.user_base,
     });
     format!("{all}\n")
@@ -240,6 +279,11 @@ pub(super) fn start_line(launch: u64, secret: &[u8; 16]) -> String {
 /// The path of the socket to which slots connect.
 pub(super) fn socket(config: &Config) -> String {
     format!("{}/slots", config.directory)
+}
+
+/// The path of the socket through which tasks reach the service.
+pub(super) fn relay_socket(config: &Config) -> String {
+    format!("{}/relay", config.directory)
 }
 
 #[cfg(test)]

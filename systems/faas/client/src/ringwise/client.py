@@ -14,10 +14,10 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from . import children, inspection, task_ids
+from . import children, inspection, nested, task_ids
 from .addresses import Service
 from .calls import Call
-from .connection import Connection
+from .connection import AWAY_SECONDS_MAX, Connection, sentence
 from .data import DataStore
 from .errors import NoServiceError, ServiceError
 from .function import Function, TaskOptions, unwrapped
@@ -65,9 +65,9 @@ class Client(concurrent.futures.Executor, Tracker):
         tls_server_name: str | None = None,
     ) -> None:
         tls = TlsSettings(tls_ca, tls_client_cert, tls_client_key, tls_server_name)
-        self._service = Service(
-            url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"), tls
-        )
+        self._is_relayed = nested.uses_relay(url)
+        url, token = url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN")
+        self._service = nested.RelayedService() if self._is_relayed else Service(url, token, tls)
         self.url = self._service.url
         self._start()
 
@@ -241,11 +241,13 @@ class Client(concurrent.futures.Executor, Tracker):
     def service(self) -> dict[str, Any]:
         """Returns the service's version and its task and worker counts. Raises ServiceError if it does not respond."""
         connection = Connection(self._service)
-        seconds = FIRST_CONTACT_SECONDS_MAX
+        seconds = AWAY_SECONDS_MAX if self._is_relayed else FIRST_CONTACT_SECONDS_MAX
         try:
-            status, answer = connection.ask("GET", "/", away_max=seconds, room_max=seconds, reconnects=False)
+            status, answer = connection.ask("GET", "/", away_max=seconds, room_max=seconds, reconnects=self._is_relayed)
         finally:
             connection.close()
+        if status != 200 and self._is_relayed:
+            raise ServiceError(sentence(status, answer))
         if status != 200 or not isinstance(answer, dict) or answer.get("name") != "faas":
             raise ServiceError(f"the server at {self.url} is not a faas service (status {status})")
         return answer
@@ -275,6 +277,8 @@ class Client(concurrent.futures.Executor, Tracker):
         is_mapped: bool = False,
     ) -> TaskFuture[Any]:
         pickled = function.call(args, kwargs, self._data)
+        if self._is_relayed or "priority" in fields:
+            pickled.payload, fields = nested.with_lineage(self._service, pickled.payload, fields)
         future: TaskFuture[Any] = TaskFuture(self)
         future._is_mapped = is_mapped
         future._inputs = pickled.inputs
@@ -282,6 +286,8 @@ class Client(concurrent.futures.Executor, Tracker):
             self._use_as_input(each)
         if "task_id" in self._service.features:
             future.task_id = task_ids.new()
+            if self._is_relayed:
+                nested.RELAY.add_child(future.task_id)
         call = self._unfinished[future] = Call(future, function.registered, pickled, fields)
         self._submissions.submit(call)
         return future

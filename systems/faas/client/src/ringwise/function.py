@@ -100,7 +100,7 @@ class Function(Generic[T]):
         return f"<ringwise function {getattr(self.function, '__qualname__', self.function)}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Unpickle as the plain function, because ringwise need not be installed on the worker.
+        # Unpickle as the plain function, because the client cannot be pickled. For workers, see nested.py.
         return operator.getitem, ((self.function,), 0)
 
     def submit(self, /, *args: Any, **kwargs: Any) -> TaskFuture[T]:

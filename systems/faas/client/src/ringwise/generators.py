@@ -15,7 +15,7 @@ from typing import Any
 _GLOBAL = ("random", "_inst"), ("numpy.random.mtrand", "_rand")
 
 
-class _Module:
+class NamedModule:
     """Unpickles as the named module, without cloudpickle."""
 
     def __init__(self, name: str) -> None:
@@ -31,7 +31,7 @@ def by_name(value: Any) -> tuple[Any, ...] | None:
         return random.SystemRandom, ()
     for module, attribute in _GLOBAL:
         if value is getattr(sys.modules.get(module), attribute, _GLOBAL):
-            return getattr, (_Module(module), attribute)
+            return getattr, (NamedModule(module), attribute)
     return None
 
 

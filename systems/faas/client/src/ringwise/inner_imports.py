@@ -5,6 +5,7 @@ from __future__ import annotations
 import dis
 import functools
 import importlib.util
+import sys
 import types
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -30,6 +31,9 @@ def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, 
         if name in seen:
             continue
         seen.add(name)
+        for finder in sys.meta_path:  # Within a task, pass on the modules that were sent with it.
+            if name in getattr(finder, "ringwise_sources", ()):
+                sources.update(vars(type(finder))["ringwise_sources"])
         for module, file in _files(name):
             try:
                 status = file.stat()
@@ -102,7 +106,7 @@ def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str
         import sys
 
         class Finder(importlib.abc.MetaPathFinder, importlib.abc.ExecutionLoader):
-            modules = sources
+            modules = ringwise_sources = sources
 
             def find_spec(self, name: str, *_: Any) -> Any:
                 return importlib.util.spec_from_loader(name, self) if name in sources else None

@@ -6,6 +6,7 @@
 use super::frame_writer::FrameWriter;
 use super::{Item, items};
 use crate::encoding::{BodyReader, InvalidBody};
+use crate::live_output::WINDOW_BYTES;
 use crate::uuid::Uuid;
 
 const HELD: u8 = 11;
@@ -13,6 +14,8 @@ const JOIN: u8 = 12;
 const RESUMED: u8 = 13;
 const ENVIRONMENT: u8 = 14;
 const INPUTS: u8 = 15;
+const OUTPUT: u8 = 16;
+const BLOCKED: u8 = 17;
 
 /// A frame of [version 3](super::VERSION_WITH_EXTENSIONS) or later. Its fields are encoded in the order of their
 /// declaration. A list fills the rest of the body and, unless noted, has at most [`ITEMS_MAX`](super::ITEMS_MAX) items.
@@ -47,6 +50,17 @@ pub enum Extension<'a> {
         /// Each input's pickle, and the hashes of its data. If the pickle is empty, the last data holds it.
         inputs: Vec<(&'a [u8], &'a [[u8; 32]])>,
     },
+    /// Kind 16, from the worker: new output of a running task.
+    Output {
+        /// The task and the number of the attempt.
+        attempt: (Uuid, u32),
+        /// The position of the text in the attempt's output, in bytes.
+        offset: u64,
+        /// The output, as a byte string of at most 256 KiB.
+        text: &'a str,
+    },
+    /// Kind 17, from the worker: how many of its tasks wait for other tasks, and therefore do not occupy a slot.
+    Blocked(u32),
 }
 
 impl<'a> Extension<'a> {
@@ -67,6 +81,13 @@ impl<'a> Extension<'a> {
                 first: body.u32()?,
                 inputs: read_list(&mut body)?,
             },
+            OUTPUT => match (Item::read(&mut body)?, body.u64()?, read_long_text(&mut body)?) {
+                (attempt, offset, text) if text.len() <= WINDOW_BYTES => {
+                    Self::Output { attempt, offset, text }
+                }
+                _ => return Err("it has too much output"),
+            },
+            BLOCKED => Self::Blocked(body.u32()?),
             _ => return Err("its kind is unknown"),
         };
         body.end()?;
@@ -90,6 +111,8 @@ impl<'a> Extension<'a> {
             Self::Resumed { .. } => RESUMED,
             Self::Environment(_) => ENVIRONMENT,
             Self::Inputs { .. } => INPUTS,
+            Self::Output { .. } => OUTPUT,
+            Self::Blocked(_) => BLOCKED,
         }
     }
 
@@ -107,6 +130,12 @@ impl<'a> Extension<'a> {
             }
             Self::Resumed { attempt: (task, number), is_granted } => {
                 frame.uuid(*task).u32(*number).byte(u8::from(*is_granted));
+            }
+            Self::Output { attempt: (task, number), offset, text } => {
+                frame.uuid(*task).u32(*number).u64(*offset).bytes(text.as_bytes());
+            }
+            Self::Blocked(count) => {
+                frame.u32(*count);
             }
             Self::Environment(variables) => {
                 for (name, value) in variables {

@@ -5,6 +5,7 @@ use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report};
 use crate::pickle;
 use crate::worker::kept_reports::ResultData;
+use crate::worker::output_stream::OutputStream;
 use crate::worker::slot::{AssignedTask, KillReason, Stage};
 use crate::worker::slot_protocol::{Hello, InvalidRecord, SlotReport, read_hello, read_report};
 use machine::{Blob, ConnId, Context, Input};
@@ -64,7 +65,16 @@ impl SlotPool {
     fn on_report(&mut self, at: usize, report: &SlotReport<'_>, cx: &mut impl Context) -> bool {
         let slot = &mut self.slots[at];
         let is_match = |task: &mut AssignedTask| (task.id, task.attempt) == (report.task, report.attempt);
+        if let Some(position) = report.output_position
+            && slot.sent.front_mut().is_some_and(is_match)
+        {
+            slot.output.add(position, report.value);
+            self.send_output(at, cx);
+            return true;
+        }
         let Some(task) = slot.sent.pop_front_if(is_match) else { return false };
+        slot.output = OutputStream::default();
+        slot.children.clear();
         let launch = slot.launch;
         slot.since = cx.now();
         self.last_progress = cx.now();
@@ -117,6 +127,9 @@ impl SlotPool {
     pub(in crate::worker) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         if self.zygote.owns(conn) {
             return;
+        }
+        if self.relay.owns(conn) {
+            return self.relay.close(conn, cx);
         }
         cx.abort(conn);
         self.unidentified.retain(|other| *other != conn);

@@ -3,23 +3,30 @@
 use super::SlotPool;
 use crate::dispatch::protocol::{AttemptEnd, ReturnReason};
 use crate::pickle;
-use crate::worker::slot::{KillReason, Slot, Stage, TaskEnd};
+use crate::worker::slot::{AssignedTask, KillReason, Slot, Stage, TaskEnd};
 use crate::worker::zygote::ZygoteEvent;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, Input, Instant};
+use std::collections::VecDeque;
 
 /// If no slot finishes a task for this long, the waiting tasks are returned to the service, because another worker may
 /// have room for them.
 const STUCK: Duration = Duration::from_millis(50);
 
 impl SlotPool {
-    /// Handles input from the zygote or a slot.
+    /// Handles input from the zygote, a slot or the relay.
     pub(in crate::worker) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
+        if self.relay.owns(conn) {
+            return self.on_relay_bytes(conn, input, cx);
+        }
         if !self.zygote.owns(conn) {
             return self.on_slot_bytes(conn, input, cx);
         }
         let events = self.zygote.on_output(conn, input.bytes(), self.config.log_line);
         input.consume(input.bytes().len());
+        for read in core::mem::take(&mut self.zygote.reads) {
+            self.on_output_read(&read, cx);
+        }
         for event in events {
             self.on_zygote_event(event, cx.now());
         }
@@ -47,7 +54,7 @@ impl SlotPool {
         }
     }
 
-    fn launched(&mut self, launch: u64) -> Option<&mut Slot> {
+    pub(super) fn launched(&mut self, launch: u64) -> Option<&mut Slot> {
         self.slots.iter_mut().find(|slot| slot.launch == launch)
     }
 
@@ -97,10 +104,22 @@ impl SlotPool {
     /// Runs after each event. Starts and kills processes as needed, and sends them tasks. Returns when to call this
     /// again.
     pub(in crate::worker) fn poll(&mut self, cx: &mut impl Context) -> Option<Instant> {
-        for at in 0..self.slots.len() {
-            self.poll_slot(at, cx);
+        let mut at = 0;
+        while at < self.slots.len() {
+            if self.slots[at].is_over(cx.now()) {
+                self.end_slot(at, cx);
+            }
+            if self.is_surplus(at) {
+                self.slots.remove(at);
+            } else {
+                self.poll_slot(at, cx);
+                at += 1;
+            }
         }
+        self.count_blocked(cx);
         self.send_waiting(cx);
+        self.grow(cx);
+        let upkeep = [self.shrink(cx), self.break_deadlock(cx), self.poll_output(cx)];
         let now = cx.now();
         let excess = self.excess();
         let stuck = (excess > 0).then(|| self.last_progress + STUCK);
@@ -118,11 +137,11 @@ impl SlotPool {
         // `poll` runs again when the zygote reports that it is ready.
         let slots =
             self.slots.iter().filter(|slot| self.can_start() || !matches!(slot.stage, Stage::Absent(_)));
-        let others = [stuck, zygote].into_iter().flatten().filter(|at| *at > now);
+        let others = [stuck, zygote].into_iter().chain(upkeep).flatten().filter(|at| *at > now);
         slots.filter_map(Slot::due).chain(others).min()
     }
 
-    fn can_start(&self) -> bool {
+    pub(super) fn can_start(&self) -> bool {
         self.zygote.python().is_some() && !self.is_shutting_down
     }
 
@@ -133,9 +152,6 @@ impl SlotPool {
     }
 
     fn poll_slot(&mut self, at: usize, cx: &mut impl Context) {
-        if self.slots[at].is_over(cx.now()) {
-            self.end_slot(at, cx);
-        }
         if self.slots[at].due().is_none_or(|due| due > cx.now()) {
             return;
         }
@@ -156,7 +172,7 @@ impl SlotPool {
         }
     }
 
-    fn start_slot(&mut self, at: usize, cx: &mut impl Context) {
+    pub(super) fn start_slot(&mut self, at: usize, cx: &mut impl Context) {
         self.launches += 1;
         self.counts.launched += 1;
         let mut secret = [0; 16];
@@ -176,6 +192,7 @@ impl SlotPool {
         if let Some(end) = end
             && let Some(task) = left.pop_front()
         {
+            self.cancel_children(at, cx);
             let times = ((now.nanos_since(task.received) / 1000).saturating_sub(run_us), run_us);
             match end {
                 TaskEnd::Failed(kind, class, message) => {
@@ -189,13 +206,18 @@ impl SlotPool {
                 }
             }
         }
-        for task in left.into_iter().rev() {
+        self.requeue(left, cx);
+    }
+
+    /// Puts tasks that a slot has not started back at the front of the queue.
+    pub(super) fn requeue(&mut self, tasks: VecDeque<AssignedTask>, cx: &mut impl Context) {
+        for task in tasks.into_iter().rev() {
             if task.is_cancelled {
                 self.report_cancelled(&task, cx);
             } else {
                 self.waiting.push_front(task);
             }
         }
-        self.last_progress = now;
+        self.last_progress = cx.now();
     }
 }

@@ -1,0 +1,90 @@
+//! Grows and shrinks the pool.
+//!
+//! The configured number of slots limits the tasks that run at once. The pool needs more processes than that in two
+//! cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. And a process serves
+//! only one set of environment variables, because imported modules remember the variables that they have read.
+
+use super::SlotPool;
+use crate::worker::slot::{BLOCKED_MAX, KillReason, Slot, Stage};
+use core::time::Duration;
+use machine::{Context, Instant};
+
+/// The number of additional processes that are kept for functions with different environment variables.
+const SPARE_MAX: usize = 8;
+
+/// A surplus process is stopped after it has been idle for this long.
+const IDLE_MAX: Duration = Duration::from_secs(2);
+
+/// If blocked tasks occupy every process and none ends for this long, the newest one fails, which frees a place.
+const DEADLOCK_AFTER: Duration = Duration::from_secs(30);
+
+impl SlotPool {
+    /// Returns the number of places that blocked tasks have freed.
+    pub(super) fn freed_places(&self) -> usize {
+        self.blocked.min(BLOCKED_MAX)
+    }
+
+    /// Returns how many processes may have tasks.
+    pub(super) fn places(&self) -> usize {
+        usize::from(self.config.slots) + self.freed_places()
+    }
+
+    pub(super) fn free_places(&self) -> usize {
+        self.places().saturating_sub(self.slots.iter().filter(|slot| !slot.sent.is_empty()).count())
+    }
+
+    /// Adds processes for the queued tasks that have a place, but for which no idle process is suitable.
+    pub(super) fn grow(&mut self, cx: &mut impl Context) {
+        if self.waiting.is_empty() || !self.can_start() || !self.slots.iter().all(Slot::is_reliable) {
+            return;
+        }
+        let coming = self.slots.iter().filter(|slot| slot.stage != Stage::Ready).count();
+        for _ in coming..self.waiting.len().min(self.free_places()) {
+            if self.slots.len() < self.places() + SPARE_MAX {
+                self.slots.push(Slot::default());
+                self.start_slot(self.slots.len() - 1, cx);
+            } else if let Some(at) = self.longest_idle() {
+                self.kill(at, KillReason::Stopped, cx);
+            }
+        }
+    }
+
+    /// Stops surplus processes. Returns when to call this again.
+    pub(super) fn shrink(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        while self.slots.iter().filter(|slot| slot.stage == Stage::Ready).count() > self.places() {
+            let at = self.longest_idle()?;
+            let due = self.slots[at].since + IDLE_MAX;
+            if due > cx.now() {
+                return Some(due);
+            }
+            self.kill(at, KillReason::Stopped, cx);
+        }
+        None
+    }
+
+    /// Whether the slot has no process, and should be removed instead of restarted.
+    pub(super) fn is_surplus(&self, at: usize) -> bool {
+        matches!(self.slots[at].stage, Stage::Absent(_))
+            && self.slots.len() > self.places()
+            && self.waiting.is_empty()
+    }
+
+    /// Fails a task if blocked tasks leave no place for the tasks that they wait for. Returns when to call this again.
+    pub(super) fn break_deadlock(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        if self.blocked < self.places() {
+            return None;
+        }
+        if self.last_progress + DEADLOCK_AFTER <= cx.now() {
+            let blocked = (0..self.slots.len()).filter(|at| self.slots[*at].is_blocked);
+            let newest = blocked.max_by_key(|at| self.slots[*at].since)?;
+            self.kill(newest, KillReason::Deadlock, cx);
+            self.last_progress = cx.now();
+        }
+        Some(self.last_progress + DEADLOCK_AFTER)
+    }
+
+    fn longest_idle(&self) -> Option<usize> {
+        let is_idle = |slot: &Slot| slot.stage == Stage::Ready && slot.sent.is_empty();
+        (0..self.slots.len()).filter(|at| is_idle(&self.slots[*at])).min_by_key(|at| self.slots[*at].since)
+    }
+}

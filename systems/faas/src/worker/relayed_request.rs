@@ -1,0 +1,92 @@
+//! Checks and rewrites the HTTP requests that tasks send to the service.
+//!
+//! A task can submit tasks, and can use the tasks, groups and data whose names it knows. It cannot list anything. The
+//! worker writes a new head for each request, so the service sees no header that the worker has not chosen.
+
+use wire::http::{Framing, RequestHead, reason};
+
+/// A request that may be relayed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct RelayedRequest {
+    /// The head for the service, which includes the worker's token.
+    pub head: Vec<u8>,
+    pub body_length: u64,
+    /// Whether the request waits for other tasks.
+    pub is_wait: bool,
+}
+
+/// Returns the request to relay, or the response with which it is refused.
+pub(super) fn check(head: &RequestHead<'_>, token: &str) -> Result<RelayedRequest, Vec<u8>> {
+    let (method, path) = (head.method.as_str(), head.path());
+    if !is_allowed(method, path) {
+        return Err(refusal(405, &format!("{method} {path} is not available within a task")));
+    }
+    let body_length = match head.framing {
+        Framing::None => 0,
+        Framing::Length(length) => length,
+        Framing::Chunked | Framing::UntilClose | Framing::Tunnel => {
+            return Err(refusal(411, "a request from a task needs a Content-Length"));
+        }
+    };
+    Ok(RelayedRequest {
+        head: write_head(method, head.target, body_length, head.fields.get("idempotency-key"), token),
+        body_length,
+        is_wait: path == "/results" || head.query().is_some_and(|query| query.contains("wait=")),
+    })
+}
+
+fn is_allowed(method: &str, path: &str) -> bool {
+    match (method, &path.split('/').skip(1).collect::<Vec<_>>()[..]) {
+        ("GET", [""])
+        | ("POST", ["register_function" | "execute_function" | "execute_functions" | "results"])
+        | ("POST", ["cancel"] | ["cancel", "queued"]) => true,
+        ("GET", ["status" | "result" | "output" | "data" | "groups", name])
+        | ("PUT" | "HEAD", ["data", name])
+        | ("DELETE", ["task" | "groups", name]) => !name.is_empty(),
+        _ => false,
+    }
+}
+
+pub(super) fn write_head(
+    method: &str,
+    target: &str,
+    length: u64,
+    key: Option<&[u8]>,
+    token: &str,
+) -> Vec<u8> {
+    let fields = "Host: localhost\r\nContent-Type: application/json";
+    let mut head =
+        format!("{method} {target} HTTP/1.1\r\n{fields}\r\nContent-Length: {length}\r\n").into_bytes();
+    if let Some(key) = key {
+        head.extend([b"Idempotency-Key: ", key, b"\r\n"].concat());
+    }
+    if !token.is_empty() {
+        head.extend(format!("Authorization: Bearer {token}\r\n").bytes());
+    }
+    head.extend(b"\r\n");
+    head
+}
+
+/// Returns an error response in the service's format. The connection must be closed after it.
+pub(super) fn refusal(status: u16, sentence: &str) -> Vec<u8> {
+    let body = serde_json::json!({ "detail": sentence }).to_string();
+    let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
+    format!("HTTP/1.1 {status} {}\r\n{fields}\r\n\r\n{body}", reason(status)).into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_cannot_list_anything() {
+        for path in ["/", "/status/1", "/groups/a%2Fb"] {
+            assert!(is_allowed("GET", path), "{path}");
+        }
+        for path in
+            ["/tasks", "/functions", "/workers", "/groups", "/groups/", "/groups//", "/metrics", "*", ""]
+        {
+            assert!(!is_allowed("GET", path), "{path}");
+        }
+    }
+}
