@@ -13,6 +13,7 @@ mod register_function;
 mod requests;
 mod responses;
 mod routes;
+mod shared;
 mod submissions;
 mod task_requests;
 pub mod validation;
@@ -22,6 +23,7 @@ use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message, OutputQuery, Requester, Response, TaskRequest, Verdict};
 use crate::persistence::{AfterCommit, Store};
+use crate::shared_store::SharedStore;
 use crate::tasks::{TaskState, Waiters};
 use crate::uuid::Uuid;
 use broadcast_query::BroadcastQuery;
@@ -30,6 +32,7 @@ use machine::{Blob, ConnId, Context, CoreId, Input, Instant, Peer};
 use many_results::{QuestionId, Questions};
 use responses::{DISK_FULL, refusal};
 use routes::Endpoint;
+pub(crate) use shared::SharedApi;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use web::{HttpEvent, HttpServer, Request, RequestId, ResponseBody};
@@ -51,6 +54,8 @@ pub(crate) struct Api {
     config: Arc<Config>,
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
+    /// With a shared store, this handles all requests.
+    pub shared: Option<SharedApi>,
     waiters: Waiters,
     /// Clients that are waiting for more output.
     followers: Waiters<(Requester, OutputQuery)>,
@@ -72,9 +77,10 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(config: Arc<Config>) -> Self {
+    pub(crate) fn new(config: Arc<Config>, shared: Option<SharedApi>) -> Self {
         Self {
             http: routes::http_server(&config),
+            shared,
             waiters: Waiters::default(),
             followers: Waiters::default(),
             registrations: BTreeMap::new(),
@@ -91,7 +97,14 @@ impl Api {
         }
     }
 
-    pub(crate) fn reload(&mut self, config: Arc<Config>) {
+    pub(crate) fn shared_store(&mut self) -> Option<&mut SharedStore> {
+        self.shared.as_mut().map(|shared| &mut shared.store)
+    }
+
+    pub(crate) fn reload(&mut self, config: Arc<Config>, dispatcher: &mut Dispatcher) {
+        if let Some(shared) = &mut self.shared {
+            shared.reload(config.clone(), dispatcher);
+        }
         self.http.guard(config.tokens.clone(), |_| false);
         self.config = config;
     }
@@ -100,11 +113,14 @@ impl Api {
     pub(crate) fn on_shutdown(&mut self, answer_by: Instant, cx: &mut impl Context) {
         self.answer_by = Some(answer_by);
         self.end_questions(cx.now());
+        if let Some(shared) = &mut self.shared {
+            shared.on_shutdown(answer_by, cx.now());
+        }
         self.http.drain(cx);
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.waiters.len() + self.questions.waiting()
+        self.waiters.len() + self.questions.waiting() + self.shared.as_ref().map_or(0, SharedApi::waiting)
     }
 
     /// Whether this core has no unanswered requests and no responses left to forward.
@@ -120,13 +136,17 @@ impl Api {
         cx: &mut impl Cx,
     ) {
         while let Some(event) = self.http.on_bytes(conn, input, cx) {
+            if let Some(shared) = &mut self.shared {
+                shared.on_http(event, &mut self.uploads, cx.now());
+                continue;
+            }
             match event {
                 HttpEvent::Request(request) => {
                     if let Err(response) = self.on_request(&request, dispatcher, cx) {
                         self.respond(Requester::new(request.id, cx), response, cx);
                     }
                 }
-                HttpEvent::BodyPart(id, bytes) => self.on_data_part(id, bytes),
+                HttpEvent::BodyPart(id, bytes) => self.uploads.add(id, bytes),
                 HttpEvent::BodyEnd(id) => self.on_data_end(id, &mut dispatcher.store, cx),
                 HttpEvent::Message(..) => unreachable!("no route has WebSockets"),
             }
@@ -146,11 +166,11 @@ impl Api {
             Endpoint::ExecuteBatch => self.execute_batch(request, &mut dispatcher.store, cx)?,
             Endpoint::TaskStatus => self.task_request(request, TaskRequest::Status, dispatcher, cx)?,
             Endpoint::TaskResult => {
-                let wait_ms = self.wait_ms(request)?;
+                let wait_ms = requests::wait_ms(request, &self.config)?;
                 self.task_request(request, TaskRequest::Result(wait_ms), dispatcher, cx)?;
             }
             Endpoint::TaskOutput => {
-                let query = self.output_query(request)?;
+                let query = output::query(request, &self.config)?;
                 self.task_request(request, TaskRequest::Output(query), dispatcher, cx)?;
             }
             Endpoint::ManyResults => self.many_results(request, &dispatcher.store, cx)?,

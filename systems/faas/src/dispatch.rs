@@ -21,7 +21,7 @@ mod worker_registry;
 pub use crate::restrictions::{RESTRICTIONS, restrictions_of};
 pub(crate) use owners::LeaseEvent;
 pub use protocol::{PAYLOAD_MAX, WorkerMode};
-pub(crate) use worker_registry::{Worker, WorkerInfo};
+pub(crate) use worker_registry::{SHORT_US, Worker, WorkerInfo};
 
 use crate::config::Config;
 use crate::live_output::OutputWindows;

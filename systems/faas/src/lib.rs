@@ -10,7 +10,7 @@
 //! - The result of an attempt whose lease has ended is ignored. A lease ends with its worker's session, unless the
 //!   worker resumes it in its next session. Each result carries its session number, which is unique even across restarts.
 //! - A durable service sends no response or result that a power failure could undo.
-//! - An idle service uses no CPU: nothing polls, and a timer is set only when something is due.
+//! - An idle service with the embedded store uses no CPU: nothing polls, and a timer is set only when something is due.
 //!
 //! | topic | module |
 //! |---|---|
@@ -20,6 +20,7 @@
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
 //! | log, snapshots, recovery, and pipelines and concurrency limits across cores | `persistence` |
 //! | the connection to a shared store | `redis` |
+//! | the same state in Redis, Valkey or `dht`, for several services | `shared_store` |
 //! | large arguments and results | `data` |
 //! | the worker program: connection to the service, process pool | [`worker`] |
 //! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |
@@ -35,6 +36,7 @@ mod encoding;
 mod functions;
 mod live_output;
 mod message;
+mod metrics;
 mod ownership;
 mod persistence;
 pub mod pickle;
@@ -42,6 +44,7 @@ pub mod python;
 mod redis;
 mod restrictions;
 mod service;
+mod shared_store;
 mod tasks;
 mod uuid;
 pub mod worker;

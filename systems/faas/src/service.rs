@@ -3,12 +3,14 @@
 //! A client, its task and the worker that runs the task may all be on different cores. `api` answers clients,
 //! `persistence` stores tasks and functions, and `dispatch` serves workers.
 
-use crate::api::Api;
+use crate::api::{Api, SharedApi};
 use crate::config::{Config, Settings, Workers};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::functions::{Function, FunctionSettings};
 use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpack};
+use crate::metrics;
+use crate::redis::Redis;
 use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
@@ -52,10 +54,12 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     fn start(config: &C, cx: &mut impl Cx) -> Self {
         let settings: Settings = config.clone().into();
         let config = Arc::new(settings.config.clone());
+        let mut dispatcher = Dispatcher::new(config.clone(), cx);
+        let shared = SharedApi::new(&settings, &mut dispatcher, cx);
         Self {
             core: cx.core(),
-            dispatcher: Dispatcher::new(config.clone(), cx),
-            api: Api::new(config.clone()),
+            dispatcher,
+            api: Api::new(config.clone(), shared),
             config,
             worker_listener: None,
             timer_at: None,
@@ -105,6 +109,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
         }
         if self.api.http.owns(conn) {
             self.api.on_bytes(conn, input, &mut self.dispatcher, cx);
+        } else if let Some(redis) = self.redis_of(conn) {
+            redis.on_bytes(conn, input, cx);
         } else if !self.dispatcher.on_output(conn, input) {
             self.dispatcher.on_bytes(conn, input, cx);
         }
@@ -121,6 +127,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Cx) {
         if self.api.http.owns(conn) {
             self.api.http.on_read_closed(conn, cx);
+        } else if let Some(redis) = self.redis_of(conn) {
+            redis.on_read_closed(conn, cx);
         } else {
             cx.close(conn);
             self.dispatcher.on_close(conn, cx);
@@ -131,6 +139,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Cx) {
         if self.api.http.owns(conn) {
             self.api.http.on_close(conn, reason, cx);
+        } else if let Some(redis) = self.redis_of(conn) {
+            redis.on_close(conn, reason, cx);
         } else {
             self.dispatcher.on_close(conn, cx);
         }
@@ -174,7 +184,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     fn on_reload(&mut self, config: &C, cx: &mut impl Cx) {
         self.config = Arc::new(self.config.reloaded(&config.clone().into().config));
         self.dispatcher.reload(self.config.clone());
-        self.api.reload(self.config.clone());
+        self.api.reload(self.config.clone(), &mut self.dispatcher);
         self.after_event(cx);
     }
 
@@ -187,78 +197,18 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        let store = &self.dispatcher.store;
-        let (tasks, queued, counts) = (&store.tasks, store.tasks.queued(), store.tasks.counts());
-        into.counter("faas_tasks_accepted_total", "tasks accepted", counts.accepted);
-        into.counter(
-            "faas_tasks_ended_total{how=\"completed\"}",
-            "ended tasks, by outcome",
-            counts.completed,
-        );
-        into.counter("faas_tasks_ended_total{how=\"failed\"}", "ended tasks, by outcome", counts.failed);
-        into.counter(
-            "faas_tasks_ended_total{how=\"cancelled\"}",
-            "ended tasks, by outcome",
-            counts.cancelled,
-        );
-        into.counter("faas_tasks_ended_total{how=\"dead\"}", "ended tasks, by outcome", counts.dead);
-        into.counter("faas_attempts_lost_total", "attempts whose worker or slot was lost", counts.lost);
-        into.counter(
-            "faas_retries_total",
-            "attempts that raised an exception and were retried",
-            counts.retried,
-        );
-        into.counter(
-            "faas_results_late_total",
-            "results that arrived after their attempt had ended",
-            counts.late,
-        );
-        into.counter(
-            "faas_tasks_forgotten_total",
-            "results evicted because they expired or a limit was reached",
-            counts.expired,
-        );
-        into.counter("faas_logged_bytes_total", "bytes appended to the log", store.log.appended_bytes);
-        into.gauge("faas_tasks_ready", "tasks waiting for a slot", queued.ready as i64);
-        into.gauge(
-            "faas_tasks_delayed",
-            "tasks waiting for their start time or a retry",
-            queued.delayed as i64,
-        );
-        into.gauge(
-            "faas_tasks_held",
-            "tasks waiting for an input or a concurrency limit",
-            tasks.held() as i64,
-        );
-        into.gauge("faas_tasks_running", "tasks assigned to a worker", queued.leased as i64);
-        into.gauge("faas_tasks", "stored tasks, including ended ones", tasks.len() as i64);
-        let bytes = tasks.bytes();
-        into.gauge("faas_bytes", "bytes of payloads and results", (bytes.open + bytes.ended) as i64);
-        into.gauge("faas_task_bytes", "bytes used by queued and running tasks", bytes.open as i64);
-        into.gauge("faas_result_bytes", "bytes used by ended tasks and their results", bytes.ended as i64);
-        into.gauge("faas_waiting", "clients waiting for a result", self.api.waiting() as i64);
-        into.gauge(
-            "faas_promises",
-            "responses waiting for the log to be flushed to disk",
-            store.log.waiting() as i64,
-        );
-        into.gauge("faas_workers", "workers connected", self.dispatcher.workers().count() as i64);
-        let slots = self.dispatcher.workers().map(|(_, info)| i64::from(info.slots)).sum();
-        into.gauge("faas_slots", "total slots of connected workers", slots);
-        if self.core == CoreId(0) {
-            into.gauge("faas_functions", "functions registered", store.functions.len() as i64);
-            into.gauge("faas_data_bytes", "bytes of large arguments and results", store.data.bytes() as i64);
-            into.gauge(
-                "faas_data_memory_bytes",
-                "bytes of large arguments and results held in memory",
-                store.data.memory_bytes() as i64,
-            );
-        }
+        metrics::write(self.core, &self.api, &self.dispatcher, into);
         self.api.http.metrics(into);
     }
 }
 
 impl<C> Faas<C> {
+    /// Returns the client of the shared store, if the connection is one of its own.
+    fn redis_of(&mut self, conn: ConnId) -> Option<&mut Redis> {
+        let redis = self.api.shared_store()?.redis_mut();
+        redis.owns(conn).then_some(redis)
+    }
+
     fn receive(&mut self, from: Peer, message: &ArchivedMessage, blob: Option<Blob>, cx: &mut impl Cx) {
         let Peer::Core(from) = from else { unreachable!("the service runs on one node") };
         let uuid = |id: &ArchivedU128| Uuid(id.to_native());
@@ -423,6 +373,9 @@ impl<C> Faas<C> {
     /// deadline.
     fn after_event(&mut self, cx: &mut impl Cx) {
         let Self { dispatcher, api, .. } = self;
+        if let Some(store) = api.shared_store() {
+            store.receive(dispatcher, cx);
+        }
         if core::mem::take(&mut dispatcher.workers_changed) {
             let kinds: BTreeSet<WorkerKind> =
                 dispatcher.workers().map(|(worker, _)| worker.kind().clone()).collect();
@@ -432,12 +385,16 @@ impl<C> Faas<C> {
         dispatcher.complete_held(cx);
         dispatcher.store.tasks.end_pauses(cx.now());
         dispatcher.store.end_passes();
+        if let Some(store) = api.shared_store() {
+            store.lend(dispatcher, cx.now());
+        }
         dispatcher.assign_tasks(cx);
         let recheck = dispatcher.store.recheck_at();
         let leases = dispatcher.poll_leases(cx);
         api.follow_up(&mut dispatcher.store, cx);
         let followers = api.poll_followers(dispatcher, cx);
         api.end_waits(&mut dispatcher.store, cx);
+        let shared = api.poll_shared_store(dispatcher, cx);
         // This must follow every step that can lose an attempt, because each loss starts a backoff.
         let pause = dispatcher.store.tasks.next_pause_end();
         let expiry = dispatcher.store.expire_results(cx);
@@ -447,7 +404,7 @@ impl<C> Faas<C> {
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
         let waits = api.next_due(cx.now());
-        let due = [pause, recheck, leases, data, expiry, inputs, start, snapshot, followers, waits];
+        let due = [pause, recheck, leases, shared, data, expiry, inputs, start, snapshot, followers, waits];
         let due = due.into_iter().flatten().min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))
@@ -462,7 +419,9 @@ impl<C> Faas<C> {
 
     /// Once no work is in progress, stops this core's local worker and then completes the shutdown.
     fn finish(&mut self, cx: &mut impl Cx) {
-        let is_busy = self.dispatcher.store.tasks.expects_results() || self.dispatcher.is_busy();
+        let is_busy = self.dispatcher.store.tasks.expects_results()
+            || self.dispatcher.is_busy()
+            || self.api.shared_store().is_some_and(|store| !store.is_settled());
         if is_busy || self.dispatcher.store.log.waiting() > 0 || !self.api.is_empty() {
             return;
         }

@@ -159,10 +159,8 @@ impl Api {
             return self.respond_here(query.request, status, body, cx);
         }
         let text = match &query.topic {
-            Topic::Cancelled => format!("{{\"cancelled\":{}}}", query.count),
-            Topic::CancelledQueued => {
-                format!("{{\"cancelled\":{},\"task_ids\":[{}]}}", query.count, query.parts.join(","))
-            }
+            Topic::Cancelled => responses::cancelled(query.count, None),
+            Topic::CancelledQueued => responses::cancelled(query.count, Some(&query.parts)),
             Topic::Summary => self.joined_summary(&query.parts, store, cx),
             Topic::Workers => joined_workers(&query.parts),
             Topic::Tasks(limit) => joined_tasks(&query, *limit),
@@ -212,12 +210,7 @@ fn joined_workers(parts: &[String]) -> String {
         workers.extend(Some(here).filter(|here| !here.is_empty()));
         missing.extend(why);
     }
-    let workers = workers.join(",");
-    if missing.is_empty() {
-        format!("{{\"workers\":[{workers}]}}")
-    } else {
-        format!("{{\"workers\":[{workers}],\"missing\":[{}]}}", missing.join(","))
-    }
+    responses::workers(&workers.join(","), &missing.join(","))
 }
 
 /// Returns the newest `limit` tasks, newest first. Each core has sent up to `limit` tasks.
@@ -225,5 +218,5 @@ fn joined_tasks(query: &BroadcastQuery, limit: u32) -> String {
     let mut tasks: Vec<&str> = query.parts.iter().flat_map(|part| part.split_terminator(SEPARATOR)).collect();
     tasks.sort_unstable_by(|one, other| other.cmp(one));
     let tasks: Vec<&str> = tasks.iter().take(limit as usize).map(|task| &task[TIME_DIGITS..]).collect();
-    format!("{{\"count\":{},\"tasks\":[{}]}}", query.count, tasks.join(","))
+    responses::tasks(query.count, &tasks.join(","))
 }

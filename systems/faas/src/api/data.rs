@@ -5,10 +5,11 @@
 use super::responses::{DISK_FULL, refusal};
 use super::routes::Endpoint;
 use super::{Api, Reader};
+use crate::config::Limits;
 use crate::data::{DataId, IncomingData};
 use crate::message::{Cx, Requester, Response};
 use crate::persistence::Store;
-use machine::{Context, CoreId};
+use machine::{Blob, Context, CoreId};
 use std::collections::BTreeMap;
 use web::{Ended, Request, RequestId};
 use wire::http::Framing;
@@ -26,6 +27,40 @@ impl Uploads {
     /// Returns the bytes reserved for incomplete uploads.
     fn bytes(&self) -> usize {
         self.incoming.values().map(|(data, announced)| data.length().max(*announced)).sum()
+    }
+
+    /// Begins an upload, if it fits beside `stored_bytes` and the other uploads. Returns whether a body follows.
+    pub(super) fn begin(
+        &mut self,
+        request: &Request<'_, Endpoint>,
+        stored_bytes: usize,
+        limits: &Limits,
+    ) -> Result<bool, Response> {
+        let id = data_id(request)?;
+        let announced = match request.head.framing {
+            Framing::Length(length) => length as usize,
+            _ => 0,
+        };
+        if stored_bytes + self.bytes() + announced > limits.data_bytes_max {
+            return Err(no_room(limits));
+        }
+        self.incoming.insert(request.id, (IncomingData::new(id), announced));
+        Ok(request.head.framing != Framing::None)
+    }
+
+    /// Appends a chunk of the body to an upload.
+    pub(super) fn add(&mut self, request: RequestId, bytes: &[u8]) {
+        if let Some((data, _)) = self.incoming.get_mut(&request) {
+            data.add(bytes);
+        }
+    }
+
+    /// Verifies the hash of a complete upload. Returns `None` if the request's body was discarded.
+    pub(super) fn finish(&mut self, request: RequestId) -> Option<Result<(DataId, Blob), Response>> {
+        let (data, _) = self.incoming.remove(&request)?;
+        let id = data.id();
+        let mismatch = || refusal(422, &format!("the SHA-256 of the body is not {id}"));
+        Some(data.finish().map(|bytes| (id, bytes)).ok_or_else(mismatch))
     }
 }
 
@@ -47,22 +82,10 @@ impl Api {
             store.add_data(id, bytes, cx);
             return Ok(());
         }
-        let announced = match request.head.framing {
-            Framing::Length(length) => length as usize,
-            _ => 0,
-        };
         // Core 0 evicts data as soon as space runs low. Any data that remains is needed by tasks or newly uploaded, so
         // no more space can be freed for this upload.
         let others = store.data.bytes() - store.data.file_length(&id).unwrap_or(0);
-        if others + self.uploads.bytes() + announced > self.config.limits.data_bytes_max {
-            let limit = self.config.limits.data_bytes_max;
-            let sentence = format!(
-                "large arguments and results have reached --data-bytes-max ({limit} bytes); try again later"
-            );
-            return Err(refusal(429, &sentence));
-        }
-        self.uploads.incoming.insert(request.id, (IncomingData::new(id), announced));
-        if request.head.framing == Framing::None {
+        if !self.uploads.begin(request, others, &self.config.limits)? {
             self.on_data_end(request.id, store, cx);
         }
         Ok(())
@@ -76,7 +99,7 @@ impl Api {
     ) -> Result<(), Response> {
         let id = data_id(request)?;
         if !store.data.contains(&id) {
-            return Err(refusal(404, &format!("there is no data {id}")));
+            return Err(unknown(id));
         }
         self.respond_data(id, request.id, store, cx);
         Ok(())
@@ -93,30 +116,22 @@ impl Api {
         match store.load_data(id) {
             None => self.readers.entry(id).or_default().push(Reader::Data(request)),
             Some(Ok(bytes)) => {
-                self.http.respond(request, web::Response::blob(200, "application/octet-stream", bytes), cx);
+                self.http.respond(request, response(bytes), cx);
             }
             Some(Err(why)) => self.respond(Requester::new(request, cx), refusal(500, &why), cx),
         }
     }
 
-    /// Appends a chunk of the body to an upload.
-    pub(super) fn on_data_part(&mut self, request: RequestId, bytes: &[u8]) {
-        if let Some((data, _)) = self.uploads.incoming.get_mut(&request) {
-            data.add(bytes);
-        }
-    }
-
-    /// Verifies the hash of a complete upload and stores the data.
+    /// Stores the data of a complete upload.
     pub(super) fn on_data_end(&mut self, request: RequestId, store: &mut Store, cx: &mut impl Cx) {
-        let Some((data, _)) = self.uploads.incoming.remove(&request) else { return };
-        let id = data.id();
-        if let Some(bytes) = data.finish() {
-            let status = if store.data.has(&id) { 200 } else { 201 };
-            self.uploads.stored.entry(id).or_default().push((request, status));
-            store.add_data(id, bytes, cx);
-        } else {
-            let Response { status, body } = refusal(422, &format!("the SHA-256 of the body is not {id}"));
-            self.respond_here(request, status, body, cx);
+        match self.uploads.finish(request) {
+            Some(Ok((id, bytes))) => {
+                let status = if store.data.has(&id) { 200 } else { 201 };
+                self.uploads.stored.entry(id).or_default().push((request, status));
+                store.add_data(id, bytes, cx);
+            }
+            Some(Err(Response { status, body })) => self.respond_here(request, status, body, cx),
+            None => {}
         }
     }
 
@@ -155,11 +170,26 @@ impl Api {
     }
 }
 
-fn stored(id: DataId) -> Vec<u8> {
+pub(super) fn response(bytes: Blob) -> web::Response<'static> {
+    web::Response::blob(200, "application/octet-stream", bytes)
+}
+
+pub(super) fn unknown(id: DataId) -> Response {
+    refusal(404, &format!("there is no data {id}"))
+}
+
+pub(super) fn no_room(limits: &Limits) -> Response {
+    let limit = limits.data_bytes_max;
+    let sentence =
+        format!("large arguments and results have reached --data-bytes-max ({limit} bytes); try again later");
+    refusal(429, &sentence)
+}
+
+pub(super) fn stored(id: DataId) -> Vec<u8> {
     format!("{{\"sha256\":\"{id}\"}}").into_bytes()
 }
 
-fn data_id(request: &Request<'_, Endpoint>) -> Result<DataId, Response> {
+pub(super) fn data_id(request: &Request<'_, Endpoint>) -> Result<DataId, Response> {
     let text = request.parameters.get("id");
     DataId::parse(&text)
         .ok_or_else(|| refusal(422, "a data ID must be the SHA-256 of the data, as 64 hexadecimal digits"))

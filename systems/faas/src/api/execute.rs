@@ -3,18 +3,21 @@
 //! A request with an `Idempotency-Key` is submitted by the core that owns the key. The key is therefore in the same log
 //! as the tasks whose IDs that core generates, and is never recovered without them.
 
-use super::responses::{DISK_FULL, refusal};
+use super::responses::{DISK_FULL, queue_full, refusal, too_large};
 use super::routes::Endpoint;
 use super::submissions::Reply;
-use super::{Api, requests, validation};
+use super::{Api, requests};
 use crate::message::{Cx, Message, Requester, Response, pack};
 use crate::persistence::Store;
-use crate::tasks::{Call, Full, Submission};
+use crate::tasks::{Call, Submission};
 use machine::{Blob, Peer};
 use web::Request;
 
 /// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
-const BATCH_PREFIX: &[u8] = b"batch ";
+pub(super) const BATCH_PREFIX: &[u8] = b"batch ";
+
+/// What the limits apply to, in the sentence of a refusal.
+const LIMIT_SCOPE: &str = "for each core";
 
 /// The longest idempotency key, in bytes.
 const KEY_MAX: usize = 255;
@@ -27,7 +30,7 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         let Submission { id, call } = requests::call(&request.body, &self.config)?;
-        let wait_ms = self.wait_ms(request)?;
+        let wait_ms = requests::wait_ms(request, &self.config)?;
         let requester = Requester::new(request.id, cx);
         let (Some(key), None) = (request.head.fields.get("idempotency-key"), id) else {
             self.submit(
@@ -108,15 +111,6 @@ impl Api {
         }
     }
 
-    /// Returns how long the client wants to wait for a result, in milliseconds, capped at `wait_max`.
-    pub(super) fn wait_ms(&self, request: &Request<'_, Endpoint>) -> Result<u64, Response> {
-        let seconds = match request.query().get("wait") {
-            None => 0.0,
-            Some(text) => validation::query_seconds(&text, "wait")?,
-        };
-        Ok((seconds.min(self.config.limits.wait_max.as_secs_f64()) * 1000.0) as u64)
-    }
-
     /// Checks that this core can accept `count` more calls with a total of `bytes` bytes.
     pub(super) fn check_room(&self, count: usize, bytes: usize, store: &Store) -> Result<(), Response> {
         if self.answer_by.is_some() {
@@ -127,25 +121,10 @@ impl Api {
         }
         let limits = &self.config.limits;
         if bytes > limits.bytes_max {
-            let sentence = format!(
-                "the request needs {bytes} bytes, but --bytes-max allows only {} for each core",
-                limits.bytes_max
-            );
-            return Err(refusal(413, &sentence));
+            return Err(too_large(bytes, limits, LIMIT_SCOPE));
         }
         let full = store.tasks.is_full(count + store.staged.count, bytes + store.staged.bytes, limits);
-        let (what, option, share) = match full {
-            None => return Ok(()),
-            Some(Full::Tasks) => ("too many tasks are waiting", "--tasks-max", limits.tasks_max),
-            Some(Full::Bytes) => {
-                ("the arguments of waiting tasks take too much memory", "--bytes-max", limits.bytes_max)
-            }
-        };
-        let sentence = format!(
-            "{what}: try again when some have ended, add workers, or start the service with a larger {option} \
-             (now {share} for each core)"
-        );
-        Err(refusal(429, &sentence))
+        full.map_or(Ok(()), |full| Err(queue_full(full, limits, LIMIT_SCOPE)))
     }
 }
 

@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use web::{Request, RequestId};
 
 /// The maximum number of tasks in one request.
-const TASKS_MAX: usize = 1000;
+pub(super) const TASKS_MAX: usize = 1000;
 
 /// The longest wait in one request, in seconds. To wait longer, a client repeats the request.
-const WAIT_MAX_S: f64 = 60.0;
+pub(super) const WAIT_MAX_S: f64 = 60.0;
 
 /// No more results are added once a response reaches this many bytes. The next request gets the rest.
 const RESPONSE_BYTES: usize = 16 * 1024 * 1024;

@@ -2,7 +2,7 @@
 
 use super::routes::Endpoint;
 use super::{Api, requests, responses};
-use crate::config::ApiCompatibility;
+use crate::config::{ApiCompatibility, Config};
 use crate::dispatch::Dispatcher;
 use crate::live_output::{self, OutputWindow};
 use crate::message::{Cx, OutputQuery, Requester, Response};
@@ -31,15 +31,15 @@ pub(super) fn response(
     (Response { status: 200, body: body.to_string().into_bytes() }, has_news)
 }
 
-impl Api {
-    pub(super) fn output_query(&self, request: &Request<'_, Endpoint>) -> Result<OutputQuery, Response> {
-        Ok(OutputQuery {
-            offset: requests::integer(request, "offset", 0)?,
-            attempt: requests::integer(request, "attempt", 0)?,
-            wait_ms: self.wait_ms(request)?,
-        })
-    }
+pub(super) fn query(request: &Request<'_, Endpoint>, config: &Config) -> Result<OutputQuery, Response> {
+    Ok(OutputQuery {
+        offset: requests::integer(request, "offset", 0)?,
+        attempt: requests::integer(request, "attempt", 0)?,
+        wait_ms: requests::wait_ms(request, config)?,
+    })
+}
 
+impl Api {
     /// Responds with a task's output, or lets the client wait for more.
     pub(super) fn respond_output(
         &mut self,

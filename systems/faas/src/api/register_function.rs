@@ -1,6 +1,6 @@
 //! `POST /register_function`. Registration completes once the function is durable on this core and known to all others.
 
-use super::responses::{created, refusal};
+use super::responses::{created, too_many_functions};
 use super::routes::Endpoint;
 use super::{Api, requests};
 use crate::message::{Cx, Message, Requester, Response, pack};
@@ -32,11 +32,7 @@ impl Api {
         }
         self.check_room(0, function.code.len(), store)?;
         if !store.has_room_for_function(cx) {
-            let sentence = format!(
-                "too many functions are in use: try again, or start the service with a larger --functions-max (now {})",
-                self.config.limits.functions_max
-            );
-            return Err(refusal(429, &sentence));
+            return Err(too_many_functions(&self.config.limits));
         }
         let id = store.new_id();
         let (code, blob) = pack(&function.code);

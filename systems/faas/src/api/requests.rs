@@ -124,3 +124,12 @@ pub(super) fn group_page(request: &Request<'_, Endpoint>) -> Result<(usize, usiz
 pub(super) fn integer(request: &Request<'_, Endpoint>, name: &str, default: u64) -> Result<u64, Response> {
     Ok(request.query().get(name).map_or(Ok(default), |text| validation::query_integer(&text, name))?)
 }
+
+/// Returns how long the client wants to wait for a result, in milliseconds, capped at `wait_max`.
+pub(super) fn wait_ms(request: &Request<'_, Endpoint>, config: &Config) -> Result<u64, Response> {
+    let seconds = match request.query().get("wait") {
+        None => 0.0,
+        Some(text) => validation::query_seconds(&text, "wait")?,
+    };
+    Ok((seconds.min(config.limits.wait_max.as_secs_f64()) * 1000.0) as u64)
+}

@@ -1,15 +1,17 @@
 //! JSON responses. They consist mostly of IDs, fixed names and base64, so they are formatted without a serializer.
 
 mod groups;
+mod refusals;
 
 pub(super) use groups::{GroupSummary, group, group_forgotten, groups, unknown_group};
+pub(super) use refusals::{already_ended, not_dead, queue_full, too_large, too_many_functions};
 
 use super::validation::ValidationError;
 use crate::base64;
 use crate::config::{ApiCompatibility, Mode};
 use crate::data::DataId;
 use crate::dispatch::{Worker, WorkerInfo, WorkerMode, restrictions_of};
-use crate::functions::Functions;
+use crate::functions::{Function, Functions};
 use crate::message::Response;
 use crate::tasks::{Outcome, Task, TaskOutput, TaskResult, TaskState, Times};
 use crate::uuid::Uuid;
@@ -89,6 +91,10 @@ impl From<ValidationError> for Response {
 /// The error message that clients get while the disk is full or has failed.
 pub(super) const DISK_FULL: &str = "the disk is full or has failed, so nothing can be stored: make room in the \
     --data directory, then try again";
+
+pub(super) fn ok(body: impl Into<Vec<u8>>) -> Response {
+    Response { status: 200, body: body.into() }
+}
 
 pub(super) fn refusal(status: u16, sentence: &str) -> Response {
     let detail = serde_json::Value::from(sentence);
@@ -320,28 +326,58 @@ pub(super) fn write_worker(mode: Mode, core: CoreId, worker: &Worker, info: &Wor
     );
 }
 
+/// `GET /workers`. Both arguments are comma-separated JSON values.
+pub(super) fn workers(workers: &str, missing: &str) -> String {
+    if missing.is_empty() {
+        format!("{{\"workers\":[{workers}]}}")
+    } else {
+        format!("{{\"workers\":[{workers}],\"missing\":[{missing}]}}")
+    }
+}
+
+/// `GET /tasks`, given the comma-separated rows.
+pub(super) fn tasks(count: u64, rows: &str) -> String {
+    format!("{{\"count\":{count},\"tasks\":[{rows}]}}")
+}
+
+/// The response to the cancellation or retry of one task.
+pub(super) fn changed(id: Uuid, status: &str) -> Response {
+    ok(format!("{{\"task_id\":\"{id}\",\"status\":\"{status}\"}}"))
+}
+
+/// `POST /cancel`, or with the quoted IDs, `POST /cancel/queued`.
+pub(super) fn cancelled(count: u64, ids: Option<&[String]>) -> String {
+    match ids {
+        None => format!("{{\"cancelled\":{count}}}"),
+        Some(ids) => format!("{{\"cancelled\":{count},\"task_ids\":[{}]}}", ids.join(",")),
+    }
+}
+
 /// `GET /functions`.
 pub(super) fn functions(functions: &Functions) -> Vec<u8> {
-    let number = |number: Option<u64>| number.map_or("null".to_owned(), |number| number.to_string());
-    let mut text = String::from("{\"functions\":[");
-    for (index, (id, function)) in functions.iter().enumerate() {
-        let name = serde_json::Value::from(&*function.name);
-        let comma = if index == 0 { "" } else { "," };
-        let _ = write!(
-            text,
-            "{comma}{{\"function_id\":\"{id}\",\"name\":{name},\"bytes\":{},\"protocol\":{},\"python\":{},\
-             \"ran_us\":{},\"queue\":{},\"concurrency\":{},\"env\":{}}}",
-            function.code.len(),
-            number(function.protocol.map(u64::from)),
-            serde_json::Value::from(function.python.as_deref()),
-            number(function.run_us),
-            serde_json::Value::from(function.settings.queue.as_deref()),
-            number(function.settings.concurrency.map(u64::from)),
-            function.settings.env.iter().map(|(name, _)| &**name).collect::<serde_json::Value>(),
-        );
-    }
-    text.push_str("]}");
-    text.into_bytes()
+    function_list(functions.iter().map(|(id, function)| (id, function_fields(function), function.run_us)))
+}
+
+/// Like `functions`, given each function's ID, `function_fields` and mean run time.
+pub(super) fn function_list(functions: impl Iterator<Item = (Uuid, String, Option<u64>)>) -> Vec<u8> {
+    let rows = functions.map(|(id, fields, run_us)| {
+        format!("{{\"function_id\":\"{id}\",{fields},\"ran_us\":{}}}", serde_json::Value::from(run_us))
+    });
+    format!("{{\"functions\":[{}]}}", rows.collect::<Vec<_>>().join(",")).into_bytes()
+}
+
+/// Formats the JSON fields of a function that never change.
+pub(super) fn function_fields(function: &Function) -> String {
+    format!(
+        "\"name\":{},\"bytes\":{},\"protocol\":{},\"python\":{},\"queue\":{},\"concurrency\":{},\"env\":{}",
+        serde_json::Value::from(&*function.name),
+        function.code.len(),
+        serde_json::Value::from(function.protocol),
+        serde_json::Value::from(function.python.as_deref()),
+        serde_json::Value::from(function.settings.queue.as_deref()),
+        serde_json::Value::from(function.settings.concurrency),
+        function.settings.env.iter().map(|(name, _)| &**name).collect::<serde_json::Value>(),
+    )
 }
 
 /// `GET /`. The count of failed tasks includes the cancelled ones.

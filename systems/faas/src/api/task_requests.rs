@@ -14,7 +14,7 @@ use machine::CoreId;
 use web::Request;
 
 /// The maximum number of tasks in one cancellation request.
-const CANCEL_MAX: usize = 10_000;
+pub(super) const CANCEL_MAX: usize = 10_000;
 
 /// The maximum number of tasks in one cancellation message to the core that owns them. Messages are kept small because
 /// the owner may have to send a further message for each task that it cancels.
@@ -52,10 +52,7 @@ impl Api {
         let Some((task, state)) = dispatcher.store.tasks.find(id) else {
             return self.respond(requester, responses::unknown_task(compatibility, id), cx);
         };
-        let changed = |status| {
-            let body = format!("{{\"task_id\":\"{id}\",\"status\":\"{status}\"}}").into_bytes();
-            AfterCommit::Respond(requester, Response { status: 200, body })
-        };
+        let changed = |status| AfterCommit::Respond(requester, responses::changed(id, status));
         let response = match wanted {
             TaskRequest::Status => {
                 let missing = dispatcher.missing_worker().or_else(|| dispatcher.store.missing_kind(task));
@@ -72,9 +69,9 @@ impl Api {
             TaskRequest::Cancel if dispatcher.cancel_task(id, cx) => {
                 return dispatcher.store.log.after_all(changed("FAILED"));
             }
-            TaskRequest::Cancel => refusal(409, "the task has already ended"),
+            TaskRequest::Cancel => responses::already_ended(),
             TaskRequest::Retry if dispatcher.store.retry(id, changed("QUEUED"), cx) => return,
-            TaskRequest::Retry => refusal(409, "only a task whose attempts were used up can be retried"),
+            TaskRequest::Retry => responses::not_dead(),
         };
         self.respond(requester, response, cx);
     }

@@ -18,7 +18,7 @@ use std::net::IpAddr;
 const RESERVE_US: u64 = 4000;
 
 /// The maximum run time of a function whose tasks may be held in reserve, in microseconds.
-const SHORT_US: u64 = 1000;
+pub(crate) const SHORT_US: u64 = 1000;
 
 /// A slot's overhead per task, in microseconds. Without it, very short tasks would appear to cost nothing.
 const OVERHEAD_US: u64 = 20;
@@ -260,7 +260,7 @@ impl Worker {
         self.leases.get(&attempt).map(|lease| lease.owner)
     }
 
-    pub(super) fn has(&self, attempt: Attempt) -> bool {
+    pub(crate) fn has(&self, attempt: Attempt) -> bool {
         self.owner_of(attempt).is_some()
     }
 

@@ -1,0 +1,301 @@
+//! The REST interface on a shared store. Requests are validated and responses are formatted by the same functions as
+//! with the embedded store, but the core that receives a request answers it from the store, without other cores.
+
+mod changes;
+mod views;
+mod waits;
+
+use super::data::{self, Uploads};
+use super::groups::GROUPS_MAX;
+use super::responses::{self, refusal};
+use super::routes::Endpoint;
+use super::{Api, many_results, output, requests, validation};
+use crate::config::{Config, Settings};
+use crate::data::DataId;
+use crate::dispatch::Dispatcher;
+use crate::message::{Cx, Response};
+use crate::shared_store::{
+    Event, Listing, Operation, Pages, Reply, SharedStore, Ticket, Transferred, Unavailable,
+};
+use crate::uuid::Uuid;
+use changes::Change;
+use core::time::Duration;
+use machine::{Blob, Context, Instant, Rng};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use waits::{Subject, Waits};
+use web::{HttpEvent, Method, Request, RequestId};
+
+/// The store's answer that a request is waiting for.
+#[derive(Debug)]
+enum Pending {
+    Change(Change),
+    Status(Uuid),
+    Listing(Pages),
+    Group(String),
+    Workers,
+    Summary,
+    /// A transfer, or the length of the data for `HEAD`.
+    Data(DataId),
+}
+
+/// A response that is ready to be sent.
+#[derive(Debug)]
+enum Outgoing {
+    Json(Response),
+    Data(Blob),
+}
+
+/// The next step in handling a request.
+enum Step {
+    Run(Operation, Pending),
+    Await(Ticket, Pending),
+    Wait(Subject, Duration),
+    ReadBody,
+    Respond(Outgoing),
+}
+
+impl From<Response> for Step {
+    fn from(response: Response) -> Self {
+        Self::Respond(Outgoing::Json(response))
+    }
+}
+
+impl From<Unavailable> for Response {
+    fn from(Unavailable(why): Unavailable) -> Self {
+        refusal(503, &why)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct SharedApi {
+    config: Arc<Config>,
+    pub store: SharedStore,
+    ids: Rng,
+    pending: BTreeMap<Ticket, (RequestId, Pending)>,
+    waits: Waits,
+    outgoing: Vec<(RequestId, Outgoing)>,
+}
+
+impl SharedApi {
+    /// Returns `None` if the service uses its embedded store.
+    pub(crate) fn new(settings: &Settings, dispatcher: &mut Dispatcher, cx: &impl Context) -> Option<Self> {
+        let config = Arc::new(settings.config.clone());
+        let mut ids = cx.seed().stream("shared store");
+        let mut store = SharedStore::new(
+            settings.shared_store.as_ref()?,
+            config.clone(),
+            settings.log_warning,
+            ids.next_u64(),
+        );
+        store.configure(config.clone(), dispatcher);
+        Some(Self {
+            config,
+            store,
+            ids,
+            pending: BTreeMap::new(),
+            waits: Waits::default(),
+            outgoing: Vec::new(),
+        })
+    }
+
+    pub(crate) fn reload(&mut self, config: Arc<Config>, dispatcher: &mut Dispatcher) {
+        self.store.configure(config.clone(), dispatcher);
+        self.config = config;
+    }
+
+    pub(super) fn on_shutdown(&mut self, answer_by: Instant, now: Instant) {
+        self.store.on_shutdown(now);
+        self.waits.on_shutdown(answer_by);
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waits.len()
+    }
+
+    pub(super) fn on_http(&mut self, event: HttpEvent<'_, Endpoint>, uploads: &mut Uploads, now: Instant) {
+        let (request, step) = match event {
+            HttpEvent::Request(request) => (request.id, self.on_request(&request, uploads, now)),
+            HttpEvent::BodyPart(request, bytes) => return uploads.add(request, bytes),
+            HttpEvent::BodyEnd(request) => (request, self.upload(request, uploads)),
+            HttpEvent::Message(..) => unreachable!("no route has WebSockets"),
+        };
+        self.take_step(request, step.unwrap_or_else(Step::from), now);
+    }
+
+    fn on_request(
+        &mut self,
+        request: &Request<'_, Endpoint>,
+        uploads: &mut Uploads,
+        now: Instant,
+    ) -> Result<Step, Response> {
+        self.store.check()?;
+        let task_id = || validation::path_id(&request.parameters.get("id"), "task_id");
+        let change = |(operation, change)| Step::Run(operation, Pending::Change(change));
+        Ok(match request.to {
+            Endpoint::RegisterFunction => {
+                change(changes::register(request, &self.config, &mut self.ids, now)?)
+            }
+            Endpoint::Execute | Endpoint::ExecuteBatch => {
+                let submission = changes::submit(request, &self.config, &mut self.ids)?;
+                self.store.expect_work();
+                change(submission)
+            }
+            Endpoint::CancelTask => change(changes::cancel_one(task_id()?, &self.config)),
+            Endpoint::CancelTasks | Endpoint::CancelQueued => {
+                change(changes::cancel_many(request, &self.config)?)
+            }
+            Endpoint::RetryTask => change(changes::retry(task_id()?)),
+            Endpoint::ForgetGroup => change(changes::forget_group(requests::group_name(request))),
+            Endpoint::TaskStatus => {
+                task_id().map(|id| Step::Run(Operation::status(id), Pending::Status(id)))?
+            }
+            Endpoint::TaskResult => {
+                let wait = Duration::from_millis(requests::wait_ms(request, &self.config)?);
+                Step::Wait(Subject::Result(task_id()?), wait)
+            }
+            Endpoint::TaskOutput => {
+                let query = output::query(request, &self.config)?;
+                Step::Wait(Subject::Output(task_id()?, query), Duration::from_millis(query.wait_ms))
+            }
+            Endpoint::ManyResults => {
+                let (tasks, wait_s, inline_max) =
+                    validation::results(&request.body, many_results::TASKS_MAX)?;
+                let wait_s = if tasks.is_empty() { 0.0 } else { wait_s.min(many_results::WAIT_MAX_S) };
+                Step::Wait(Subject::Results { tasks, inline_max }, Duration::from_secs_f64(wait_s))
+            }
+            Endpoint::PutData => {
+                // The store applies the limit to its own data, once it knows whether the upload is new.
+                let has_body = uploads.begin(request, 0, &self.config.limits)?;
+                if has_body { Step::ReadBody } else { self.upload(request.id, uploads)? }
+            }
+            Endpoint::GetData => match (data::data_id(request)?, request.head.method) {
+                (id, Method::Head) => Step::Run(Operation::data_length(id), Pending::Data(id)),
+                (id, _) => Step::Await(self.store.download(id), Pending::Data(id)),
+            },
+            Endpoint::Group => {
+                let name = requests::group_name(request);
+                let (offset, limit) = requests::group_page(request)?;
+                Step::Run(Operation::group(&name, offset, limit), Pending::Group(name))
+            }
+            Endpoint::Tasks => next_page(Pages::new(Listing::Tasks(requests::task_filter(request)?))),
+            Endpoint::Groups => next_page(Pages::new(Listing::Groups(GROUPS_MAX))),
+            Endpoint::Functions => next_page(Pages::new(Listing::Functions)),
+            Endpoint::Workers => Step::Run(Operation::rosters(), Pending::Workers),
+            Endpoint::Summary => Step::Run(Operation::rosters(), Pending::Summary),
+        })
+    }
+
+    fn upload(&mut self, request: RequestId, uploads: &mut Uploads) -> Result<Step, Response> {
+        let Some((id, bytes)) = uploads.finish(request).transpose()? else { return Ok(Step::ReadBody) };
+        Ok(Step::Await(self.store.upload(id, bytes), Pending::Data(id)))
+    }
+
+    fn take_step(&mut self, request: RequestId, step: Step, now: Instant) {
+        match step {
+            Step::Run(operation, pending) => {
+                drop(self.pending.insert(self.store.run(operation), (request, pending)))
+            }
+            Step::Await(ticket, pending) => drop(self.pending.insert(ticket, (request, pending))),
+            Step::Wait(subject, duration) => self.waits.add(request, subject, now + duration),
+            Step::ReadBody => {}
+            Step::Respond(outgoing) => self.outgoing.push((request, outgoing)),
+        }
+    }
+
+    fn on_event(&mut self, event: Event, dispatcher: &Dispatcher, cx: &impl Context) {
+        match event {
+            Event::Answer(ticket, answer) => {
+                if let Some((request, pending)) = self.pending.remove(&ticket) {
+                    let step = answer.map(|reply| self.on_reply(pending, reply, dispatcher, cx));
+                    self.take_step(request, step.unwrap_or_else(|why| Response::from(why).into()), cx.now());
+                } else if let Some((request, response)) = self.waits.on_answer(ticket, answer, &self.config) {
+                    self.take_step(request, response.into(), cx.now());
+                }
+            }
+            Event::Transferred(ticket, outcome) => {
+                if let Some((request, Pending::Data(id))) = self.pending.remove(&ticket) {
+                    self.take_step(request, self.on_transferred(id, outcome), cx.now());
+                }
+            }
+            Event::Ended(tasks) => self.waits.wake(&tasks, |_| true),
+            Event::Output(tasks) => self.waits.wake(&tasks, |subject| matches!(subject, Subject::Output(..))),
+            Event::Unknown => self.waits.wake_all(),
+        }
+    }
+
+    fn on_reply(
+        &self,
+        pending: Pending,
+        mut reply: Reply,
+        dispatcher: &Dispatcher,
+        cx: &impl Context,
+    ) -> Step {
+        let config = &*self.config;
+        match pending {
+            Pending::Change(change) => match change.finish(reply, config) {
+                changes::Finished::Respond(response) => response.into(),
+                changes::Finished::AwaitResult(id, wait) => Step::Wait(Subject::Result(id), wait),
+            },
+            Pending::Status(id) => views::status(id, reply, dispatcher.missing_worker(), config).into(),
+            Pending::Listing(mut pages) => {
+                if pages.add(reply) {
+                    views::listing(pages, config).into()
+                } else {
+                    next_page(pages)
+                }
+            }
+            Pending::Group(name) => views::group(&name, reply, config).into(),
+            Pending::Workers => views::workers(&reply.into()).into(),
+            Pending::Summary => {
+                views::summary(&reply.into(), self.store.totals(), config, cx.shard().cores).into()
+            }
+            // The response to HEAD uses only the length of its body, so these pages are never touched.
+            Pending::Data(id) => match reply.optional_number() {
+                Some(length) => Step::Respond(Outgoing::Data(vec![0; length as usize].into())),
+                None => data::unknown(id).into(),
+            },
+        }
+    }
+
+    fn on_transferred(&self, id: DataId, outcome: Transferred) -> Step {
+        match outcome {
+            Transferred::Uploaded { is_new: true } => Response { status: 201, body: data::stored(id) }.into(),
+            Transferred::Uploaded { is_new: false } => responses::ok(data::stored(id)).into(),
+            Transferred::NoRoom => data::no_room(&self.config.limits).into(),
+            Transferred::Downloaded(bytes) => Step::Respond(Outgoing::Data(bytes)),
+            Transferred::Missing => data::unknown(id).into(),
+            Transferred::Failed(why) => Response::from(why).into(),
+        }
+    }
+}
+
+fn next_page(pages: Pages) -> Step {
+    Step::Run(pages.next_page(), Pending::Listing(pages))
+}
+
+impl Api {
+    /// Runs at the end of each event. Sends the requests to the shared store, if there is one, and the responses to the
+    /// clients. Returns when to call this again.
+    pub(crate) fn poll_shared_store(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        cx: &mut impl Cx,
+    ) -> Option<Instant> {
+        let shared = self.shared.as_mut()?;
+        let roster = |dispatcher: &Dispatcher| views::roster(dispatcher, self.config.mode, cx.core());
+        let exchange = shared.store.exchange(dispatcher, roster, cx.now());
+        while let Some(event) = shared.store.events.pop_front() {
+            shared.on_event(event, dispatcher, cx);
+        }
+        let waits = shared.waits.poll(&mut shared.store, cx.now());
+        let connection = shared.store.flush(cx);
+        for (request, outgoing) in core::mem::take(&mut shared.outgoing) {
+            match outgoing {
+                Outgoing::Json(Response { status, body }) => self.respond_here(request, status, body, cx),
+                Outgoing::Data(bytes) => self.http.respond(request, data::response(bytes), cx),
+            }
+        }
+        [exchange, waits, connection].into_iter().flatten().min()
+    }
+}

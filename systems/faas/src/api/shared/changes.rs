@@ -1,0 +1,140 @@
+//! The requests that change the shared store. Each becomes one operation, whose reply determines the response.
+
+use crate::api::execute::{BATCH_PREFIX, check_key};
+use crate::api::routes::Endpoint;
+use crate::api::task_requests::CANCEL_MAX;
+use crate::api::{requests, responses, validation};
+use crate::config::Config;
+use crate::message::Response;
+use crate::shared_store::{Operation, Receipt, Reply, Submitted};
+use crate::uuid::Uuid;
+use core::time::Duration;
+use machine::{Instant, Rng};
+use web::Request;
+
+/// What the limits apply to, in the sentence of a refusal.
+const LIMIT_SCOPE: &str = "for the whole store";
+
+/// A change that has been sent to the store.
+#[derive(Debug)]
+pub(super) enum Change {
+    Register,
+    /// `chosen` has the ID that the client chose for each call. `wait_ms` is `None` for a batch.
+    Submit {
+        chosen: Vec<Option<Uuid>>,
+        wait_ms: Option<u64>,
+    },
+    CancelOne(Uuid),
+    CancelMany {
+        only_queued: bool,
+    },
+    Retry(Uuid),
+    ForgetGroup(String),
+}
+
+pub(super) enum Finished {
+    Respond(Response),
+    AwaitResult(Uuid, Duration),
+}
+
+pub(super) fn register(
+    request: &Request<'_, Endpoint>,
+    config: &Config,
+    ids: &mut Rng,
+    now: Instant,
+) -> Result<(Operation, Change), Response> {
+    let function = requests::registration(&request.body, config, now)?;
+    let may_reuse = request.head.fields.get("idempotency-key").is_some();
+    let description = responses::function_fields(&function);
+    Ok((Operation::register(Uuid::random(ids), &function, may_reuse, &description), Change::Register))
+}
+
+pub(super) fn submit(
+    request: &Request<'_, Endpoint>,
+    config: &Config,
+    ids: &mut Rng,
+) -> Result<(Operation, Change), Response> {
+    let (calls, wait_ms, key_prefix) = if request.to == Endpoint::ExecuteBatch {
+        (requests::batch(&request.body, config)?, None, BATCH_PREFIX.to_vec())
+    } else {
+        let single = requests::call(&request.body, config)?;
+        let function = single.call.function.text().to_vec();
+        (vec![single], Some(requests::wait_ms(request, config)?), function)
+    };
+    let chosen: Vec<Option<Uuid>> = calls.iter().map(|call| call.id).collect();
+    let key = match request.head.fields.get("idempotency-key") {
+        Some(key) if chosen.contains(&None) => check_key(key).map(|()| [&key_prefix, key].concat())?,
+        Some(_) | None => Vec::new(),
+    };
+    let receipt = Receipt::new(ids);
+    Ok((Operation::submit(&calls, &receipt.ids(&chosen), &key, receipt), Change::Submit { chosen, wait_ms }))
+}
+
+pub(super) fn cancel_one(id: Uuid, config: &Config) -> (Operation, Change) {
+    (Operation::cancel(&[id], false, config), Change::CancelOne(id))
+}
+
+pub(super) fn cancel_many(
+    request: &Request<'_, Endpoint>,
+    config: &Config,
+) -> Result<(Operation, Change), Response> {
+    let (tasks, _) = validation::task_ids(&request.body, CANCEL_MAX)?;
+    let only_queued = request.to == Endpoint::CancelQueued;
+    Ok((Operation::cancel(&tasks, only_queued, config), Change::CancelMany { only_queued }))
+}
+
+pub(super) fn retry(id: Uuid) -> (Operation, Change) {
+    (Operation::retry(id), Change::Retry(id))
+}
+
+pub(super) fn forget_group(name: String) -> (Operation, Change) {
+    (Operation::delete_group(&name), Change::ForgetGroup(name))
+}
+
+impl Change {
+    pub(super) fn finish(self, mut reply: Reply, config: &Config) -> Finished {
+        let compatibility = &config.compatibility;
+        Finished::Respond(match self {
+            Self::Register => match &*reply.text() {
+                "ok" => responses::created(compatibility, "function_id", reply.id()),
+                _ => responses::too_many_functions(&config.limits),
+            },
+            Self::Submit { chosen, wait_ms } => match (accepted(reply.into(), &chosen, config), wait_ms) {
+                (Err(refusal), _) => refusal,
+                (Ok(ids), None) => responses::created_batch(compatibility, &ids),
+                (Ok(ids), Some(0)) => responses::created(compatibility, "task_id", ids[0]),
+                (Ok(ids), Some(wait_ms)) => {
+                    return Finished::AwaitResult(ids[0], Duration::from_millis(wait_ms));
+                }
+            },
+            Self::CancelOne(id) => match (reply.number(), reply.ids().len()) {
+                (0, _) => responses::unknown_task(compatibility, id),
+                (_, 0) => responses::already_ended(),
+                _ => responses::changed(id, "FAILED"),
+            },
+            Self::CancelMany { only_queued } => {
+                let _known = reply.number();
+                let ids: Vec<String> = reply.ids().iter().map(|id| format!("\"{id}\"")).collect();
+                responses::ok(responses::cancelled(ids.len() as u64, only_queued.then_some(&ids)))
+            }
+            Self::Retry(id) => match &*reply.text() {
+                "ok" => responses::changed(id, "QUEUED"),
+                "not_dead" => responses::not_dead(),
+                _ => responses::unknown_task(compatibility, id),
+            },
+            Self::ForgetGroup(name) => responses::ok(responses::group_forgotten(&name, reply.number())),
+        })
+    }
+}
+
+/// Returns the IDs of the submitted tasks, or the response that refuses them.
+fn accepted(submitted: Submitted, chosen: &[Option<Uuid>], config: &Config) -> Result<Vec<Uuid>, Response> {
+    Err(match submitted {
+        Submitted::Accepted(receipt) => return Ok(receipt.ids(chosen)),
+        Submitted::UnknownFunction(id) => responses::unknown_function(&config.compatibility, id),
+        Submitted::UnknownInputs(ids) => responses::unknown_input(&config.compatibility, &ids),
+        Submitted::MissingData(ids) => responses::missing_data(&ids),
+        Submitted::TooLarge(bytes) => responses::too_large(bytes as usize, &config.limits, LIMIT_SCOPE),
+        Submitted::Full(full) => responses::queue_full(full, &config.limits, LIMIT_SCOPE),
+    })
+}

@@ -1,0 +1,114 @@
+//! Turns the shared store's rows into the responses for a status, the listings and the summary.
+
+use crate::api::groups::GROUPS_MAX;
+use crate::api::responses::{self, GroupSummary, TaskView, ok};
+use crate::config::{Config, Mode};
+use crate::dispatch::Dispatcher;
+use crate::message::Response;
+use crate::shared_store::{Description, Listing, Pages, Reply, Roster, Status, Totals};
+use crate::tasks::StateName;
+use crate::uuid::Uuid;
+use machine::CoreId;
+use std::collections::BTreeMap;
+
+fn view<'a>(description: &'a Description, inputs: &'a [Uuid]) -> Option<TaskView<'a>> {
+    let Description { ref task, function_id, ref function, attempts, ref group } = *description;
+    let group = group.as_deref();
+    Some(TaskView {
+        id: task.id,
+        function_id,
+        function,
+        state: task.state()?,
+        attempts,
+        times: task.times,
+        group,
+        inputs,
+    })
+}
+
+pub(super) fn status(id: Uuid, reply: Reply, local_problem: Option<String>, config: &Config) -> Response {
+    let Status { description, inputs, waiting_for, missing } = Status::read(reply, local_problem);
+    match view(&description, &inputs) {
+        Some(task) => responses::status(&config.compatibility, &task, &waiting_for, missing),
+        None => responses::unknown_task(&config.compatibility, id),
+    }
+}
+
+pub(super) fn listing(pages: Pages, config: &Config) -> Response {
+    let rows = pages.rows.into_iter();
+    match pages.listing {
+        Listing::Tasks(_) => {
+            let tasks = rows.filter_map(|row| {
+                let mut text = String::new();
+                responses::write_task(&config.compatibility, &view(&row.into(), &[])?, &mut text);
+                Some(text)
+            });
+            ok(responses::tasks(pages.count, &tasks.collect::<Vec<_>>().join(",")))
+        }
+        Listing::Groups(_) => {
+            let groups: BTreeMap<_, _> =
+                rows.map(group_summary).map(|group| (group.name.clone(), group)).collect();
+            responses::groups(groups.values().take(GROUPS_MAX))
+        }
+        Listing::Functions => {
+            let functions: BTreeMap<_, _> = rows.map(|mut row| (row.id(), row)).collect();
+            ok(responses::function_list(
+                functions.into_iter().map(|(id, mut row)| (id, row.text(), row.optional_number())),
+            ))
+        }
+    }
+}
+
+fn group_summary(mut row: Reply) -> GroupSummary {
+    let mut group = GroupSummary {
+        name: row.text(),
+        size: row.optional_number(),
+        chunksize: row.optional_number(),
+        ..GroupSummary::default()
+    };
+    for (state, count) in StateName::ALL.into_iter().zip(row.list().each(Reply::number)) {
+        group.add(state, count);
+    }
+    group
+}
+
+pub(super) fn group(name: &str, mut reply: Reply, config: &Config) -> Response {
+    match &*reply.text() {
+        "ok" => responses::group(&group_summary(reply.list()), reply.ids().into_iter()),
+        _ => responses::unknown_group(&config.compatibility, name),
+    }
+}
+
+/// Describes this core's workers for the other cores and services.
+pub(super) fn roster(dispatcher: &Dispatcher, mode: Mode, core: CoreId) -> Roster {
+    let workers = dispatcher.workers().map(|(worker, info)| {
+        let mut entry = String::new();
+        responses::write_worker(mode, core, worker, info, &mut entry);
+        (info.id.to_string(), (info.slots, entry))
+    });
+    let missing = dispatcher.missing_worker().map(|why| serde_json::Value::from(why).to_string());
+    Roster { workers: workers.collect(), missing: missing.into_iter().collect() }
+}
+
+pub(super) fn workers(roster: &Roster) -> Response {
+    let entries: Vec<&str> = roster.workers.values().map(|(_, entry)| entry.as_str()).collect();
+    ok(responses::workers(&entries.join(","), &roster.missing.join(",")))
+}
+
+pub(super) fn summary(roster: &Roster, totals: Totals, config: &Config, cores: u16) -> Response {
+    let [accepted, completed, failed, cancelled, dead, ..] = totals.counters;
+    let [ready, delayed, waiting, running, ..] = totals.states;
+    let sums = [
+        accepted,
+        ready + delayed + waiting,
+        running,
+        completed,
+        failed + cancelled + dead,
+        roster.workers.len() as u64,
+        roster.workers.values().map(|(slots, _)| u64::from(*slots)).sum(),
+        totals.task_bytes,
+        totals.result_bytes,
+        cancelled,
+    ];
+    ok(responses::summary(config.mode, cores, totals.functions as usize, sums))
+}

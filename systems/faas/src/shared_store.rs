@@ -1,0 +1,320 @@
+//! The shared store: functions, tasks, results and large data in Redis, Valkey or `dht`, for any number of services.
+//!
+//! The store holds the only state, and every change is one run of the Lua script in `shared_store/lua`. Each core has
+//! its own connection and lease. To the dispatcher, the store is an owner that lends tasks and receives their lease
+//! events. The core's embedded store has no tasks then, and serves as a cache of functions and data.
+//!
+//! `runtime/decisions/faas-store.md` explains the design.
+
+mod attempts;
+mod changes;
+mod exchange;
+mod loading;
+mod offers;
+mod queries;
+mod records;
+mod roster;
+mod script;
+mod session;
+mod transfers;
+
+pub(crate) use changes::{Receipt, Submitted};
+pub(crate) use queries::{Description, Listing, Output, Pages, Status, StoredTask};
+pub(crate) use roster::Roster;
+pub(crate) use script::{Operation, Reply};
+pub(crate) use session::{Ticket, Totals, Unavailable};
+pub(crate) use transfers::Transferred;
+
+use crate::config::{self, Config};
+use crate::data::DataId;
+use crate::dispatch::Dispatcher;
+use crate::message::Cx;
+use crate::redis::Redis;
+use crate::tasks::{Attempt, Counts};
+use crate::uuid::Uuid;
+use attempts::Attempts;
+use core::time::Duration;
+use exchange::Exchange;
+use loading::Loader;
+use machine::{Blob, Context, CoreId, Instant};
+use offers::Offers;
+use session::Session;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use transfers::Transfers;
+
+/// How long unused large data stays in the cache.
+const CACHE_TTL: Duration = Duration::from_secs(60);
+
+/// A core with at most this many workers publishes them with every report, so that their counts match the results.
+const SMALL_ROSTER: usize = 4;
+
+/// An event for the REST interface.
+#[derive(Debug)]
+pub(crate) enum Event {
+    Answer(Ticket, Result<Reply, Unavailable>),
+    Transferred(Ticket, Transferred),
+    /// A request that is sent from now on may find that these tasks have ended.
+    Ended(Vec<Uuid>),
+    /// These tasks have new output.
+    Output(Vec<Uuid>),
+    /// Any task may have changed without a notice, because the store was flushed or disconnected.
+    Unknown,
+}
+
+#[derive(Debug)]
+pub(crate) struct SharedStore {
+    config: Arc<Config>,
+    session: Session,
+    transfers: Transfers,
+    attempts: Attempts,
+    loader: Loader,
+    exchange: Exchange,
+    /// Tasks that were revoked during the current exchange, whose reply may still lend them to this core.
+    revoked: Vec<Uuid>,
+    /// The reason why the local worker is not running, as last published.
+    missing_worker: Option<String>,
+    /// The error of the latest exchange. A repeated error is logged once.
+    error: Option<String>,
+    log_warning: fn(&str),
+    is_shutting_down: bool,
+    pub events: VecDeque<Event>,
+}
+
+impl SharedStore {
+    pub(crate) fn new(
+        store: &config::SharedStore,
+        config: Arc<Config>,
+        log_warning: fn(&str),
+        id: u64,
+    ) -> Self {
+        Self {
+            session: Session::new(&store.url, &config.limits, log_warning, id),
+            transfers: Transfers::default(),
+            attempts: Attempts::default(),
+            loader: Loader::default(),
+            exchange: Exchange::new(store.lease, &config),
+            revoked: Vec::new(),
+            missing_worker: None,
+            error: None,
+            log_warning,
+            is_shutting_down: false,
+            events: VecDeque::new(),
+            config,
+        }
+    }
+
+    /// Applies a configuration, and gives the dispatcher's embedded store the limits of a cache.
+    pub(crate) fn configure(&mut self, config: Arc<Config>, dispatcher: &mut Dispatcher) {
+        let mut cache = Config::clone(&config);
+        cache.limits.result_ttl = CACHE_TTL;
+        cache.limits.data_max = 0;
+        cache.limits.data_bytes_max = config.limits.data_memory_max;
+        dispatcher.store.reload(Arc::new(cache));
+        dispatcher.has_shared_store = true;
+        self.session.reload(&config.limits);
+        self.config = config;
+    }
+
+    pub(crate) fn redis(&self) -> &Redis {
+        &self.session.redis
+    }
+
+    pub(crate) fn redis_mut(&mut self) -> &mut Redis {
+        &mut self.session.redis
+    }
+
+    /// Checks that the store can take a client's request.
+    pub(crate) fn check(&self) -> Result<(), Unavailable> {
+        self.session.check()
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        self.session.totals
+    }
+
+    /// Returns the counts of the changes that this core has made.
+    pub(crate) fn counts(&self) -> Counts {
+        let [accepted, completed, failed, cancelled, dead, lost, retried, late, expired] =
+            self.session.own_counters;
+        Counts { accepted, completed, failed, cancelled, dead, lost, retried, late, expired }
+    }
+
+    pub(crate) fn run(&mut self, operation: Operation) -> Ticket {
+        self.session.run(operation)
+    }
+
+    /// Lets a claim follow a submission without waiting for its reply, which saves a lone task one round trip.
+    pub(crate) fn expect_work(&mut self) {
+        self.exchange.backlogs.clear();
+    }
+
+    pub(crate) fn upload(&mut self, id: DataId, bytes: Blob) -> Ticket {
+        self.transfers.upload(id, bytes, false, &mut self.session)
+    }
+
+    pub(crate) fn download(&mut self, id: DataId) -> Ticket {
+        self.transfers.download(id, &mut self.session)
+    }
+
+    /// Stops claiming tasks, and withdraws this core's workers from the store.
+    pub(crate) fn on_shutdown(&mut self, now: Instant) {
+        self.is_shutting_down = true;
+        self.exchange.start_over(now);
+    }
+
+    /// Whether the store has everything that this core has to report.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.attempts.is_empty() && !self.exchange.is_in_flight()
+    }
+
+    /// Handles the replies and notices that have arrived.
+    pub(crate) fn receive(&mut self, dispatcher: &mut Dispatcher, cx: &mut impl Cx) {
+        let missing_worker = dispatcher.missing_worker();
+        if dispatcher.workers_changed || missing_worker != self.missing_worker {
+            self.missing_worker = missing_worker;
+            self.exchange.start_over(cx.now());
+        }
+        while let Some(event) = self.session.next_event(cx.now()) {
+            match event {
+                session::Event::Connected => self.exchange.on_connected(cx.now()),
+                session::Event::Disconnected | session::Event::Reset => {
+                    self.exchange.start_over(cx.now());
+                    self.events.push_back(Event::Unknown);
+                }
+                session::Event::Answer(ticket, answer) => self.on_answer(ticket, answer, dispatcher, cx),
+                // The latest exchange has already seen the tasks of this core's earlier requests.
+                session::Event::Work(Some(cause)) if cause <= self.exchange.ticket => {}
+                session::Event::Work(_) => self.expect_work(),
+                session::Event::Ended(tasks) => self.events.push_back(Event::Ended(tasks)),
+                session::Event::Output(tasks) => self.events.push_back(Event::Output(tasks)),
+                session::Event::Revoked(tasks) => self.revoked.extend(tasks),
+            }
+        }
+    }
+
+    /// Lends the claimed tasks whose parts are in the cache. Call this before the dispatcher assigns tasks.
+    pub(crate) fn lend(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
+        let loading = self.loader.len();
+        self.loader.proceed(&self.attempts, &mut self.transfers, &mut self.session, dispatcher);
+        if self.loader.len() < loading {
+            self.exchange.touch_roster(now);
+        }
+    }
+
+    /// Collects the dispatcher's lease events, and begins an exchange if one is due. Otherwise returns when it is due.
+    pub(crate) fn exchange(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        roster: impl FnOnce(&Dispatcher) -> Roster,
+        now: Instant,
+    ) -> Option<Instant> {
+        for event in core::mem::take(&mut dispatcher.shared_events) {
+            self.attempts.report(event, dispatcher, now);
+            self.exchange.touch_roster(now);
+        }
+        if self.exchange.is_in_flight() || !self.redis().is_connected() {
+            return None;
+        }
+        self.attempts.verify(self.revoked.drain(..));
+        let in_transit = self.loader.len() + self.attempts.uploads();
+        let offers =
+            if self.is_shutting_down { Offers::default() } else { Offers::new(dispatcher, in_transit, now) };
+        let due = self.exchange.due(&self.attempts, &offers, &self.session);
+        if due > now {
+            return Some(due);
+        }
+        let is_small = dispatcher.workers().nth(SMALL_ROSTER).is_none();
+        let has_roster = self.exchange.roster_due.is_some_and(|at| at <= now || is_small);
+        let roster =
+            has_roster.then(|| if self.is_shutting_down { Roster::default() } else { roster(dispatcher) });
+        self.exchange.begin(&mut self.attempts, (&offers, roster), &mut self.session, &self.config, now);
+        // The reads of waiting clients follow the commit without waiting for its reply.
+        self.events.push_back(Event::Ended(self.attempts.ending()));
+        None
+    }
+
+    /// Sends the requests of this event. Returns when the connection needs attention next.
+    pub(crate) fn flush(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        self.session.flush(cx)
+    }
+
+    fn on_answer(
+        &mut self,
+        ticket: Ticket,
+        answer: Result<Reply, Unavailable>,
+        dispatcher: &mut Dispatcher,
+        cx: &mut impl Cx,
+    ) {
+        if ticket == self.exchange.ticket {
+            match answer {
+                Ok(reply) => self.on_exchanged(reply, dispatcher, cx),
+                Err(Unavailable(error)) => self.on_exchange_failed(error, cx),
+            }
+        } else if self.transfers.awaits(ticket) {
+            for (ticket, outcome) in self.transfers.on_answer(ticket, answer, &mut self.session) {
+                self.on_transferred(ticket, outcome, dispatcher, cx);
+            }
+        } else if self.loader.awaits(ticket) {
+            if answer.is_err() {
+                self.exchange.pause(cx.now());
+            }
+            self.loader.on_answer((ticket, answer), &mut self.attempts, dispatcher, cx.now());
+        } else {
+            self.events.push_back(Event::Answer(ticket, answer));
+        }
+    }
+
+    fn on_transferred(
+        &mut self,
+        ticket: Ticket,
+        outcome: Transferred,
+        dispatcher: &mut Dispatcher,
+        cx: &mut impl Cx,
+    ) {
+        let has_failed = matches!(outcome, Transferred::Failed(_));
+        if let Some(next) = self.attempts.end_upload(ticket) {
+            self.attempts.upload(next, &mut self.transfers, &mut self.session, dispatcher);
+        } else if self.loader.awaits(ticket) {
+            self.loader.on_download(ticket, outcome, dispatcher, cx);
+        } else {
+            return self.events.push_back(Event::Transferred(ticket, outcome));
+        }
+        if has_failed {
+            self.exchange.pause(cx.now());
+        }
+    }
+
+    fn on_exchanged(&mut self, mut reply: Reply, dispatcher: &mut Dispatcher, cx: &mut impl Cx) {
+        self.error = None;
+        let has_diverged = reply.text() == "diverged";
+        for result in self.attempts.confirm_batch(reply.list(), dispatcher, cx) {
+            self.attempts.upload((result, 0), &mut self.transfers, &mut self.session, dispatcher);
+        }
+        let mut reply = reply.list();
+        let attempts = reply.ids().into_iter().zip(reply.list().each(Reply::number));
+        let attempts = attempts.map(|(task, number)| Attempt { task, number: number as u32 });
+        if has_diverged {
+            self.attempts.reconcile(attempts.collect());
+            self.exchange.on_reply(Reply::default(), false);
+            return self.exchange.start_over(cx.now());
+        }
+        let calls = reply.list();
+        self.exchange.on_reply(reply.list(), !calls.is_empty());
+        for (attempt, call) in attempts.zip(calls.each(Reply::bytes)) {
+            self.loader.add(attempt, &call.into(), &mut self.attempts, dispatcher);
+        }
+        if let Some((route, why)) = roster::explain_route(reply.list()) {
+            self.run(Operation::new("refuse").text(route).failure("RuntimeError", &why, &self.config));
+        }
+    }
+
+    fn on_exchange_failed(&mut self, error: String, cx: &impl Context) {
+        self.exchange.on_failure(cx.now());
+        // The connection logs its own failures.
+        if self.redis().is_connected() && cx.core() == CoreId(0) && self.error.as_ref() != Some(&error) {
+            (self.log_warning)(&error);
+        }
+        self.error = Some(error);
+    }
+}

@@ -1,0 +1,243 @@
+//! The attempts that this core holds, and the reports about them that the store has not confirmed yet.
+//!
+//! A report is repeated until the store confirms it, so results outlast an outage. Their number is bounded by the room
+//! of the workers, because no tasks are claimed while reports are left over.
+
+use super::script::{Operation, Reply, STEP};
+use super::session::{Session, Ticket};
+use super::transfers::Transfers;
+use crate::config::Config;
+use crate::data::DataId;
+use crate::dispatch::{Dispatcher, LeaseEvent};
+use crate::message::Cx;
+use crate::persistence::Store;
+use crate::tasks::{Attempt, AttemptResult, Outcome, given_up};
+use crate::uuid::Uuid;
+use machine::Instant;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// No more reports are added to an exchange once their values and output have this many bytes.
+const BATCH_BYTES: usize = 4 * 1024 * 1024;
+
+/// Live output is dropped while this many reports are waiting.
+const OUTPUT_BACKLOG_MAX: usize = 1000;
+
+/// See `lua/attempts.lua` for the effect of each report.
+#[derive(Debug)]
+enum Report {
+    Event(LeaseEvent),
+    Kept,
+    Abandoned,
+}
+
+/// The entries of the cache that an attempt needs.
+#[derive(Debug, Default)]
+struct Held {
+    function: Option<Uuid>,
+    data: Vec<DataId>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    held: BTreeMap<Attempt, Held>,
+    reports: VecDeque<(Attempt, Report)>,
+    /// The number of reports at the front of `reports` that the latest exchange included.
+    sent: usize,
+    /// The results whose data is being uploaded, each with the index of the data in transfer.
+    uploads: BTreeMap<Ticket, (AttemptResult, usize)>,
+}
+
+impl Attempts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.reports.is_empty() && self.uploads.is_empty()
+    }
+
+    pub(super) fn has_reports(&self) -> bool {
+        !self.reports.is_empty()
+    }
+
+    pub(super) fn uploads(&self) -> usize {
+        self.uploads.len()
+    }
+
+    pub(super) fn holds(&self, attempt: Attempt) -> bool {
+        self.held.contains_key(&attempt)
+    }
+
+    pub(super) fn functions(&self) -> BTreeSet<Uuid> {
+        self.held.values().filter_map(|held| held.function).collect()
+    }
+
+    pub(super) fn hold(&mut self, attempt: Attempt, function: Option<Uuid>) {
+        self.held.entry(attempt).or_default().function = function;
+    }
+
+    /// Keeps data in the cache for as long as the attempt is held.
+    pub(super) fn pin(&mut self, attempt: Attempt, data: &[DataId], cache: &mut Store) {
+        if let Some(held) = self.held.get_mut(&attempt) {
+            held.data.extend_from_slice(data);
+            cache.tasks.data_uses.add(data);
+        }
+    }
+
+    /// Returns whether the attempt was held.
+    fn release(&mut self, attempt: Attempt, cache: &mut Store, now: Instant) -> bool {
+        let Some(held) = self.held.remove(&attempt) else { return false };
+        cache.tasks.data_uses.remove(&held.data);
+        if let Some(function) = held.function {
+            cache.functions.mark_used(function, now);
+        }
+        true
+    }
+
+    /// Queues the report of an event, unless the attempt has been revoked.
+    pub(super) fn report(&mut self, event: LeaseEvent, dispatcher: &mut Dispatcher, now: Instant) {
+        let cache = &mut dispatcher.store;
+        let (attempt, is_wanted) = match &event {
+            LeaseEvent::Resume(attempt) => {
+                self.held.entry(*attempt).or_default();
+                (*attempt, true)
+            }
+            LeaseEvent::Output(piece) => (piece.attempt, self.reports.len() < OUTPUT_BACKLOG_MAX),
+            LeaseEvent::Result(result) => {
+                if !self.release(result.attempt, cache, now) {
+                    return dispatcher.acknowledge(result.attempt);
+                }
+                cache.tasks.data_uses.add(&result.data);
+                (result.attempt, true)
+            }
+            LeaseEvent::Lost(attempt, _) | LeaseEvent::Returned(attempt) | LeaseEvent::Detached(attempt) => {
+                (*attempt, self.release(*attempt, cache, now))
+            }
+        };
+        if is_wanted {
+            self.reports.push_back((attempt, Report::Event(event)));
+        }
+    }
+
+    /// Asks the store whether this core still holds its attempts at these tasks.
+    pub(super) fn verify(&mut self, tasks: impl IntoIterator<Item = Uuid>) {
+        for task in tasks {
+            let held = self.held.range(Attempt { task, number: 0 }..=Attempt { task, number: u32::MAX });
+            self.reports.extend(held.map(|(attempt, _)| (*attempt, Report::Kept)));
+        }
+    }
+
+    /// Reports the differences between this core's attempts and those that the store attributes to it.
+    pub(super) fn reconcile(&mut self, mut stored: BTreeSet<Attempt>) {
+        let unknown = self.held.keys().filter(|attempt| !stored.remove(attempt));
+        self.reports.extend(unknown.map(|attempt| (*attempt, Report::Kept)));
+        let uploading = self.uploads.values().map(|(result, _)| &result.attempt);
+        for attempt in self.reports.iter().map(|(attempt, _)| attempt).chain(uploading) {
+            stored.remove(attempt);
+        }
+        self.reports.extend(stored.into_iter().map(|attempt| (attempt, Report::Abandoned)));
+    }
+
+    /// Selects the reports of the next exchange. Returns whether all reports fit into it.
+    pub(super) fn begin_batch(&mut self) -> bool {
+        let mut bytes = 0;
+        let batch = self.reports.iter().take(STEP).take_while(|(_, report)| {
+            let fits = bytes < BATCH_BYTES;
+            bytes += match report {
+                Report::Event(LeaseEvent::Result(result)) => result.value.len() + result.output.output.len(),
+                Report::Event(LeaseEvent::Output(piece)) => piece.text.len(),
+                _ => 0,
+            };
+            fits
+        });
+        self.sent = batch.count();
+        self.sent == self.reports.len()
+    }
+
+    /// Returns the tasks that have a result in the batch.
+    pub(super) fn ending(&self) -> Vec<Uuid> {
+        let batch = self.reports.range(..self.sent);
+        let results = batch.filter(|(_, report)| matches!(report, Report::Event(LeaseEvent::Result(_))));
+        results.map(|(attempt, _)| attempt.task).collect()
+    }
+
+    pub(super) fn write_batch(&self, operation: Operation, config: &Config) -> Operation {
+        let batch = self.reports.range(..self.sent);
+        let operation = operation.joined(batch.clone().map(|(attempt, _)| attempt.task));
+        batch.fold(operation, |operation, (attempt, report)| {
+            let begin = |kind: &str| operation.bytes(kind).text(attempt.number);
+            match report {
+                Report::Event(LeaseEvent::Result(result)) => {
+                    let state = if result.outcome == Outcome::Completed { "completed" } else { "failed" };
+                    begin("result").bytes(state).result(result)
+                }
+                Report::Event(LeaseEvent::Lost(_, reason)) => {
+                    let limit = config.limits.retries.attempts_max;
+                    begin("lost").failure("RuntimeError", &given_up(limit, limit, reason), config)
+                }
+                Report::Event(LeaseEvent::Output(piece)) => {
+                    begin("output").text(piece.offset).bytes(&piece.text)
+                }
+                Report::Event(LeaseEvent::Returned(_)) => begin("returned"),
+                Report::Event(LeaseEvent::Detached(_)) => begin("detached"),
+                Report::Event(LeaseEvent::Resume(_)) => begin("resumed"),
+                Report::Kept => begin("kept"),
+                Report::Abandoned => begin("abandoned"),
+            }
+        })
+    }
+
+    /// Removes the batch, given the indexes of the reports that the store has refused. Returns the results whose data
+    /// must be uploaded first.
+    pub(super) fn confirm_batch(
+        &mut self,
+        refused: Reply,
+        dispatcher: &mut Dispatcher,
+        cx: &mut impl Cx,
+    ) -> Vec<AttemptResult> {
+        let refused: BTreeSet<u64> = refused.each(Reply::number).collect();
+        let batch: Vec<_> = self.reports.drain(..core::mem::take(&mut self.sent)).collect();
+        let mut lacking_data = Vec::new();
+        for (index, (attempt, report)) in (0..).zip(batch) {
+            let is_refused = refused.contains(&index);
+            let was_held = is_refused && self.release(attempt, &mut dispatcher.store, cx.now());
+            match report {
+                Report::Event(LeaseEvent::Result(result)) if is_refused => lacking_data.push(result),
+                Report::Event(LeaseEvent::Result(result)) => discard(&result, dispatcher),
+                Report::Event(LeaseEvent::Resume(_)) => dispatcher.on_resume_answer(attempt, !is_refused, cx),
+                Report::Kept if was_held => dispatcher.cancel_attempt(attempt, cx),
+                Report::Event(_) | Report::Kept | Report::Abandoned => {}
+            }
+        }
+        lacking_data
+    }
+
+    /// Uploads the result's data at `index`. After the last upload, reports the result again.
+    pub(super) fn upload(
+        &mut self,
+        (result, index): (AttemptResult, usize),
+        transfers: &mut Transfers,
+        session: &mut Session,
+        dispatcher: &mut Dispatcher,
+    ) {
+        let attempt = result.attempt;
+        let Some(id) = result.data.get(index) else {
+            return self.reports.push_back((attempt, Report::Event(LeaseEvent::Result(result))));
+        };
+        if let Some(bytes) = dispatcher.store.data.get(id) {
+            self.uploads.insert(transfers.upload(*id, bytes, true, session), (result, index));
+        } else {
+            discard(&result, dispatcher);
+            let event = LeaseEvent::Lost(attempt, "a part of the result was lost".to_owned());
+            self.reports.push_back((attempt, Report::Event(event)));
+        }
+    }
+
+    /// If the ticket belongs to the upload of a result, returns that result and the index of its next data. A failed
+    /// upload needs no handling, because the store then refuses the result again.
+    pub(super) fn end_upload(&mut self, ticket: Ticket) -> Option<(AttemptResult, usize)> {
+        self.uploads.remove(&ticket).map(|(result, index)| (result, index + 1))
+    }
+}
+
+/// Lets the cache and the worker drop their copies of a result.
+fn discard(result: &AttemptResult, dispatcher: &mut Dispatcher) {
+    dispatcher.store.tasks.data_uses.remove(&result.data);
+    dispatcher.acknowledge(result.attempt);
+}

@@ -1,0 +1,143 @@
+//! The operations by which clients change the store.
+
+use super::records::{write_call, write_function};
+use super::script::{Operation, Reply};
+use crate::config::Config;
+use crate::data::DataId;
+use crate::dispatch::protocol::{VERSION, VERSION_WITH_EXTENSIONS};
+use crate::functions::Function;
+use crate::tasks::{Call, CallOptions, Full, Submission};
+use crate::uuid::Uuid;
+use crate::worker_kinds::Needs;
+use machine::{Rng, Seed};
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
+
+/// Determines the task IDs of a request. The store keeps it under the request's idempotency key, so that a repeated
+/// request gets the same IDs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Receipt(Uuid);
+
+impl Receipt {
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        Self(Uuid::random(rng))
+    }
+
+    /// Returns the IDs of the calls, given the IDs that the client has chosen.
+    pub(crate) fn ids(self, chosen: &[Option<Uuid>]) -> Vec<Uuid> {
+        let Uuid(bits) = self.0;
+        let mut rng = Seed::new((bits >> 64) as u64).stream("batch");
+        // The seed has only 60 random bits, so the other half of the receipt is mixed in below the UUID's variant.
+        let mut draw = || Uuid(Uuid::random(&mut rng).0 ^ (bits & ((1 << 62) - 1)));
+        chosen.iter().map(|id| id.unwrap_or_else(&mut draw)).collect()
+    }
+}
+
+/// The reply to [`Operation::submit`].
+#[derive(Debug)]
+pub(crate) enum Submitted {
+    Accepted(Receipt),
+    UnknownFunction(Uuid),
+    UnknownInputs(Vec<Uuid>),
+    MissingData(BTreeSet<DataId>),
+    /// The request alone has this many bytes, which exceeds `bytes_max`.
+    TooLarge(u64),
+    Full(Full),
+}
+
+impl From<Reply> for Submitted {
+    fn from(mut reply: Reply) -> Self {
+        match &*reply.text() {
+            "ok" => Self::Accepted(Receipt(reply.id())),
+            "unknown_function" => Self::UnknownFunction(reply.id()),
+            "unknown_inputs" => Self::UnknownInputs(reply.ids()),
+            "missing_data" => {
+                Self::MissingData(reply.each(Reply::text).filter_map(|id| DataId::parse(&id)).collect())
+            }
+            "too_large" => Self::TooLarge(reply.number()),
+            "tasks_max" => Self::Full(Full::Tasks),
+            _ => Self::Full(Full::Bytes),
+        }
+    }
+}
+
+impl Operation {
+    /// Registers a function as `id`, unless an identical function exists and `may_reuse` is set. Listings return the
+    /// `description`. The reply is `ok` and the ID, or `functions_max`.
+    pub(crate) fn register(id: Uuid, function: &Function, may_reuse: bool, description: &str) -> Self {
+        let mut record = Vec::new();
+        write_function(function, &mut record);
+        let settings = &function.settings;
+        Self::new("register")
+            .text(id)
+            .flag(may_reuse)
+            .bytes(&record)
+            .bytes(Sha256::digest(&record))
+            .text(&function.name)
+            .joined(&function.python)
+            .joined(&settings.queue)
+            .text(if settings.env.is_empty() { VERSION } else { VERSION_WITH_EXTENSIONS })
+            .text(settings.concurrency.unwrap_or(0))
+            .text(description)
+    }
+
+    /// Submits calls as the tasks `ids`. An empty `key` means that the request has no idempotency key.
+    pub(crate) fn submit(calls: &[Submission], ids: &[Uuid], key: &[u8], receipt: Receipt) -> Self {
+        let operation = Self::new("submit").bytes(key).text(receipt.0).joined(ids);
+        calls.iter().fold(operation, |operation, Submission { call, .. }| {
+            operation.text(call.function).with(|into| write_call(call, into)).joined(options(call))
+        })
+    }
+
+    /// The reply has the number of tasks that exist, and the IDs of the cancelled tasks.
+    pub(crate) fn cancel(ids: &[Uuid], only_queued: bool, config: &Config) -> Self {
+        let operation = Self::new("cancel").joined(ids).flag(only_queued);
+        operation.failure("concurrent.futures.CancelledError", "the task was cancelled", config)
+    }
+
+    /// The reply is `ok`, `not_dead` or `unknown`.
+    pub(crate) fn retry(id: Uuid) -> Self {
+        Self::new("retry").text(id)
+    }
+
+    /// The reply is the number of tasks that the group had.
+    pub(crate) fn delete_group(name: &str) -> Self {
+        Self::new("delete_group").text(name)
+    }
+}
+
+/// Returns the properties of a call that the script needs, or `None` if they all have their defaults.
+fn options(call: &Call) -> Option<Value> {
+    let CallOptions { retries, retry_delay_ms, delay_ms, priority, .. } = call.options;
+    let level = Needs::new(None, call).version;
+    let numbers = [
+        ("priority", i64::from(priority)),
+        ("retries", retries.into()),
+        ("retry_delay", i64::from(retry_delay_ms) * 1000),
+        ("delay", i64::from(delay_ms) * 1000),
+        ("level", if level > VERSION { level.into() } else { 0 }),
+    ];
+    let mut options = object(numbers.map(|(name, number)| (name, (number != 0).then_some(number))));
+    if !call.data.is_empty() {
+        options.insert("data".into(), call.data.iter().map(DataId::to_string).collect::<String>().into());
+    }
+    if !call.inputs().is_empty() {
+        options.insert("inputs".into(), call.inputs().iter().map(Uuid::to_string).collect());
+    }
+    if let Some(group) = call.group() {
+        let mut fields =
+            object([("index", group.index), ("size", group.size), ("chunksize", group.chunksize)]);
+        fields.insert("name".into(), (*group.name).into());
+        options.insert("group".into(), fields.into());
+    }
+    (!options.is_empty()).then(|| options.into())
+}
+
+/// Leaves out absent fields, because Lua decodes a JSON `null` to a value that counts as true.
+fn object<const N: usize>(fields: [(&str, Option<impl Into<Value>>); N]) -> Map<String, Value> {
+    fields
+        .into_iter()
+        .filter_map(|(name, value)| value.map(|value| (name.to_owned(), value.into())))
+        .collect()
+}

@@ -1,0 +1,186 @@
+//! The exchange with the store, which commits reports, claims tasks and renews this core's lease in one round trip.
+//!
+//! Only one exchange is in flight, so batches grow with the load. Exchanges are numbered, and each names the last one
+//! whose reply this core has processed. If the store remembers another number, the two sides compare their attempts.
+//! That one mechanism covers lost replies, missed notices, an expired lease, and a store that has lost writes.
+
+use super::attempts::Attempts;
+use super::offers::{Backlog, Offer, Offers};
+use super::roster::{Roster, encode_kinds};
+use super::script::{Operation, Reply, micros};
+use super::session::{Session, Ticket};
+use crate::config::{Config, Workers};
+use crate::tasks::RESUME_GRACE;
+use crate::worker_kinds::WorkerKind;
+use core::time::Duration;
+use machine::Instant;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// A core without tasks runs an exchange this often. That keeps its workers listed, and finds the background work that
+/// a dead service has left.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A lease lasts for this many intervals between renewals.
+const RENEWALS: u32 = 3;
+
+/// The counts in the published list of workers lag by at most this time.
+const ROSTER_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause after a failed request.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The table `request` in `lua/exchange.lua`. Durations are in microseconds.
+#[derive(Serialize)]
+struct Request {
+    number: u64,
+    acknowledged: u64,
+    lease: u64,
+    idle_lease: u64,
+    /// How much longer this core leaves expired leases alone. After an outage, the others need time to reconnect.
+    patience: u64,
+    is_store_full: bool,
+    kinds: String,
+    offers: Vec<Offer>,
+    short: BTreeMap<String, bool>,
+    run_times: BTreeMap<String, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Exchange {
+    lease: Duration,
+    renewal_interval: Duration,
+    number: u64,
+    /// The number of the last exchange whose reply was processed, or 0 to force a comparison of attempts.
+    acknowledged: u64,
+    /// The ticket of the latest exchange.
+    pub ticket: Ticket,
+    /// While an exchange is in flight, the kinds of workers for which it claims tasks.
+    in_flight: Option<Vec<WorkerKind>>,
+    /// A kind that has no entry may have ready tasks.
+    pub backlogs: BTreeMap<WorkerKind, Backlog>,
+    connected_at: Instant,
+    sent_at: Instant,
+    paused_until: Instant,
+    /// When the list of workers must be published, if it has changed.
+    pub roster_due: Option<Instant>,
+}
+
+impl Exchange {
+    pub(super) fn new(lease: Duration, config: &Config) -> Self {
+        let renewal_interval = IDLE_INTERVAL.min(lease / RENEWALS);
+        let lease = match config.workers {
+            Workers::Local(_) => lease,
+            // Remote workers outlive this service, and need time to resume their tasks with another one.
+            Workers::External(_) => lease.max(renewal_interval + RESUME_GRACE),
+        };
+        Self {
+            lease,
+            renewal_interval,
+            number: 0,
+            acknowledged: 0,
+            ticket: Ticket::default(),
+            in_flight: None,
+            backlogs: BTreeMap::new(),
+            connected_at: Instant::ZERO,
+            sent_at: Instant::ZERO,
+            paused_until: Instant::ZERO,
+            roster_due: None,
+        }
+    }
+
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    pub(super) fn on_connected(&mut self, now: Instant) {
+        self.acknowledged = 0;
+        self.connected_at = now;
+        self.paused_until = now;
+        self.start_over(now);
+    }
+
+    /// Forgets what this core knows about the store, and schedules an exchange.
+    pub(super) fn start_over(&mut self, now: Instant) {
+        self.backlogs.clear();
+        self.roster_due = Some(now);
+    }
+
+    pub(super) fn pause(&mut self, now: Instant) {
+        self.paused_until = now + RETRY_PAUSE;
+    }
+
+    /// Records that the task counts of workers have changed.
+    pub(super) fn touch_roster(&mut self, now: Instant) {
+        self.roster_due.get_or_insert(now + ROSTER_INTERVAL);
+    }
+
+    /// Returns when the next exchange should begin.
+    pub(super) fn due(&self, attempts: &Attempts, offers: &Offers<'_>, session: &Session) -> Instant {
+        if attempts.has_reports() || session.is_full || offers.are_promising(&self.backlogs) {
+            return self.paused_until;
+        }
+        let renewal = self.sent_at + if attempts.is_empty() { IDLE_INTERVAL } else { self.renewal_interval };
+        [self.roster_due, session.work_due]
+            .into_iter()
+            .flatten()
+            .fold(renewal, Instant::min)
+            .max(self.paused_until)
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        attempts: &mut Attempts,
+        (offers, roster): (&Offers<'_>, Option<Roster>),
+        session: &mut Session,
+        config: &Config,
+        now: Instant,
+    ) {
+        let may_claim = attempts.begin_batch();
+        let run_times = if roster.is_some() { &offers.run_times[..] } else { &[] };
+        self.number += 1;
+        let request = Request {
+            number: self.number,
+            acknowledged: self.acknowledged,
+            lease: micros(self.lease),
+            idle_lease: micros(IDLE_INTERVAL * RENEWALS),
+            patience: (self.connected_at + self.lease).nanos().saturating_sub(now.nanos()) / 1000,
+            is_store_full: core::mem::take(&mut session.is_full),
+            kinds: encode_kinds(offers.by_kind.keys().copied()),
+            offers: offers
+                .by_kind
+                .values()
+                .map(|offer| if may_claim { *offer } else { Offer::default() })
+                .collect(),
+            short: offers.short().map(|(id, _)| (id.to_string(), true)).collect(),
+            run_times: run_times.iter().map(|(id, run_us)| (id.to_string(), *run_us)).collect(),
+        };
+        if roster.is_some() {
+            self.roster_due = None;
+        }
+        let operation = Operation::new("exchange").joined(serde_json::to_string(&request));
+        let operation = operation.joined(roster.and_then(|roster| serde_json::to_string(&roster).ok()));
+        self.ticket = session.run(attempts.write_batch(operation, config));
+        self.sent_at = now;
+        session.work_due = None;
+        // The backlogs are set now rather than with the reply, so that a notice that overtakes the reply is not lost.
+        self.backlogs = offers.by_kind.keys().map(|kind| ((*kind).clone(), Backlog::Empty)).collect();
+        self.in_flight = Some(self.backlogs.keys().cloned().collect());
+    }
+
+    /// Ends the exchange in flight. `has_more` has a flag for each kind of worker.
+    pub(super) fn on_reply(&mut self, mut has_more: Reply, has_claimed: bool) {
+        self.acknowledged = self.number;
+        for kind in self.in_flight.take().into_iter().flatten().filter(|_| has_more.number() == 1) {
+            if self.backlogs.remove(&kind).is_some() && !has_claimed {
+                self.backlogs.insert(kind, Backlog::NeedsSlot);
+            }
+        }
+    }
+
+    pub(super) fn on_failure(&mut self, now: Instant) {
+        self.in_flight = None;
+        self.start_over(now);
+        self.pause(now);
+    }
+}

@@ -1,0 +1,197 @@
+-- The script's arguments, and its access to keys.
+--
+-- The files of this directory are joined into one script, in the order that script.rs lists. Each file begins with
+-- the keys that it owns. All keys start with the same prefix, which has a hash tag. Times are Unix microseconds by the
+-- store's clock, and durations are microseconds.
+--
+--   totals   hash: the format version, sequence numbers, and the counts and sizes of all tasks
+
+-- The maximum number of items that one run handles in each kind of background work, or reads in one page.
+local STEP = 1000
+-- A run stops copying results once it has copied this many bytes.
+local STEP_BYTES = 16 * 1024 * 1024
+-- The maximum number of buffered arguments for one command. Lua's `unpack` fails at about 8000.
+local ARGUMENTS_MAX = 4000
+local SECOND = 1000000
+-- The lengths of the IDs of tasks and of data, which are both stored as text.
+local ID_LENGTH, DATA_ID_LENGTH = 36, 64
+
+local prefix = KEYS[1]
+local clock = redis.call('TIME')
+local now = clock[1] * SECOND + clock[2]
+
+-- The operations that a service can request, by name.
+local operations = {}
+
+local position = 0
+
+local function next_text()
+  position = position + 1
+  return ARGV[position]
+end
+
+local function next_number()
+  return tonumber(next_text())
+end
+
+-- Reads a count, and then calls `read` that many times.
+local function next_list(read)
+  local list = {}
+  for index = 1, next_number() do
+    list[index] = read()
+  end
+  return list
+end
+
+local operation = next_text()
+-- The ID of the core that runs the script.
+local caller = next_text()
+local channel = next_text()
+local limits = cjson.decode(next_text())
+
+-- Formats an integer without an exponent.
+local function digits(number)
+  return string.format('%d', number)
+end
+
+-- Splits concatenated IDs.
+local function split(text, length)
+  local parts = {}
+  for index = 1, #text / length do
+    parts[index] = string.sub(text, (index - 1) * length + 1, index * length)
+  end
+  return parts
+end
+
+-- A command costs much more than an argument, so consecutive writes of the same kind to one key are combined.
+local buffers = {}
+
+local function flush_key(key)
+  local buffer = buffers[key]
+  if buffer then
+    buffers[key] = nil
+    redis.call(unpack(buffer))
+  end
+end
+
+-- Buffers a variadic write, such as ZADD, with one or two arguments.
+local function write(command, key, first, second)
+  local buffer = buffers[key]
+  if not buffer or buffer[1] ~= command or #buffer >= ARGUMENTS_MAX then
+    flush_key(key)
+    buffer = { command, prefix .. key }
+    buffers[key] = buffer
+  end
+  local length = #buffer
+  buffer[length + 1] = first
+  buffer[length + 2] = second
+end
+
+-- Runs a command on one key, after the buffered writes to that key.
+local function call(command, key, ...)
+  flush_key(key)
+  return redis.call(command, prefix .. key, ...)
+end
+
+-- Returns the strings at `kind .. id` for all `ids`, with `false` for a missing key.
+local function get_all(kind, ids)
+  local values = {}
+  for first = 1, #ids, ARGUMENTS_MAX do
+    local keys = {}
+    for index = first, math.min(#ids, first + ARGUMENTS_MAX - 1) do
+      keys[index - first + 1] = prefix .. kind .. ids[index]
+    end
+    for index, value in ipairs(redis.call('MGET', unpack(keys))) do
+      values[first + index - 1] = value
+    end
+  end
+  return values
+end
+
+-- Returns the member of a sorted set with the lowest score, and that score.
+local function lowest(key)
+  local found = call('ZRANGE', key, '0', '0', 'WITHSCORES')
+  return found[1], found[2] and tonumber(found[2])
+end
+
+-- Reads and writes a table in a field of a hash.
+local function get_record(key, field)
+  local packed = call('HGET', key, field)
+  return packed and cmsgpack.unpack(packed)
+end
+
+local function set_record(key, field, record)
+  write('HSET', key, field, cmsgpack.pack(record))
+end
+
+local ZERO_BY_DEFAULT = { __index = function() return 0 end }
+local counter_tables, stored_counters = {}, {}
+
+-- Returns a hash of numbers as a table, whose changes `flush_keys` writes back. A zero is not stored.
+local function counters(key)
+  if not counter_tables[key] then
+    local fields, current, stored = call('HGETALL', key), {}, {}
+    for index = 1, #fields, 2 do
+      local name, value = fields[index], tonumber(fields[index + 1])
+      current[name], stored[name] = value, value
+    end
+    counter_tables[key] = setmetatable(current, ZERO_BY_DEFAULT)
+    stored_counters[key] = setmetatable(stored, ZERO_BY_DEFAULT)
+  end
+  return counter_tables[key]
+end
+
+local function add(counts, name, amount)
+  counts[name] = counts[name] + amount
+end
+
+local totals = counters('totals')
+
+local function next_sequence()
+  totals.sequence = totals.sequence + 1
+  return digits(totals.sequence)
+end
+
+local function flush_keys()
+  for key, current in pairs(counter_tables) do
+    for name, value in pairs(current) do
+      if value ~= stored_counters[key][name] then
+        if value == 0 then
+          call('HDEL', key, name)
+        else
+          write('HSET', key, name, digits(value))
+        end
+      end
+    end
+  end
+  for key in pairs(buffers) do
+    flush_key(key)
+  end
+end
+
+-- Redis checks `maxmemory` only at the first write of a script. An operation that adds work therefore begins with
+-- `require_memory`, and fails as a whole in a full store. An operation that finishes or removes work begins with
+-- `ignore_memory_limit`, because a full store could otherwise never drain. Neither function changes anything.
+local function require_memory()
+  call('SET', 'absent', '', 'XX')
+end
+
+local function ignore_memory_limit()
+  call('DEL', 'absent')
+end
+
+-- The notices to publish at the end of the run: a list of task IDs for each kind.
+local notices = {}
+
+local function notify(kind, id)
+  local ids = notices[kind] or {}
+  notices[kind] = ids
+  ids[#ids + 1] = id
+end
+
+-- The earliest time at which this run knows that background work will be due.
+local due = math.huge
+
+local function remind(at)
+  due = math.min(due, at)
+end

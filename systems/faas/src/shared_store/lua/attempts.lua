@@ -1,0 +1,141 @@
+-- The reports of a dispatcher about its attempts. Repeating a report after a lost reply has no further effect.
+--
+--   output:ID   string: the end of the output that a running task has printed
+
+local RETRY_DELAY_MAX = 7 * 24 * 3600 * SECOND
+
+-- Whether an attempt can still decide its task. A task keeps its `holder` when it is requeued because a worker or a
+-- service is unreachable, so the attempt stays open until the next one begins. An attempt with a higher number than
+-- the store knows was either returned too early, or its claim was lost in a failover of the store.
+local function is_open(task, attempt)
+  if not task or HAS_ENDED[task.state] or task.state == 'waiting' then
+    return false
+  end
+  return attempt > task.attempts or (attempt == task.attempts and task.holder ~= '')
+end
+
+local function is_held(task, attempt)
+  return task and task.state == 'running' and task.holder == caller and task.attempts == attempt
+end
+
+local function backoff(first, count, longest)
+  return math.min(first * 2 ^ math.min(count, 20), longest)
+end
+
+-- Each of these functions reads the rest of one report. It returns a reason if it refuses the report.
+local reports = {}
+
+function reports.result(task, attempt)
+  local state, result = next_text(), next_result()
+  if not is_open(task, attempt) then
+    return add(totals, 'all_late', 1)
+  elseif result.data ~= '' and next(find_missing_data(result.data, {})) then
+    return 'needs_data'
+  end
+  if task.state == 'running' and not is_held(task, attempt) then
+    notify('revoked', task.id)
+  end
+  task.attempts = attempt
+  local extra = task.extra
+  local retried = extra.retried or 0
+  if state ~= 'failed' or retried >= (extra.retries or 0) then
+    return finish(task, state, result)
+  end
+  enqueue(task, now + backoff(extra.retry_delay or 0, retried, RETRY_DELAY_MAX))
+  task.holder, extra.retried = '', retried + 1
+  add(totals, 'all_retried', 1)
+end
+
+-- The worker or its process was lost. `result` applies if this was the last attempt.
+function reports.lost(task, attempt)
+  local result = next_result()
+  if is_held(task, attempt) then
+    local lost = (task.extra.lost or 0) + 1
+    task.extra.lost = lost
+    add(totals, 'all_lost', 1)
+    if lost >= limits.attempts_max then
+      finish(task, 'dead', result)
+    else
+      enqueue(task, now + backoff(limits.pause, lost - 1, limits.pause_max))
+    end
+  end
+end
+
+-- The attempt has not started, so the next attempt reuses its number.
+function reports.returned(task, attempt)
+  if is_held(task, attempt) then
+    enqueue(task)
+    task.attempts, task.holder = attempt - 1, ''
+  end
+end
+
+-- The dispatcher does not have the attempt, and cannot know whether it started.
+function reports.abandoned(task, attempt)
+  if is_held(task, attempt) then
+    enqueue(task)
+  end
+end
+
+-- The worker will resume the attempt with another dispatcher. Until then, a lease that nobody renews holds the task.
+function reports.detached(task, attempt)
+  if is_held(task, attempt) then
+    dequeue(task)
+    hold(task, attempt, 'detached:' .. caller)
+    write('ZADD', 'leases', now + limits.resume_grace, task.holder)
+  end
+end
+
+-- A worker has reconnected to the caller, and is still running the attempt.
+function reports.resumed(task, attempt)
+  if not is_open(task, attempt) then
+    return 'revoked'
+  elseif task.state ~= 'running' and concurrency_left(load_function(task.function_id)) <= 0 then
+    -- The number must not be reused, because the worker will report this attempt as cancelled.
+    task.attempts, task.holder = attempt, caller
+    save_task(task)
+    return 'revoked'
+  elseif not is_held(task, attempt) then
+    dequeue(task)
+    hold(task, attempt, caller)
+  end
+end
+
+-- The dispatcher checks that it still holds the attempt. Unlike a worker, it cannot take it from another dispatcher.
+function reports.kept(task, attempt)
+  if task and task.state == 'running' and task.holder ~= caller then
+    return 'revoked'
+  end
+  return reports.resumed(task, attempt)
+end
+
+function reports.output(task, attempt)
+  local offset, text = next_number(), next_text()
+  if not is_held(task, attempt) then
+    return
+  end
+  local key, window = 'output:' .. task.id, task.extra.output
+  if not window or window.attempt ~= attempt or offset > window.stop then
+    window = { attempt = attempt, stop = offset }
+    call('DEL', key)
+  end
+  text = string.sub(text, window.stop - offset + 1)
+  if call('APPEND', key, text) > 2 * limits.output_max then
+    call('SET', key, call('GETRANGE', key, -limits.output_max, -1))
+  end
+  window.stop = window.stop + #text
+  task.extra.output = window
+  save_task(task)
+  notify('output', task.id)
+end
+
+-- Applies all reports, and returns the indexes of the refused ones.
+local function apply_reports()
+  local refused = {}
+  for index, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
+    local apply = reports[next_text()]
+    if apply(load_task(id), next_number()) then
+      refused[#refused + 1] = index - 1
+    end
+  end
+  return refused
+end

@@ -1,0 +1,151 @@
+-- Leases ready tasks to a dispatcher, and finds the tasks that no worker can run.
+--
+--   seen_kinds   sorted set: the level and Python version of each kind of worker, by the time it was last seen
+
+-- One run claims no more tasks once their calls have this many bytes.
+local CLAIM_BYTES = 1024 * 1024
+-- Tasks keep waiting for a kind of worker that was connected within this time.
+local KIND_TTL = 24 * 3600 * SECOND
+-- After a new kind of worker has appeared, other kinds get this long to connect before their tasks fail.
+local KIND_WAIT = 3 * SECOND
+
+local function has_runtime(kind, route)
+  return kind.level >= route.level and (route.python == '' or route.python == kind.python)
+end
+
+local function can_run(kind, route)
+  local has_label = route.label == ''
+  for _, label in ipairs(kind.labels) do
+    has_label = has_label or label == route.label
+  end
+  return has_label and has_runtime(kind, route)
+end
+
+local function load_routes()
+  local routes = call('SMEMBERS', 'routes')
+  for index, name in ipairs(routes) do
+    routes[index] = parse_route(name)
+  end
+  return routes
+end
+
+-- Returns the lane whose turn it is among those that a kind of worker can run, its route, and the number of such lanes.
+local function next_lane(kind, routes)
+  local best, best_route, best_score, count = nil, nil, math.huge, 0
+  for _, route in ipairs(routes) do
+    if not route.is_empty and can_run(kind, route) then
+      local lane, score = lowest('route:' .. route.name)
+      if lane then
+        count = count + call('ZCARD', 'route:' .. route.name)
+        if score < best_score then
+          best, best_route, best_score = lane, route, score
+        end
+      else
+        route.is_empty = true
+        write('SREM', 'routes', route.name)
+      end
+    end
+  end
+  return best, best_route, count
+end
+
+-- Claims up to `count` tasks of a lane, and ends the lane's turn. Returns the number of tasks that it took.
+local function claim_from(route, lane, count, claim)
+  local key, taken = 'lane:' .. lane, 0
+  for _, id in ipairs(prefetch_tasks(call('ZRANGE', key, '0', count - 1))) do
+    local task = load_task(id)
+    taken = taken + 1
+    if task then
+      hold(task, task.attempts + 1, caller)
+      task.sent = now
+      claim.ids[#claim.ids + 1], claim.attempts[#claim.attempts + 1] = id, task.attempts
+      claim.bytes = claim.bytes + task.call_bytes
+      if claim.bytes >= CLAIM_BYTES then
+        break
+      end
+    end
+  end
+  call('ZREMRANGEBYRANK', key, '0', taken - 1)
+  if call('EXISTS', key) == 0 then
+    close_lane(route, lane)
+  else
+    local _, _, priority = parse_lane(lane)
+    write('ZADD', 'route:' .. route.name, last_turn(priority), lane)
+  end
+  return taken
+end
+
+-- Claims tasks for one kind of worker, which has room for `offer.free` tasks of any function, or `offer.reserve` tasks
+-- of short functions. Returns whether more tasks may be ready for that kind.
+local function claim_for(kind, offer, is_short, routes, claim)
+  local taken = 0
+  for _ = 1, STEP do
+    local lane, route, lanes = next_lane(kind, routes)
+    if not lane then
+      return false
+    end
+    local function_id = parse_lane(lane)
+    local called = load_function(function_id)
+    local room = math.min((is_short[function_id] and offer.reserve or offer.free) - taken, STEP - #claim.ids)
+    if concurrency_left(called) <= 0 then
+      block_lane(route, lane, called.scope)
+    elseif room <= 0 or claim.bytes >= CLAIM_BYTES then
+      break
+    else
+      taken = taken + claim_from(route, lane, math.min(math.ceil(room / lanes), concurrency_left(called)), claim)
+    end
+  end
+  return true
+end
+
+local function record_kinds(kinds)
+  call('ZREMRANGEBYSCORE', 'seen_kinds', '-inf', now - KIND_TTL)
+  for _, kind in ipairs(kinds) do
+    if call('ZADD', 'seen_kinds', now, cjson.encode({ kind.level, kind.python })) == 1 then
+      totals.kind_added = now
+    end
+  end
+end
+
+-- Returns a route with tasks whose runtime no worker has had. A missing label never fails a task.
+local function find_hopeless_route(routes)
+  local seen
+  for _, route in ipairs(routes) do
+    local has_worker = route.is_empty
+    if not has_worker then
+      seen = seen or call('ZRANGE', 'seen_kinds', '0', '-1')
+      for _, kind in ipairs(seen) do
+        has_worker = has_worker or has_runtime(parse_route(kind), route)
+      end
+    end
+    if not has_worker and route.label == '' then
+      if totals.kind_added + KIND_WAIT <= now then
+        return route
+      end
+      remind(totals.kind_added + KIND_WAIT)
+    end
+  end
+end
+
+-- Fails the next tasks of a route that no worker can run.
+function operations.refuse()
+  local route, result = parse_route(next_text()), next_result()
+  ignore_memory_limit()
+  local lane = lowest('route:' .. route.name)
+  if not lane then
+    call('SREM', 'routes', route.name)
+  elseif find_hopeless_route({ route }) then
+    local ids = prefetch_tasks(call('ZRANGE', 'lane:' .. lane, 0, STEP - 1))
+    for _, id in ipairs(ids) do
+      write('ZREM', 'lane:' .. lane, id)
+      if load_task(id) then
+        finish(load_task(id), 'failed', result)
+      end
+    end
+    if #ids < STEP then
+      close_lane(route, lane)
+    end
+  end
+  remind(now)
+  return {}
+end

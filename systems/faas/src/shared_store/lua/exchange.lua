@@ -1,0 +1,118 @@
+-- The exchange, in which a dispatcher reports on its attempts, does a step of background work, claims tasks and renews
+-- its lease, all in one round trip.
+--
+--   leases        sorted set: the IDs of dispatchers by the time at which their lease expires
+--   dispatchers   hash: dispatcher ID -> the number of its last exchange, and the kinds of its workers
+--   rosters       hash: dispatcher ID -> its workers, in the service's encoding
+
+local function live_dispatchers()
+  return call('ZRANGEBYSCORE', 'leases', now, '+inf')
+end
+
+-- Returns a JSON list of the kinds of workers for each dispatcher.
+local function live_kinds()
+  local lists = {}
+  for _, id in ipairs(live_dispatchers()) do
+    local dispatcher = get_record('dispatchers', id)
+    lists[#lists + 1] = dispatcher and dispatcher.kinds or nil
+  end
+  return lists
+end
+
+-- Requeues the tasks of the dispatcher whose lease expired first. Their attempts do not count as lost.
+local function expire_lease(not_before)
+  local holder, expiry = lowest('leases')
+  local at = holder and math.max(expiry, not_before) or math.huge
+  remind(at)
+  if at > now or holder == caller then
+    return
+  end
+  call('HDEL', 'dispatchers', holder)
+  call('HDEL', 'rosters', holder)
+  local ids = prefetch_tasks(call('SPOP', 'held:' .. holder, STEP))
+  for _, id in ipairs(ids) do
+    if load_task(id) then
+      enqueue(load_task(id))
+    end
+  end
+  if #ids < STEP then
+    call('ZREM', 'leases', holder)
+  end
+end
+
+local function held_attempts()
+  local ids, attempts = {}, {}
+  for _, id in ipairs(prefetch_tasks(call('SMEMBERS', 'held:' .. caller))) do
+    if load_task(id) then
+      ids[#ids + 1], attempts[#attempts + 1] = id, load_task(id).attempts
+    end
+  end
+  return { table.concat(ids), attempts }
+end
+
+local function claim_tasks(request, kinds)
+  local claim, backlog, routes = { ids = {}, attempts = {}, bytes = 0 }, {}, load_routes()
+  for index, offer in ipairs(request.offers) do
+    backlog[index] = claim_for(kinds[index], offer, request.short, routes, claim) and 1 or 0
+  end
+  local hopeless = #kinds > 0 and find_hopeless_route(routes)
+  return {
+    table.concat(claim.ids), claim.attempts, get_all('call:', claim.ids), backlog,
+    hopeless and { hopeless.name, live_kinds() } or false,
+  }
+end
+
+local function record_dispatcher(request, previous, kinds, roster)
+  local recorded = previous and previous.kinds == request.kinds and previous.recorded or 0
+  if recorded + KIND_TTL / 24 <= now then
+    record_kinds(kinds)
+    recorded = now
+  end
+  set_record('dispatchers', caller, { number = request.number, kinds = request.kinds, recorded = recorded })
+  if roster ~= '' then
+    write('HSET', 'rosters', caller, roster)
+  end
+  for id, run_us in pairs(request.run_times) do
+    if load_function(id) then
+      write('HSET', 'run_times', id, run_us)
+    end
+  end
+end
+
+function operations.exchange()
+  local request, roster = cjson.decode(next_text()), next_text()
+  local previous, kinds = get_record('dispatchers', caller), cjson.decode(request.kinds)
+  -- A request from an abandoned connection can arrive after its replacement.
+  if previous and previous.number >= request.number then
+    return { 'superseded' }
+  end
+  ignore_memory_limit()
+  record_dispatcher(request, previous, kinds, roster)
+  local refused = apply_reports()
+  expire_lease(now + request.patience)
+  end_delays()
+  settle_dependents()
+  unpin_inputs()
+  trim_results(request.is_store_full)
+  trim_data(request.is_store_full)
+  trim_receipts()
+  -- The numbers differ after a lost reply, an expired lease, or a loss of writes in the store. The dispatcher must then
+  -- compare its attempts with those of the store before it claims more.
+  local reply
+  if previous and previous.number == request.acknowledged then
+    reply = { 'claimed', refused, claim_tasks(request, kinds) }
+  else
+    reply = { 'diverged', refused, held_attempts() }
+  end
+  local is_busy = call('EXISTS', 'held:' .. caller) == 1
+  write('ZADD', 'leases', now + (is_busy and request.lease or request.idle_lease), caller)
+  return reply
+end
+
+function operations.rosters()
+  local rosters = {}
+  for _, id in ipairs(live_dispatchers()) do
+    rosters[#rosters + 1] = call('HGET', 'rosters', id) or nil
+  end
+  return rosters
+end

@@ -1,0 +1,136 @@
+-- The queue of tasks that are ready or delayed, and the tasks that dispatchers hold.
+--
+-- A *route* is what a task needs from a worker: a protocol version (*level*), a Python version and a label. A *lane*
+-- holds the ready tasks with the same function, level and priority. Lanes of equal priority take turns. Claiming
+-- never scans past tasks that cannot run, because they are on another route or in a blocked lane.
+--
+--   lane:LANE       sorted set: task IDs by sequence number
+--   route:ROUTE     sorted set: lanes by priority and turn
+--   routes          set: the routes that may have lanes
+--   blocked:SCOPE   set: the lanes that were taken off their route by a concurrency limit
+--   delayed         sorted set: task IDs by the end of their delay
+--   held:CORE       set: the IDs of the tasks that a dispatcher runs
+
+-- The distance between the scores of two priorities, which is larger than any turn.
+local TURNS = 2 ^ 48
+
+local function lane_of(task)
+  return task.function_id .. (task.extra.level or '0') .. (task.extra.priority or '0')
+end
+
+-- Returns a lane's function ID, level and priority.
+local function parse_lane(lane)
+  local level_at = ID_LENGTH + 1
+  return string.sub(lane, 1, ID_LENGTH), string.sub(lane, level_at, level_at), string.sub(lane, level_at + 1)
+end
+
+local function route_of(called, level)
+  return cjson.encode({ math.max(level, called.level), called.python, called.label })
+end
+
+local function parse_route(route)
+  local fields = cjson.decode(route)
+  return { name = route, level = fields[1], python = fields[2], label = fields[3] }
+end
+
+-- Returns the score that puts a lane behind the others of its priority.
+local function last_turn(priority)
+  add(totals, 'turn', 1)
+  return digits(totals.turn - priority * TURNS)
+end
+
+-- The lanes that this run knows to be on their route.
+local open_lanes = {}
+
+local function open_lane(lane)
+  if open_lanes[lane] then
+    return
+  end
+  open_lanes[lane] = true
+  local function_id, level, priority = parse_lane(lane)
+  local called = load_function(function_id)
+  local route = called and route_of(called, level)
+  if route and call('ZADD', 'route:' .. route, 'NX', last_turn(priority), lane) == 1 then
+    write('SADD', 'routes', route)
+    notify('work')
+  end
+end
+
+local function close_lane(route, lane)
+  open_lanes[lane] = nil
+  call('ZREM', 'route:' .. route.name, lane)
+end
+
+-- Returns how many more tasks of a function may run.
+local function concurrency_left(called)
+  if not called or called.concurrency == 0 then
+    return math.huge
+  end
+  return called.concurrency - scope_counts(called.scope).running
+end
+
+local function block_lane(route, lane, scope)
+  close_lane(route, lane)
+  write('SADD', 'blocked:' .. scope, lane)
+  scope_counts(scope).is_blocked = 1
+end
+
+local function unblock_lanes(scope)
+  local counts = scope_counts(scope)
+  if counts.is_blocked == 1 then
+    counts.is_blocked = 0
+    for _, lane in ipairs(call('SMEMBERS', 'blocked:' .. scope)) do
+      open_lane(lane)
+    end
+    call('DEL', 'blocked:' .. scope)
+  end
+end
+
+-- Takes a task out of the lane or set that its state implies. The caller then gives it a new state.
+local function dequeue(task)
+  if task.state == 'queued' then
+    write('ZREM', 'lane:' .. lane_of(task), task.id)
+  elseif task.state == 'delayed' then
+    write('ZREM', 'delayed', task.id)
+  elseif task.state == 'running' then
+    write('SREM', 'held:' .. task.holder, task.id)
+    unblock_lanes(task.scope)
+  end
+end
+
+-- Makes a task ready, or delays it if `not_before` is in the future.
+local function enqueue(task, not_before)
+  dequeue(task)
+  if not_before and not_before > now then
+    write('ZADD', 'delayed', not_before, task.id)
+    remind(not_before)
+    return set_state(task, 'delayed')
+  end
+  local lane = lane_of(task)
+  write('ZADD', 'lane:' .. lane, task.sequence, task.id)
+  open_lane(lane)
+  set_state(task, 'queued')
+end
+
+-- Leases an attempt of a dequeued task.
+local function hold(task, attempt, holder)
+  task.attempts, task.holder = attempt, holder
+  write('SADD', 'held:' .. holder, task.id)
+  set_state(task, 'running')
+end
+
+local function end_delays()
+  if totals.delayed == 0 then
+    return
+  end
+  for _, id in ipairs(prefetch_tasks(call('ZRANGEBYSCORE', 'delayed', '-inf', now, 'LIMIT', 0, STEP))) do
+    local task = load_task(id)
+    if task then
+      enqueue(task)
+    else
+      write('ZREM', 'delayed', id)
+    end
+  end
+  local _, at = lowest('delayed')
+  remind(at or math.huge)
+end

@@ -1,0 +1,210 @@
+-- How tasks end, and how long their results are kept.
+--
+--   ended     sorted set: the IDs of the results that may be evicted, by the time at which their TTL began
+--   fetched   sorted set: those of them that a client has fetched
+--   bulky     sorted set: those of them that refer to large data
+
+local function make_evictable(task)
+  write('ZADD', 'ended', digits(task.ended), task.id)
+  if task.extra.data or task.extra.result_data then
+    write('ZADD', 'bulky', task.ended, task.id)
+  end
+end
+
+local function protect(id)
+  write('ZREM', 'ended', id)
+  write('ZREM', 'fetched', id)
+  write('ZREM', 'bulky', id)
+end
+
+-- Frees everything that a task needs only in order to run.
+local function release_call(task)
+  call('DEL', 'call:' .. task.id)
+  add(counters('uses:' .. task.function_id), 'tasks', -1)
+  add_references(task.extra.data or '', -1)
+  task.call_bytes, task.extra.data = 0, nil
+  if task.extra.waiting_for then
+    call('UNLINK', 'awaited:' .. task.sequence)
+    write('RPUSH', 'unpinning', task.sequence)
+    remind(now)
+  end
+end
+
+local function release_result(task)
+  call('DEL', 'result:' .. task.id)
+  protect(task.id)
+  add(totals, 'result_bytes', -(TASK_BYTES + task.call_bytes + task.result_bytes))
+  add_references(task.extra.result_data or '', -1)
+  task.ended, task.result_bytes, task.value_bytes, task.extra.result_data = 0, 0, 0, nil
+end
+
+local function next_result()
+  return { encoded = next_text(), value_bytes = next_number(), data = next_text() }
+end
+
+-- How many seconds the live output is kept after the end of its task, for clients that are still following it.
+local OUTPUT_TTL_S = 300
+
+-- Commits the result of a task that has not ended. No other function writes a result.
+local function finish(task, state, result)
+  dequeue(task)
+  set_state(task, state)
+  add(totals, 'all_' .. state, 1)
+  add(totals, 'task_bytes', -(TASK_BYTES + task.call_bytes))
+  call('SET', 'result:' .. task.id, result.encoded)
+  task.holder, task.ended, task.result_bytes, task.value_bytes = '', now, #result.encoded, result.value_bytes
+  if result.data ~= '' then
+    task.extra.result_data = result.data
+    add_references(result.data, 1)
+  end
+  -- A client can retry a dead task.
+  if state ~= 'dead' then
+    release_call(task)
+  end
+  add(totals, 'result_bytes', TASK_BYTES + task.call_bytes + task.result_bytes)
+  if task.extra.pins then
+    write('RPUSH', 'settling', task.id)
+    remind(now)
+  else
+    make_evictable(task)
+  end
+  if task.extra.output then
+    call('EXPIRE', 'output:' .. task.id, OUTPUT_TTL_S)
+  end
+  notify('ended', task.id)
+end
+
+local function evict_result(id)
+  local task = load_task(id)
+  if not task then
+    return protect(id)
+  end
+  release_result(task)
+  if task.state == 'dead' then
+    release_call(task)
+  end
+  set_state(task, nil)
+  leave_group(task)
+  write('ZREM', 'scope:' .. task.scope, id)
+  call('DEL', 'task:' .. id, prefix .. 'output:' .. id)
+  tasks[id] = false
+  add(totals, 'all_expired', 1)
+end
+
+-- Evicts results that have expired or exceed the limits. A full store also loses the results that have been fetched.
+local function trim_results(is_store_full)
+  for _ = 1, STEP do
+    local oldest, since = lowest('ended')
+    if not oldest then
+      return
+    end
+    local count = totals.completed + totals.failed + totals.cancelled + totals.dead
+    local victim
+    if since + limits.result_ttl <= now then
+      victim = oldest
+    elseif count > limits.results_max or (totals.result_bytes > limits.bytes_max and count > 1) then
+      victim = lowest('fetched') or oldest
+    elseif is_store_full then
+      victim = lowest('fetched')
+    end
+    if not victim then
+      return remind(since + limits.result_ttl)
+    end
+    evict_result(victim)
+  end
+  remind(now)
+end
+
+-- Picks a result whose eviction may free data: one that its client has had time to download, or else the oldest. The
+-- last result is kept while its client may still want it.
+local function pick_bulky_result()
+  local candidates = call('ZRANGE', 'bulky', 0, 15)
+  for _, id in ipairs(candidates) do
+    local fetched = call('ZSCORE', 'fetched', id)
+    if fetched and fetched + DATA_GRACE <= now then
+      return id
+    end
+  end
+  return candidates[2] and candidates[1]
+end
+
+local function trim_data(is_store_full)
+  for _ = 1, STEP do
+    local id, since = lowest('unused_data')
+    local at = id and since + ((is_store_full or is_data_full()) and 0 or limits.result_ttl) or math.huge
+    if at <= now then
+      remove_data(id)
+    else
+      local victim = is_data_full() and pick_bulky_result()
+      if not victim then
+        return remind(at)
+      end
+      evict_result(victim)
+    end
+  end
+  remind(now)
+end
+
+-- Returns a row for each of the tasks that has ended or does not exist, and for the others if the caller wants them.
+-- A completed result that is larger than `inline_max`, or refers to data, is returned without its value.
+function operations.results()
+  local ids, wants_unfinished, inline_max = split(next_text(), ID_LENGTH), next_number() == 1, next_number()
+  local rows, bytes, fetched_at = {}, 0, digits(now)
+  ignore_memory_limit()
+  for _, id in ipairs(prefetch_tasks(ids)) do
+    local task = load_task(id)
+    if task and HAS_ENDED[task.state] then
+      local extra, result = task.extra, nil
+      local is_deferred = inline_max and task.state == 'completed'
+        and (task.value_bytes > inline_max or extra.result_data)
+      if is_deferred then
+        result = call('GETRANGE', 'result:' .. id, 0, digits(-task.value_bytes - 1))
+      else
+        result = call('GET', 'result:' .. id)
+        if not extra.pins and not group_of(task) then
+          write('ZADD', 'fetched', fetched_at, id)
+        end
+      end
+      rows[#rows + 1] = result and { id, task.state, result, extra.cause or false, is_deferred and 1 } or { id }
+      bytes = bytes + #(result or '')
+      if bytes >= STEP_BYTES then
+        break
+      end
+    elseif not task or wants_unfinished then
+      rows[#rows + 1] = { id, task and task.state }
+    end
+  end
+  return rows
+end
+
+function operations.cancel()
+  local ids, only_queued, result = split(next_text(), ID_LENGTH), next_number() == 1, next_result()
+  local cancelled, known = {}, 0
+  ignore_memory_limit()
+  for _, id in ipairs(prefetch_tasks(ids)) do
+    local task = load_task(id)
+    known = known + (task and 1 or 0)
+    if task and not HAS_ENDED[task.state] and not (only_queued and task.state == 'running') then
+      if task.state == 'running' then
+        notify('revoked', id)
+      end
+      finish(task, 'cancelled', result)
+      cancelled[#cancelled + 1] = id
+      remind(now)
+    end
+  end
+  return { known, table.concat(cancelled) }
+end
+
+function operations.retry()
+  local task = load_task(next_text())
+  if not task or task.state ~= 'dead' then
+    return { task and 'not_dead' or 'unknown' }
+  end
+  require_memory()
+  release_result(task)
+  add(totals, 'task_bytes', TASK_BYTES + task.call_bytes)
+  task.extra.lost, task.extra.retried = nil, nil
+  enqueue(task)
+  return { 'ok' }
+end

@@ -1,0 +1,126 @@
+-- Accepts either all calls of a request or none of them.
+--
+--   receipts        hash: idempotency key -> the receipt, from which the service derives the IDs of the tasks
+--   receipt_times   sorted set: idempotency keys by the time of their first use
+
+local RECEIPT_TTL = 24 * 3600 * SECOND
+local RECEIPTS_MAX = 1000000
+
+local function trim_receipts()
+  for _ = 1, STEP do
+    local key, since = lowest('receipt_times')
+    if not key or (since + RECEIPT_TTL > now and totals.receipts <= RECEIPTS_MAX) then
+      return
+    end
+    call('ZREM', 'receipt_times', key)
+    write('HDEL', 'receipts', key)
+    add(totals, 'receipts', -1)
+  end
+  remind(now)
+end
+
+local NO_OPTIONS = {}
+
+-- Reads the calls, and returns those whose task does not exist yet. Returns a refusal as well if one of them refers to
+-- a function or an input that does not exist.
+local function read_new_calls()
+  local calls, is_new, unknown = {}, {}, {}
+  for _, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
+    local function_id, encoded, options = next_text(), next_text(), next_text()
+    if not is_new[id] and not packed_tasks[id] then
+      options = options == '' and NO_OPTIONS or cjson.decode(options)
+      if not load_function(function_id) then
+        return calls, { 'unknown_function', function_id }
+      end
+      for _, input in ipairs(options.inputs or NO_OPTIONS) do
+        if not is_new[input] and not load_task(input) then
+          unknown[#unknown + 1] = input
+        end
+      end
+      is_new[id] = true
+      calls[#calls + 1] = { id = id, function_id = function_id, encoded = encoded, options = options }
+    end
+  end
+  return calls, #unknown > 0 and { 'unknown_inputs', table.concat(unknown) }
+end
+
+-- Returns a refusal if the calls lack their data or exceed a limit.
+local function check_calls(calls)
+  local missing, bytes = {}, 0
+  for _, new in ipairs(calls) do
+    bytes = bytes + #new.encoded
+    if new.options.data then
+      find_missing_data(new.options.data, missing)
+    end
+  end
+  if next(missing) then
+    local refusal = { 'missing_data' }
+    for id in pairs(missing) do
+      refusal[#refusal + 1] = id
+    end
+    return refusal
+  elseif bytes > limits.bytes_max then
+    return { 'too_large', bytes }
+  elseif totals.waiting + totals.delayed + totals.queued + totals.running + #calls > limits.tasks_max then
+    return { 'tasks_max' }
+  elseif totals.task_bytes + bytes > limits.bytes_max then
+    return { 'bytes_max' }
+  end
+end
+
+local function accept(new)
+  local options = new.options
+  local task = {
+    id = new.id, sequence = next_sequence(), function_id = new.function_id,
+    scope = load_function(new.function_id).scope, attempts = 0, holder = '', accepted = now, sent = 0, ended = 0,
+    call_bytes = #new.encoded, result_bytes = 0, value_bytes = 0,
+    extra = options == NO_OPTIONS and {} or {
+      priority = options.priority, level = options.level, data = options.data, retries = options.retries,
+      retry_delay = options.retry_delay, not_before = options.delay and now + options.delay,
+    },
+  }
+  tasks[task.id] = task
+  call('SET', 'call:' .. task.id, new.encoded)
+  write('ZADD', 'scope:' .. task.scope, task.sequence, task.id)
+  add(counters('uses:' .. task.function_id), 'tasks', 1)
+  add(totals, 'task_bytes', TASK_BYTES + task.call_bytes)
+  add_references(options.data or '', 1)
+  if options.group then
+    join_group(task, options.group)
+  end
+  if options.inputs then
+    link_inputs(task, options.inputs)
+  end
+  if (task.extra.waiting_for or 0) > 0 then
+    set_state(task, 'waiting')
+  else
+    enqueue(task, task.extra.not_before)
+  end
+end
+
+function operations.submit()
+  local key, receipt = next_text(), next_text()
+  local known = key ~= '' and call('HGET', 'receipts', key)
+  if known then
+    return { 'ok', known }
+  end
+  local calls, refusal = read_new_calls()
+  refusal = refusal or (#calls > 0 and check_calls(calls))
+  if refusal or #calls == 0 then
+    return refusal or { 'ok', receipt }
+  end
+  require_memory()
+  for _, new in ipairs(calls) do
+    accept(new)
+  end
+  add(totals, 'all_accepted', #calls)
+  for id in pairs(loaded_functions) do
+    write('ZADD', 'function_use', now, id)
+  end
+  if key ~= '' then
+    write('HSET', 'receipts', key, receipt)
+    write('ZADD', 'receipt_times', now, key)
+    add(totals, 'receipts', 1)
+  end
+  return { 'ok', receipt }
+end

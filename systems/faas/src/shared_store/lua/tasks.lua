@@ -1,0 +1,130 @@
+-- The records of tasks, and the indexes that follow their states.
+--
+-- A *scope* is a set of tasks that can be counted and listed: those of one function name, or those of one group.
+--
+--   task:ID        string: the record, see `pack_task`
+--   call:ID        string: the call, in the service's encoding, for as long as the task may run
+--   result:ID      string: the result, in the service's encoding, which ends with the pickled value
+--   state:STATE    sorted set: task IDs by sequence number
+--   scope:SCOPE    sorted set: task IDs by sequence number
+--   counts:SCOPE   hash: state -> number of tasks
+
+local STATES = { 'queued', 'delayed', 'waiting', 'running', 'completed', 'failed', 'cancelled', 'dead' }
+local HAS_ENDED = { completed = true, failed = true, cancelled = true, dead = true }
+
+-- The approximate overhead of a task in bytes, which counts towards the limits.
+local TASK_BYTES = 400
+
+-- `extra` holds the fields that most tasks lack:
+--
+--   priority, retries, retry_delay, not_before   the options of the call
+--   level                    the abilities that the worker needs, see queue.lua
+--   data, result_data        the concatenated IDs of large data
+--   group, group_name        the scope and the name of the group
+--   lost, retried            the numbers of attempts that were lost, and that raised an exception
+--   waiting_for              the number of unfinished inputs, if the task has inputs
+--   first_inputs             the concatenated IDs of the inputs that a status shows
+--   pins                     the number of tasks that need this task's result
+--   cause                    the ID and function name of the failed task that kept this task from running
+--   output                   the position of the live output
+local function pack_task(task)
+  return cmsgpack.pack({
+    task.state, task.sequence, task.function_id, task.scope, task.attempts, task.holder,
+    task.accepted, task.sent, task.ended, task.call_bytes, task.result_bytes, task.value_bytes, task.extra,
+  })
+end
+
+local function unpack_task(id, packed)
+  local fields = cmsgpack.unpack(packed)
+  return {
+    id = id, state = fields[1], sequence = fields[2], function_id = fields[3], scope = fields[4],
+    attempts = fields[5], holder = fields[6], accepted = fields[7], sent = fields[8], ended = fields[9],
+    call_bytes = fields[10], result_bytes = fields[11], value_bytes = fields[12], extra = fields[13],
+  }
+end
+
+-- The tasks that this run has used, with `false` for a task that does not exist, and those that it has changed.
+local tasks, changed_tasks = {}, {}
+-- The records that `prefetch_tasks` has read.
+local packed_tasks = {}
+
+local function prefetch_tasks(ids)
+  for index, packed in ipairs(get_all('task:', ids)) do
+    packed_tasks[ids[index]] = packed
+  end
+  return ids
+end
+
+local function load_task(id)
+  local task = tasks[id]
+  if task == nil then
+    local packed = packed_tasks[id]
+    if packed == nil then
+      packed = call('GET', 'task:' .. id)
+    end
+    task = packed and unpack_task(id, packed)
+    tasks[id] = task
+  end
+  return task
+end
+
+local function save_task(task)
+  changed_tasks[task.id] = task
+end
+
+local function flush_tasks()
+  local arguments, length = {}, 0
+  for id, task in pairs(changed_tasks) do
+    arguments[length + 1], arguments[length + 2] = prefix .. 'task:' .. id, pack_task(task)
+    length = length + 2
+    if length >= ARGUMENTS_MAX or not next(changed_tasks, id) then
+      redis.call('MSET', unpack(arguments, 1, length))
+      length = 0
+    end
+  end
+end
+
+local function scope_counts(scope)
+  return counters('counts:' .. scope)
+end
+
+local function counts_by_state(counts)
+  local list = {}
+  for index, state in ipairs(STATES) do
+    list[index] = counts[state]
+  end
+  return list
+end
+
+-- Returns the scope of the task's group, unless it has no group or the group was deleted.
+local function group_of(task)
+  local scope = task.extra.group
+  return scope and scope_counts(scope).members > 0 and scope
+end
+
+local function move_count(counts, from, to)
+  if from then
+    counts[from] = counts[from] - 1
+  end
+  if to then
+    counts[to] = counts[to] + 1
+  end
+end
+
+-- Changes a task's state. A new task has no previous state, and a removed task has no new one.
+local function set_state(task, state)
+  local previous, group = task.state, group_of(task)
+  if previous then
+    write('ZREM', 'state:' .. previous, task.id)
+  end
+  if state then
+    write('ZADD', 'state:' .. state, task.sequence, task.id)
+  end
+  move_count(totals, previous, state)
+  move_count(scope_counts(task.scope), previous, state)
+  if group then
+    move_count(scope_counts(group), previous, state)
+  end
+  task.state = state
+  changed_tasks[task.id] = state and task
+end

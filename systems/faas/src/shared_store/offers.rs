@@ -1,0 +1,71 @@
+//! Computes how many tasks this core asks the store for, and tracks whether asking is worthwhile.
+
+use crate::dispatch::{Dispatcher, SHORT_US};
+use crate::uuid::Uuid;
+use crate::worker_kinds::WorkerKind;
+use core::time::Duration;
+use machine::Instant;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Tasks are claimed as a reserve only if their function has run on this core within this time.
+const RECENT: Duration = Duration::from_secs(1);
+
+/// The room of all workers of one kind.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct Offer {
+    /// The room for tasks of any function.
+    free: u32,
+    /// The room for tasks of short functions, which includes `free`.
+    reserve: u32,
+}
+
+/// What the last claim revealed about the ready tasks for a kind of worker.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Backlog {
+    /// No task is ready. The store publishes a notice when that changes.
+    Empty,
+    /// The next task needs a free slot.
+    NeedsSlot,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Offers<'a> {
+    pub by_kind: BTreeMap<&'a WorkerKind, Offer>,
+    /// The mean run times of the functions that have run recently, in microseconds.
+    pub run_times: Vec<(Uuid, u64)>,
+}
+
+impl<'a> Offers<'a> {
+    /// `in_transit` is the number of tasks that use room although no worker has them.
+    pub(super) fn new(dispatcher: &'a Dispatcher, in_transit: usize, now: Instant) -> Self {
+        let recent = dispatcher.store.functions.iter().filter(|(_, function)| function.used + RECENT > now);
+        let run_times = recent.filter_map(|(id, function)| Some((id, function.run_us?))).collect();
+        let mut offers = Self { by_kind: BTreeMap::new(), run_times };
+        // Assuming the slowest of the short functions avoids claiming tasks that the workers would return.
+        let run_us = offers.short().map(|(_, run_us)| *run_us).max();
+        for (worker, _) in dispatcher.workers() {
+            let offer = offers.by_kind.entry(worker.kind()).or_default();
+            offer.free += worker.room(None);
+            offer.reserve += worker.room(run_us);
+        }
+        for offer in offers.by_kind.values_mut() {
+            offer.free = offer.free.saturating_sub(in_transit as u32);
+            offer.reserve = offer.reserve.saturating_sub(in_transit as u32);
+        }
+        offers
+    }
+
+    pub(super) fn short(&self) -> impl Iterator<Item = &(Uuid, u64)> {
+        self.run_times.iter().filter(|(_, run_us)| *run_us <= SHORT_US)
+    }
+
+    /// Whether a claim may yield tasks.
+    pub(super) fn are_promising(&self, backlogs: &BTreeMap<WorkerKind, Backlog>) -> bool {
+        self.by_kind.iter().any(|(kind, offer)| match backlogs.get(kind) {
+            Some(Backlog::Empty) => false,
+            Some(Backlog::NeedsSlot) => offer.free > 0,
+            None => offer.reserve > 0,
+        })
+    }
+}

@@ -1,0 +1,55 @@
+//! The workers that each dispatcher publishes in the store, so that any service can list them and explain why a task
+//! waits.
+
+use super::script::Reply;
+use crate::worker_kinds::{Needs, WorkerKind};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Roster {
+    /// The number of slots and the entry in `GET /workers`, by worker ID.
+    pub workers: BTreeMap<String, (u32, String)>,
+    /// The reasons why local workers are not running.
+    pub missing: Vec<String>,
+}
+
+impl From<Reply> for Roster {
+    /// Merges the rosters of all dispatchers. A worker that has failed over may still be in a dead dispatcher's roster.
+    fn from(reply: Reply) -> Self {
+        let mut all = Self::default();
+        for roster in reply.each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Self>(&json).ok()) {
+            all.workers.extend(roster.workers);
+            all.missing.extend(roster.missing);
+        }
+        all
+    }
+}
+
+/// A `WorkerKind` as the script reads it.
+#[derive(Serialize, Deserialize)]
+struct Kind {
+    level: u16,
+    python: String,
+    labels: Vec<String>,
+}
+
+pub(super) fn encode_kinds<'a>(kinds: impl Iterator<Item = &'a WorkerKind>) -> String {
+    let kinds =
+        kinds.cloned().map(|WorkerKind { python, version, labels }| Kind { level: version, python, labels });
+    serde_json::to_string(&kinds.collect::<Vec<_>>()).unwrap_or_default()
+}
+
+/// Reads a route and the kinds of all workers. If no worker can run its tasks, returns the route and the reason.
+pub(super) fn explain_route(mut reply: Reply) -> Option<(String, String)> {
+    let route = reply.text();
+    let (version, python, label): (u16, String, String) = serde_json::from_str(&route).ok()?;
+    let lists =
+        reply.list().each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Vec<Kind>>(&json).ok());
+    let kinds: Vec<WorkerKind> = lists
+        .flatten()
+        .map(|Kind { level, python, labels }| WorkerKind { python, version: level, labels })
+        .collect();
+    let [python, queue] = [&python, &label].map(|text| (!text.is_empty()).then_some(text.as_str()));
+    Needs { python, queue, version }.explain(kinds.iter()).map(|why| (route, why))
+}

@@ -1,0 +1,167 @@
+//! The Lua script that implements the store, the arguments of its operations, and their replies.
+
+use crate::config::Limits;
+use crate::live_output::WINDOW_BYTES;
+use crate::redis::Value;
+use crate::tasks::RESUME_GRACE;
+use crate::uuid::Uuid;
+use core::fmt::Display;
+use core::time::Duration;
+use std::io::Write as _;
+
+/// Each file can use the local functions of the files before it.
+pub(super) const SOURCE: &str = concat!(
+    include_str!("lua/access.lua"),
+    include_str!("lua/functions.lua"),
+    include_str!("lua/data.lua"),
+    include_str!("lua/tasks.lua"),
+    include_str!("lua/queue.lua"),
+    include_str!("lua/groups.lua"),
+    include_str!("lua/results.lua"),
+    include_str!("lua/inputs.lua"),
+    include_str!("lua/submit.lua"),
+    include_str!("lua/attempts.lua"),
+    include_str!("lua/claims.lua"),
+    include_str!("lua/exchange.lua"),
+    include_str!("lua/queries.lua"),
+    include_str!("lua/main.lua"),
+);
+
+/// The maximum number of reports or inputs in one operation.
+pub(super) const STEP: usize = 1000;
+
+const ID_LENGTH: usize = 36;
+
+pub(super) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Returns the table `limits` of the script, as JSON.
+pub(super) fn limits(limits: &Limits) -> String {
+    let limits = serde_json::json!({
+        "tasks_max": limits.tasks_max,
+        "bytes_max": limits.bytes_max,
+        "results_max": limits.results_max,
+        "result_ttl": micros(limits.result_ttl),
+        "functions_max": limits.functions_max,
+        "data_max": limits.data_length_max(),
+        "data_bytes_max": limits.data_bytes_max,
+        "attempts_max": limits.retries.attempts_max,
+        "pause": micros(limits.retries.pause),
+        "pause_max": micros(limits.retries.pause_max),
+        "resume_grace": micros(RESUME_GRACE),
+        "output_max": WINDOW_BYTES,
+    });
+    limits.to_string()
+}
+
+/// The name of a function in the script's table `operations`, and the arguments that the function reads.
+#[derive(Debug)]
+pub(crate) struct Operation {
+    pub(super) name: &'static str,
+    buffer: Vec<u8>,
+    /// The end of each argument in `buffer`.
+    ends: Vec<usize>,
+}
+
+impl Operation {
+    pub(super) fn new(name: &'static str) -> Self {
+        Self { name, buffer: Vec::new(), ends: Vec::new() }
+    }
+
+    /// Adds an argument that consists of the bytes that `write` appends.
+    pub(super) fn with(mut self, write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        write(&mut self.buffer);
+        self.ends.push(self.buffer.len());
+        self
+    }
+
+    pub(super) fn bytes(self, bytes: impl AsRef<[u8]>) -> Self {
+        self.with(|into| into.extend_from_slice(bytes.as_ref()))
+    }
+
+    pub(super) fn text(self, value: impl Display) -> Self {
+        self.joined([value])
+    }
+
+    pub(super) fn flag(self, flag: bool) -> Self {
+        self.text(u8::from(flag))
+    }
+
+    /// Adds one argument that concatenates the values.
+    pub(super) fn joined(self, values: impl IntoIterator<Item = impl Display>) -> Self {
+        self.with(|into| values.into_iter().for_each(|value| drop(write!(into, "{value}"))))
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.buffer.len()
+    }
+
+    pub(super) fn arguments(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = core::iter::once(&0).chain(&self.ends);
+        starts.zip(&self.ends).map(|(start, end)| &self.buffer[*start..*end])
+    }
+}
+
+/// The unread fields of a reply. A Lua table ends at its first `nil`, so a missing field reads as empty or zero.
+#[derive(Debug, Default)]
+pub(crate) struct Reply(std::vec::IntoIter<Value>);
+
+impl From<Value> for Reply {
+    fn from(value: Value) -> Self {
+        match value {
+            Value::Array(fields) => Self(fields.into_iter()),
+            Value::Null => Self::default(),
+            field => Self(vec![field].into_iter()),
+        }
+    }
+}
+
+impl Reply {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.len() == 0
+    }
+
+    pub(crate) fn optional_number(&mut self) -> Option<u64> {
+        let Value::Integer(number) = self.0.next()? else { return None };
+        number.try_into().ok()
+    }
+
+    pub(crate) fn number(&mut self) -> u64 {
+        self.optional_number().unwrap_or(0)
+    }
+
+    pub(crate) fn numbers<const N: usize>(&mut self) -> [u64; N] {
+        let mut list = self.list();
+        core::array::from_fn(|_| list.number())
+    }
+
+    pub(super) fn bytes(&mut self) -> Vec<u8> {
+        if let Some(Value::Bytes(bytes)) = self.0.next() { bytes } else { Vec::new() }
+    }
+
+    pub(crate) fn text(&mut self) -> String {
+        String::from_utf8(self.bytes()).unwrap_or_default()
+    }
+
+    pub(crate) fn id(&mut self) -> Uuid {
+        Uuid::parse(&self.text()).unwrap_or(Uuid(0))
+    }
+
+    pub(crate) fn ids(&mut self) -> Vec<Uuid> {
+        split_ids(&self.bytes())
+    }
+
+    pub(crate) fn list(&mut self) -> Self {
+        self.0.next().map(Self::from).unwrap_or_default()
+    }
+
+    /// Reads all remaining fields with `read`.
+    pub(crate) fn each<T>(mut self, mut read: impl FnMut(&mut Self) -> T) -> impl Iterator<Item = T> {
+        core::iter::from_fn(move || (!self.is_empty()).then(|| read(&mut self)))
+    }
+}
+
+pub(super) fn split_ids(text: &[u8]) -> Vec<Uuid> {
+    text.chunks(ID_LENGTH).filter_map(|id| Uuid::parse(str::from_utf8(id).ok()?)).collect()
+}

@@ -1,0 +1,236 @@
+//! Sends operations to the store in order, and turns its replies and published messages into events.
+
+use super::script::{self, Operation, Reply, split_ids};
+use crate::config::{Limits, RedisUrl};
+use crate::redis::{self, Redis, Value};
+use crate::uuid::Uuid;
+use core::time::Duration;
+use machine::{Context, Instant};
+use std::collections::VecDeque;
+
+/// Further requests wait in the session while this many bytes are unanswered.
+const IN_FLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Clients get 503 while this many bytes or requests wait in the session.
+const UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+const UNSENT_MAX: usize = 100_000;
+
+/// Identifies a request or a transfer. The store executes requests in the order of their tickets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(u64);
+
+/// Why a request failed, as a sentence for the client. The request may have been executed nevertheless.
+#[derive(Clone, Debug)]
+pub(crate) struct Unavailable(pub String);
+
+#[derive(Debug)]
+pub(super) enum Event {
+    Connected,
+    Disconnected,
+    Answer(Ticket, Result<Reply, Unavailable>),
+    /// Tasks have become ready. The ticket is present if a request of this core caused that.
+    Work(Option<Ticket>),
+    /// These tasks have ended.
+    Ended(Vec<Uuid>),
+    /// These tasks have new output.
+    Output(Vec<Uuid>),
+    /// These tasks were taken from their dispatchers.
+    Revoked(Vec<Uuid>),
+    /// The store was found empty.
+    Reset,
+}
+
+/// The state of the whole store, as of the latest reply.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    /// The counters of all services, in the order of `COUNTERS` in `lua/main.lua`.
+    pub counters: [u64; 9],
+    /// The number of tasks for each `StateName`.
+    pub states: [u64; 8],
+    pub functions: u64,
+    pub task_bytes: u64,
+    pub result_bytes: u64,
+    pub data_bytes: u64,
+}
+
+/// Large values are read by plain commands, because a script would copy them twice.
+#[derive(Clone, Copy, Debug)]
+enum Via {
+    Script,
+    Command,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub redis: Redis,
+    prefix: String,
+    channel: String,
+    /// The random ID under which this core holds tasks.
+    caller: String,
+    limits: String,
+    last_ticket: Ticket,
+    unsent: VecDeque<(Ticket, Via, Operation)>,
+    unsent_bytes: usize,
+    in_flight: VecDeque<(Ticket, Via)>,
+    events: VecDeque<Event>,
+    pub totals: Totals,
+    /// This core's contribution to `totals.counters`.
+    pub own_counters: [u64; 9],
+    /// When the store has background work to do, according to the replies since this field was last cleared.
+    pub work_due: Option<Instant>,
+    /// The store has refused a request for lack of memory since this field was last cleared.
+    pub is_full: bool,
+}
+
+impl Session {
+    pub(super) fn new(url: &RedisUrl, limits: &Limits, log: fn(&str), caller: u64) -> Self {
+        let channel = format!("{}notices", url.channel_prefix());
+        Self {
+            redis: Redis::new(url.clone(), vec![script::SOURCE.into()], vec![channel.as_str().into()], log),
+            prefix: url.key_prefix().to_string(),
+            channel,
+            caller: format!("{caller:016x}"),
+            limits: script::limits(limits),
+            last_ticket: Ticket::default(),
+            unsent: VecDeque::new(),
+            unsent_bytes: 0,
+            in_flight: VecDeque::new(),
+            events: VecDeque::new(),
+            totals: Totals::default(),
+            own_counters: [0; 9],
+            work_due: None,
+            is_full: false,
+        }
+    }
+
+    pub(super) fn reload(&mut self, limits: &Limits) {
+        self.limits = script::limits(limits);
+    }
+
+    /// Checks that the session can take a client's request.
+    pub(super) fn check(&self) -> Result<(), Unavailable> {
+        if !self.redis.is_connected() && self.redis.has_tried() {
+            return Err(self.outage());
+        }
+        if self.unsent_bytes > UNSENT_BYTES_MAX || self.unsent.len() > UNSENT_MAX {
+            return Err(Unavailable("the store cannot keep up with the requests; try again".to_owned()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn outage(&self) -> Unavailable {
+        Unavailable(format!("{}; try again", self.redis.problem()))
+    }
+
+    pub(super) fn new_ticket(&mut self) -> Ticket {
+        self.last_ticket.0 += 1;
+        self.last_ticket
+    }
+
+    pub(super) fn run(&mut self, operation: Operation) -> Ticket {
+        self.enqueue(Via::Script, operation)
+    }
+
+    /// Reads a string, or the element of a list at `index`.
+    pub(super) fn read(&mut self, key: &str, index: Option<usize>) -> Ticket {
+        let command = |name| Operation::new(name).joined([&*self.prefix, key]);
+        let command = index.map_or_else(|| command("GET"), |index| command("LINDEX").text(index));
+        self.enqueue(Via::Command, command)
+    }
+
+    fn enqueue(&mut self, via: Via, operation: Operation) -> Ticket {
+        let ticket = self.new_ticket();
+        self.unsent_bytes += operation.size();
+        self.unsent.push_back((ticket, via, operation));
+        ticket
+    }
+
+    /// Sends the waiting requests. Returns when the connection needs attention next.
+    pub(super) fn flush(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        // At startup, requests wait for the first attempt to connect.
+        while self.redis.has_tried()
+            && self.redis.pending_bytes() < IN_FLIGHT_BYTES_MAX
+            && let Some((ticket, via, operation)) = self.unsent.pop_front()
+        {
+            let head = [operation.name, &self.caller, &self.channel, &self.limits].map(str::as_bytes);
+            let words = |count| head.into_iter().take(count).chain(operation.arguments()).collect::<Vec<_>>();
+            match via {
+                Via::Script => self.redis.eval(0, &[&self.prefix], &words(head.len()), cx),
+                Via::Command => self.redis.send(&words(1), cx),
+            };
+            self.unsent_bytes -= operation.size();
+            self.in_flight.push_back((ticket, via));
+        }
+        self.redis.poll(cx)
+    }
+
+    pub(super) fn next_event(&mut self, now: Instant) -> Option<Event> {
+        while self.events.is_empty() {
+            match self.redis.next_event()? {
+                redis::Event::Connected => return Some(Event::Connected),
+                redis::Event::Disconnected => return Some(Event::Disconnected),
+                redis::Event::Reply(_, value) => return Some(self.on_reply(Some(value), now)),
+                redis::Event::Failed(_) => return Some(self.on_reply(None, now)),
+                redis::Event::Message { payload, .. } => {
+                    // A core gets its own notices earlier, with the reply.
+                    if let Some((sender, notices)) = payload.split_at_checked(self.caller.len())
+                        && sender != self.caller.as_bytes()
+                    {
+                        self.on_notices(notices, None);
+                    }
+                }
+            }
+        }
+        self.events.pop_front()
+    }
+
+    fn on_reply(&mut self, value: Option<Value>, now: Instant) -> Event {
+        let (ticket, via) = self.in_flight.pop_front().expect("each command has one reply");
+        let answer = match (value, via) {
+            (None, _) => Err(self.outage()),
+            (Some(Value::Error(error)), _) if error.contains("OOM ") => {
+                self.is_full = true;
+                Err(Unavailable(
+                    "the store is full: fetch results or raise its maxmemory, then try again".to_owned(),
+                ))
+            }
+            (Some(Value::Error(error)), _) => {
+                Err(Unavailable(format!("the store returned an error: {error}")))
+            }
+            (Some(value), Via::Command) => Ok(value.into()),
+            (Some(value), Via::Script) => Ok(self.open_envelope(ticket, value.into(), now)),
+        };
+        Event::Answer(ticket, answer)
+    }
+
+    /// Reads the fields that `lua/main.lua` adds to the reply of every operation.
+    fn open_envelope(&mut self, ticket: Ticket, mut envelope: Reply, now: Instant) -> Reply {
+        let reply = envelope.list();
+        self.on_notices(&envelope.bytes(), Some(ticket));
+        let due = envelope.optional_number().map(|micros| now + Duration::from_micros(micros));
+        self.work_due = self.work_due.into_iter().chain(due).min();
+        for (counter, increment) in self.own_counters.iter_mut().zip(envelope.numbers::<9>()) {
+            *counter += increment;
+        }
+        let counters = envelope.numbers();
+        let states = envelope.numbers();
+        let [functions, task_bytes, result_bytes, data_bytes] = envelope.numbers();
+        self.totals = Totals { counters, states, functions, task_bytes, result_bytes, data_bytes };
+        reply
+    }
+
+    fn on_notices(&mut self, notices: &[u8], cause: Option<Ticket>) {
+        let lines = str::from_utf8(notices).unwrap_or_default().lines();
+        for (kind, ids) in lines.filter_map(|line| line.split_once(' ')) {
+            let ids = split_ids(ids.as_bytes());
+            self.events.push_back(match kind {
+                "work" => Event::Work(cause),
+                "ended" => Event::Ended(ids),
+                "output" => Event::Output(ids),
+                "revoked" => Event::Revoked(ids),
+                "reset" => Event::Reset,
+                _ => continue,
+            });
+        }
+    }
+}
