@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import requests
-
 from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
 from _server import run
 
