@@ -66,8 +66,16 @@ impl Hasher for UuidHasher {
         self.0
     }
     fn write(&mut self, bytes: &[u8]) {
-        // The ring uses the seed 0. With the same seed, the IDs that one core owns would have similar hashes.
-        self.0 = state::hash::hash64(bytes, !self.0);
+        bytes.iter().for_each(|byte| self.write_u64((*byte).into()));
+    }
+    fn write_u64(&mut self, word: u64) {
+        // The factor is 2^64 divided by the golden ratio. Folding the product lets high bits affect low bits.
+        let product = u128::from(self.0 ^ word) * 0x9e37_79b9_7f4a_7c15;
+        self.0 = product as u64 ^ (product >> 64) as u64;
+    }
+    fn write_u128(&mut self, id: u128) {
+        self.write_u64(id as u64);
+        self.write_u64((id >> 64) as u64);
     }
 }
 
@@ -75,6 +83,17 @@ impl Hasher for UuidHasher {
 mod tests {
     use super::*;
     use machine::Seed;
+
+    #[test]
+    fn consecutive_ids_spread_over_the_buckets() {
+        use core::hash::BuildHasher as _;
+        for shift in (0..=112).step_by(8) {
+            let hash = |number: u128| BuildHasherDefault::<UuidHasher>::new().hash_one(Uuid(number << shift));
+            let buckets: std::collections::BTreeSet<u64> =
+                (0..4096).map(|number| hash(number) % 4096).collect();
+            assert!(buckets.len() > 1024, "{} buckets with shift {shift}", buckets.len());
+        }
+    }
 
     #[test]
     fn random_id_is_a_version_4_uuid_and_round_trips() {
