@@ -97,7 +97,7 @@ impl Store {
                     .extend(Links::from_bytes(links).map(|links| (id, (accepted, Arc::new(links)))));
             }
             Record::Cause { id, at, cause } if is_own(id) => {
-                drop(self.recovery.causes.insert(id, (at, cause)))
+                self.recovery.causes.insert(id, (at, cause));
             }
             Record::Output { .. } | Record::Options { .. } | Record::Links { .. } | Record::Cause { .. } => {}
             Record::LeftGroup { id } => tasks.leave_group(id),
