@@ -36,12 +36,12 @@ def click(browser, selector):
     browser.until(f"{element}?.checkVisibility() && ({element}.click(), true)", f"{selector} can be clicked")
 
 
-def check_layout(browser, name):
+def check_layout(browser, name, program="balancer"):
     for width in [375, 1280]:
         browser.ask("Emulation.setDeviceMetricsOverride", width=width, height=700, deviceScaleFactor=1, mobile=False)
         assert browser.value("document.documentElement.scrollWidth") <= width, f"{name} is wider than {width} pixels"
         if len(sys.argv) > 2:
-            browser.picture(f"balancer-{name}-{width}.png")
+            browser.picture(f"{program}-{name}-{width}.png")
 
 
 def test_the_page_shows_and_operates_applications():

@@ -130,7 +130,8 @@ const kit = (() => {
   /**
    * A table that is told its rows again and again and changes only what changed. A column is
    * `{ name, of: (row) => value, show: (value) => text, number: bool }`; rows are told apart by `key(row)`. A click on
-   * a heading, or Enter there, sorts by it.
+   * a heading, or Enter there, sorts by it. A column may also have `kind(row)`, which returns the cell's class, and
+   * `href(row)`, which makes the cell a link.
    */
   function table(place, columns, key) {
     const body = element("tbody");
@@ -171,7 +172,11 @@ const kit = (() => {
         }
         columns.forEach((column, index) => {
           const value = column.of(row);
-          say(made.children[index], column.show ? column.show(value) : value);
+          const cell = made.children[index];
+          if (column.kind) cell.className = `${column.number ? "number " : ""}${column.kind(row)}`;
+          const target = column.href ? (cell.firstChild ?? cell.appendChild(element("a"))) : cell;
+          if (column.href) target.setAttribute("href", column.href(row));
+          say(target, column.show ? column.show(value) : value);
         });
         const next = before ? before.nextSibling : body.firstChild;
         if (next !== made) body.insertBefore(made, next);
@@ -229,9 +234,9 @@ const kit = (() => {
 
   /**
    * Lines over time: `push(at_ms, { name: value })`. Keeps the last `span_ms`. With `spark` it is one small line
-   * without axes.
+   * without axes. `colours` maps the names of lines to CSS colours.
    */
-  function lines(place, { span_ms = 120000, show = number, spark = false, label = "" } = {}) {
+  function lines(place, { span_ms = 120000, show = number, spark = false, label = "", colours = {} } = {}) {
     const [width, height] = spark ? [160, 28] : [800, 180];
     const [left, bottom] = spark ? [0, 2] : [56, 20];
     const picture = element("svg:svg", {
@@ -284,11 +289,11 @@ const kit = (() => {
             "vector-effect": "non-scaling-stroke",
             "stroke-linejoin": "round",
           });
-          line.style.stroke = colour(index);
+          line.style.stroke = colours[name] ?? colour(index);
           drawn.set(name, line);
           picture.append(line);
           const square = element("i", {});
-          square.style.background = colour(index);
+          square.style.background = colours[name] ?? colour(index);
           key.append(element("span", {}, square, name));
         }
         const path = points.filter((point) => name in point.values);

@@ -1,4 +1,5 @@
-// Types for checking the admin page's scripts: the responses of the admin port, and the parts of kit.js that the page uses.
+// Types for checking the admin page's scripts: the responses of the admin port.
+/// <reference path="../../../../../runtime/web/kit/kit.d.ts" />
 
 interface Traffic {
   requests: number;
@@ -42,14 +43,3 @@ interface OutputLine {
   replica: string;
   text: string;
 }
-
-declare const kit: {
-  element(name: string, attributes?: object, ...children: (Node | string)[]): HTMLElement;
-  say(place: string | Element, text: string | number): void;
-  number(value: number): string;
-  micros(value: number): string;
-  share(value: number): string;
-  whole(value: number): string;
-  rates(): (name: string, value: number, at_ms: number) => number;
-  ask<T>(method: string, address: string, body?: object): Promise<T>;
-};

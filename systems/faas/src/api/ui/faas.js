@@ -1,149 +1,146 @@
-// The page of faas: figures come as they change, lists are asked for while somebody looks.
-"use strict";
+// The faas page: the filters, and the refresh of the counts and tables while the page is visible.
+/* global kit */
+import { show_details } from "./details.js";
+import * as tables from "./tables.js";
+import { find, link_to, selection, show_message } from "./view.js";
 
-const LISTED_MAX = 100;
-const LISTS_EVERY_MS = 2000;
+/** @import { Group, Registration, Summary, TaskRow, Worker } from "./types.d.ts" */
 
-const counted = (count, noun) => `${kit.whole(count)} ${noun}${count === 1 ? "" : "s"}`;
+const FILTERS = ["state", "function", "group"];
+/** The list starts with the first number of tasks, and "Show more" doubles it up to the second. */
+const LISTED_FIRST = 100;
+const LISTED_MAX = 3200;
+const REFRESH_MS = 2000;
+
+let listed = LISTED_FIRST;
 
 const rate = kit.rates();
-const plot = kit.lines(document.getElementById("plot"), { label: "tasks accepted and ended per second" });
+const plot = kit.lines(find("plot"), {
+  label: "tasks accepted, completed and failed per second",
+  colours: { completed: "var(--good)", failed: "var(--bad)" },
+});
 
-const workers = kit.table(
-  document.getElementById("workers"),
-  [
-    { name: "Worker", of: (row) => row.worker_id.slice(0, 8) },
-    { name: "Mode", of: (row) => row.mode },
-    { name: "Core", of: (row) => row.core, number: true },
-    { name: "Process", of: (row) => row.pid, number: true },
-    { name: "Slots", of: (row) => row.slots, number: true },
-    { name: "Tasks", of: (row) => row.tasks, number: true },
-    { name: "Done", of: (row) => row.done, show: kit.whole, number: true },
-    { name: "Failed", of: (row) => row.failed, show: kit.whole, number: true },
-    { name: "Python", of: (row) => row.python },
-    { name: "dill", of: (row) => row.dill || "none" },
-    { name: "Sandbox restrictions", of: (row) => row.jails.join(", ") || "none" },
-  ],
-  (row) => row.worker_id,
-);
+/** @type {(count: number, noun: string) => string} */
+const counted = (count, noun) => `${kit.whole(count)} ${noun}${count === 1 ? "" : "s"}`;
 
-const functions = kit.table(
-  document.getElementById("functions"),
-  [
-    { name: "Function", of: (row) => row.function_id },
-    { name: "Name", of: (row) => row.name },
-    { name: "Size", of: (row) => row.bytes, show: kit.bytes, number: true },
-    { name: "Pickle", of: (row) => (row.protocol === null ? "none" : `protocol ${row.protocol}`) },
-    {
-      name: "Recent run time",
-      of: (row) => (row.ran_us === null ? -1 : row.ran_us),
-      show: (us) => (us < 0 ? "–" : kit.micros(us)),
-      number: true,
-    },
-  ],
-  (row) => row.function_id,
-);
+const field = (/** @type {string} */ id) => /** @type {HTMLSelectElement} */ (find(id));
 
-const tasks = kit.table(
-  document.getElementById("list"),
-  [
-    { name: "Task", of: (row) => row.task_id },
-    { name: "Function", of: (row) => row.function_id.slice(0, 8) },
-    { name: "Status", of: (row) => row.status },
-    { name: "State", of: (row) => row.state },
-    { name: "Attempts", of: (row) => row.attempts, number: true },
-    { name: "Accepted", of: (row) => row.accepted_at, show: (at) => new Date(at * 1000).toLocaleTimeString("en-GB") },
-  ],
-  (row) => row.task_id,
-);
-
-function heard(event) {
-  const sum = (name) => event.cores.reduce((all, core) => all + (core[name] || 0), 0);
-  const ended = (how) => sum(`faas_tasks_ended_total{how="${how}"}`);
-  const [completed, failed, cancelled, dead] = ["completed", "failed", "cancelled", "dead"].map(ended);
-  const accepted = sum("faas_tasks_accepted_total");
-  const per = {
-    accepted: rate("accepted", accepted, event.at_ms),
-    completed: rate("completed", completed, event.at_ms),
-    failed: rate("failed", failed + cancelled + dead, event.at_ms),
-  };
-  plot.push(event.at_ms, per);
-  kit.say("rate", kit.number(per.completed + per.failed));
-  kit.say("rate-more", `${kit.whole(completed)} completed since the start`);
-  kit.say("queued", kit.whole(sum("faas_tasks_ready") + sum("faas_tasks_delayed")));
-  kit.say("queued-more", `${kit.whole(sum("faas_tasks_delayed"))} delayed`);
-  kit.say("running", kit.whole(sum("faas_tasks_running")));
-  kit.say("running-more", `${kit.whole(sum("faas_attempts_lost_total"))} attempts lost since the start`);
-  kit.say("failed", kit.whole(failed + cancelled + dead));
-  kit.say("failed-more", `${kit.whole(dead)} out of attempts, ${kit.whole(cancelled)} cancelled`);
-  kit.say("workers-count", kit.whole(sum("faas_workers")));
-  kit.say("workers-more", counted(sum("faas_slots"), "slot"));
-  kit.say("held", kit.bytes(sum("faas_task_bytes")));
-  kit.say("held-more", `and ${kit.bytes(sum("faas_result_bytes"))} of results`);
-}
-
-function trouble(error) {
-  const place = document.getElementById("trouble");
-  place.hidden = !error;
-  if (error) kit.say(place, error.message);
-}
-
-async function lists() {
-  if (document.hidden) return;
-  try {
-    const state = document.getElementById("state").value;
-    const [who, what, which, root] = await Promise.all([
-      kit.ask("GET", "/workers"),
-      kit.ask("GET", "/functions"),
-      kit.ask("GET", `/tasks?state=${state}&limit=${LISTED_MAX}`),
-      kit.ask("GET", "/"),
-    ]);
-    workers.tell(who.workers);
-    functions.tell(what.functions);
-    tasks.tell(which.tasks);
-    const more = which.count > which.tasks.length ? `, ${which.tasks.length} shown` : "";
-    kit.say("tasks-count", `${counted(which.count, "task")}${more}`);
-    kit.say("what", `${root.mode} mode on ${counted(root.cores, "core")}, version ${root.version}`);
-    const remarks = [...new Set(who.workers.map((worker) => worker.remarks).filter(Boolean))];
-    kit.say("jails", who.workers.length ? remarks.join(" ") || "all sandbox restrictions are active" : "no worker is connected");
-    trouble(who.missing ? new Error(who.missing.join("\n")) : null);
-  } catch (error) {
-    trouble(error);
+/**
+ * Sets the choices of a filter. They are replaced only if they have changed, because that closes an open menu.
+ * @param {string} filter
+ * @param {string[]} names
+ */
+function offer(filter, names) {
+  const chosen = selection().get(filter) ?? "";
+  const values = [...new Set(["", chosen, ...names])].sort();
+  const menu = field(filter);
+  if (values.length !== menu.length || values.some((value, index) => value !== menu.options[index].value)) {
+    menu.replaceChildren(...values.map((value) => new Option(value || "all", value)));
+    menu.value = chosen;
   }
 }
 
-async function choose(event) {
-  const row = event.target.closest("tbody tr");
-  if (!row) return;
-  const id = row.children[0].textContent;
-  kit.say("chosen", id);
-  document.getElementById("one").hidden = false;
+function tasks_address() {
+  const filters = [...selection()].filter(([name]) => FILTERS.includes(name));
+  return `/tasks?limit=${listed}${filters.map(([name, value]) => `&${name}=${encodeURIComponent(value)}`).join("")}`;
+}
+
+async function refresh_tasks() {
+  const address = tasks_address();
+  /** @type {{count: number, tasks: TaskRow[]}} */
+  const { count, tasks } = await kit.ask("GET", address);
+  if (address !== tasks_address()) return;
+  tables.tasks.tell(tasks);
+  const has_more = count > tasks.length;
+  kit.say("tasks-count", `${has_more ? `The newest ${kit.whole(tasks.length)} of ` : ""}${counted(count, "task")}`);
+  find("more").hidden = !has_more || listed >= LISTED_MAX;
+}
+
+async function refresh_summary() {
+  /** @type {Summary} */
+  const summary = await kit.ask("GET", "/");
+  const { queued, running, completed, cancelled } = summary.tasks;
+  const failed = summary.tasks.failed - cancelled;
+  for (const [id, count] of Object.entries({ queued, running, completed, failed })) kit.say(id, kit.whole(count));
+  find("failures").classList.toggle("bad", failed > 0);
+  const workers = `${counted(summary.workers, "worker")} with ${counted(summary.slots, "slot")}`;
+  kit.say("what", `${workers}, ${summary.mode} mode, version ${summary.version}`);
+  kit.say("held", `Unfinished tasks use ${kit.bytes(summary.task_bytes)}, and results use ${kit.bytes(summary.result_bytes)}.`);
+}
+
+async function refresh_functions() {
+  /** @type {{functions: Registration[]}} */
+  const { functions } = await kit.ask("GET", "/functions");
+  tables.functions.tell(functions.sort((one, other) => one.name.localeCompare(other.name)));
+  offer("function", functions.map((each) => each.name));
+}
+
+async function refresh_groups() {
+  /** @type {{groups: Group[]}} */
+  const { groups } = await kit.ask("GET", "/groups");
+  tables.groups.tell(groups);
+  find("groups-panel").hidden = groups.length === 0;
+  offer("group", groups.map((each) => each.name));
+}
+
+/** Returns the reasons why local workers are not running. */
+async function refresh_workers() {
+  /** @type {{workers: Worker[], missing?: string[]}} */
+  const { workers, missing = [] } = await kit.ask("GET", "/workers");
+  tables.workers.tell(workers.sort((one, other) => one.worker_id.localeCompare(other.worker_id)));
+  const remarks = [...new Set(workers.map((worker) => worker.remarks).filter(Boolean))].join(" ");
+  kit.say("jails", workers.length ? remarks || "All sandbox restrictions are active." : "No worker is connected.");
+  return missing.join("\n");
+}
+
+async function refresh() {
   try {
-    const left = await kit.ask("GET", `/result/${id}`);
-    if (document.getElementById("chosen").textContent !== id) return;
-    // A traceback ends with the error.
-    const parts = [left.output, left.traceback || left.error].filter(Boolean);
-    kit.say("left", parts.join("\n") || "The task printed nothing.");
-    document.getElementById("left").hidden = false;
+    const [missing] = await Promise.all([refresh_workers(), refresh_tasks(), refresh_summary(), refresh_functions(), refresh_groups()]);
+    show_message("trouble", missing);
   } catch (error) {
-    trouble(error);
+    show_message("trouble", error instanceof TypeError ? "The service does not respond." : error);
   }
 }
 
-async function act(method, path) {
-  try {
-    await kit.ask(method, path(document.getElementById("chosen").textContent));
-    await lists();
-  } catch (error) {
-    trouble(error);
-  }
+async function keep_refreshing() {
+  if (!document.hidden && !document.querySelector("[data-kit=pause][aria-pressed=true]")) await refresh();
+  setTimeout(keep_refreshing, REFRESH_MS);
 }
 
-document.getElementById("list").addEventListener("click", choose);
-document.getElementById("cancel").addEventListener("click", () => act("DELETE", (id) => `/task/${id}`));
-document.getElementById("retry").addEventListener("click", () => act("POST", (id) => `/task/${id}/retry`));
-document.getElementById("state").addEventListener("change", lists);
-document.addEventListener("visibilitychange", lists);
-setInterval(lists, LISTS_EVERY_MS);
-lists();
-kit.live("/live", heard);
+function show_selection() {
+  for (const filter of FILTERS) field(filter).value = selection().get(filter) ?? "";
+  find("clear").hidden = !FILTERS.some((filter) => selection().has(filter));
+  show_details();
+}
+
+/** @param {{at_ms: number, cores: Record<string, number>[]}} event */
+function on_metrics({ at_ms, cores }) {
+  const per_second = (/** @type {string} */ name) => rate(name, cores.reduce((sum, core) => sum + (core[name] || 0), 0), at_ms);
+  const ended = (/** @type {string} */ how) => per_second(`faas_tasks_ended_total{how="${how}"}`);
+  const accepted = per_second("faas_tasks_accepted_total");
+  plot.push(at_ms, { accepted, completed: ended("completed"), failed: ended("failed") + ended("dead") });
+}
+
+for (const filter of FILTERS) {
+  field(filter).addEventListener("change", () => (location.hash = link_to({ [filter]: field(filter).value })));
+}
+find("lookup").addEventListener("submit", (event) => {
+  event.preventDefault();
+  location.hash = link_to({ task: field("lookup-id").value.trim() });
+});
+find("list").addEventListener("click", ({ target }) => {
+  if (target instanceof HTMLTableCellElement) target.parentElement?.querySelector("a")?.click();
+});
+find("more").addEventListener("click", () => {
+  listed = Math.min(2 * listed, LISTED_MAX);
+  refresh();
+});
+window.addEventListener("hashchange", () => {
+  show_selection();
+  // Links in the tables further down change the task list, which may be out of view.
+  if (!selection().has("task")) window.scrollTo(0, 0);
+  refresh();
+});
+show_selection();
+keep_refreshing();
+kit.live("/live", on_metrics);

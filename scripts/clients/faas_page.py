@@ -1,0 +1,114 @@
+"""Tests the page of faas in Chromium.
+
+If a directory is given as the second argument, screenshots at the widths of a laptop and a phone are saved there.
+"""
+
+import json
+import os
+import pathlib
+import sys
+import tempfile
+import time
+
+from _browser import Browser
+from _faas import Faas
+from _server import run
+from balancer_page import check_layout, click, shows
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "systems/faas/client/src"))
+from ringwise import Client
+
+GROUP = "prices & <b>more</b>"
+
+
+def parse_price(text):
+    return float(text)
+
+
+def train(gate):
+    print("<b>epoch 1</b>")
+    while os.path.exists(gate):
+        time.sleep(0.01)
+    print("epoch 2")
+    time.sleep(600)
+
+
+def choose(browser, name, value):
+    menu = f"document.getElementById('{name}')"
+    browser.until(f"{menu}.value = {json.dumps(value)}, {menu}.selectedIndex >= 0", f"{value} is offered")
+    browser.value(f"{menu}.dispatchEvent(new Event('change'))")
+
+
+def lists(browser, *names):
+    shown = "[...document.querySelectorAll('#list a')].map((link) => link.text).sort().join()"
+    browser.until(f"{shown} === {json.dumps(','.join(names))}", f"the list has {names}")
+
+
+def is_red(browser, selector):
+    colour = f"getComputedStyle(document.querySelector('{selector}')).color"
+    red, green, blue = browser.value(f"{colour}.match(/\\d+/g).map(Number)")
+    return red > 1.5 * max(green, blue)
+
+
+def close(browser):
+    click(browser, "#close")
+    browser.until("!location.hash.includes('task=')", "the dialog is closed")
+
+
+def check_failures(browser, total):
+    click(browser, "#failures.bad")
+    lists(browser, "parse_price", "sum")
+    assert is_red(browser, "#failed") and is_red(browser, "#list td:nth-child(2)")
+    click(browser, f'#list a[href*="{total.task_id}"]')
+    shows(browser, "#facts", "Caused by")
+    shows(browser, "#facts", "Inputs")
+    shows(browser, "#traceback", "ValueError")
+    check_layout(browser, "failure", "faas")
+    click(browser, "#facts a")
+    shows(browser, "#details-title", "parse_price")
+    close(browser)
+    choose(browser, "group", GROUP)
+    lists(browser, "parse_price")
+    click(browser, "#clear")
+
+
+def check_running_task(browser, gate):
+    choose(browser, "function", "train")
+    lists(browser, "train")
+    click(browser, "#list td:nth-child(2)")
+    shows(browser, "#output", "<b>epoch 1</b>")
+    gate.close()
+    shows(browser, "#output", "<b>epoch 1</b>\nepoch 2")
+    check_layout(browser, "output", "faas")
+    click(browser, "#cancel")
+    shows(browser, "#facts", "cancelled")
+    close(browser)
+
+
+def test_the_page_finds_and_explains_tasks():
+    service = Faas("--workers", "2", "--label", "ssd", mode="local")
+    with service as faas, Browser() as browser, tempfile.NamedTemporaryFile() as gate:
+        client = Client(faas.base)
+        client.map(parse_price, ["1.5", "n/a", "3"], name=GROUP)
+        total = client.submit(sum, client.group(GROUP).futures)
+        assert isinstance(total.exception(60), ValueError)
+        client.function(train, timeout=600).submit(gate.name)
+        stuck = client.function(abs, queue="gpu", env={"KEY": "secret"}, concurrency=2).submit(1)
+        client.flush()
+
+        browser.ask("Page.navigate", url=f"{faas.base}/ui/")
+        shows(browser, "#list", "could not convert")
+        shows(browser, "#groups", f"{GROUP}\t3\t1\t2")
+        shows(browser, "#functions", "abs\tgpu\tKEY\t2")
+        shows(browser, "#workers", "ssd")
+        check_layout(browser, "tasks", "faas")
+        check_running_task(browser, gate)
+        check_failures(browser, total)
+        assert browser.value("document.getElementById('failed').innerText") == "2", "a cancellation is not a failure"
+        browser.value(f"document.getElementById('lookup-id').value = '{stuck.task_id}'; lookup.requestSubmit()")
+        shows(browser, "#facts .warn", "gpu")
+        assert not browser.wrong, browser.wrong
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

@@ -1,0 +1,123 @@
+// The dialog for one task: its state, why it waits, its inputs, its traceback and its live output.
+/* global kit */
+import { find, link_to, list_link, selection, short_id, show_message, state_kind, state_name } from "./view.js";
+
+/** @import { Status } from "./types.d.ts" */
+/** @typedef {{id: string, attempt: number, offset: number, shown: string}} Watch */
+
+const REFRESH_MS = 500;
+/** Older output is dropped from the dialog. */
+const OUTPUT_CHARACTERS_MAX = 256 * 1024;
+const TASK_ID = /^[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$/i;
+
+const dialog = /** @type {HTMLDialogElement} */ (find("details"));
+
+/**
+ * The task that the dialog shows. A response for any earlier watch is ignored.
+ * @type {Watch | null}
+ */
+let current = null;
+
+const has_ended = (/** @type {Status} */ task) => !["QUEUED", "RUNNING"].includes(task.status);
+
+const task_link = (/** @type {string} */ id) => kit.element("a", { class: "id", href: link_to({ task: id }) }, short_id(id));
+
+/**
+ * Returns one entry of the description list, or nothing if the value is empty.
+ * @param {string} name
+ * @param {string | Node[] | undefined} value
+ */
+function fact(name, value, kind = "") {
+  return value?.length ? [kit.element("dt", {}, name), kit.element("dd", { class: kind }, ...[value].flat())] : [];
+}
+
+/**
+ * @param {Status} task
+ * @param {{error?: string, traceback?: string}} failure
+ */
+function show_status(task, failure) {
+  const { group, cause, breakdown } = task;
+  kit.say("details-title", task.function || "Task");
+  find("facts").replaceChildren(
+    ...fact("State", state_name(task.state), state_kind(task.state)),
+    ...fact("Reason", task.missing, "warn"),
+    ...fact("Waiting for", task.waiting_for?.map(task_link)),
+    ...fact("Error", failure.error, "bad"),
+    ...fact("Caused by", cause && [task_link(cause)]),
+    ...fact("Inputs", task.inputs?.map(task_link)),
+    ...fact("Group", group && [kit.element("a", { href: list_link({ group }) }, group)]),
+    ...fact("Attempts", String(task.attempts)),
+    ...fact("Queued for", breakdown.queued ? kit.micros(breakdown.queued) : ""),
+    ...fact("Ran for", breakdown.run ? kit.micros(breakdown.run) : ""),
+    ...fact("ID", task.task_id),
+  );
+  show_message("traceback", failure.traceback ?? "");
+  find("cancel").hidden = has_ended(task);
+  find("retry").hidden = task.state !== "dead";
+}
+
+/** Appends output, and scrolls to its end unless the reader has scrolled up. */
+function append_output(/** @type {string} */ text) {
+  const output = find("output");
+  const is_at_end = output.scrollHeight - output.scrollTop - output.clientHeight < 8;
+  output.append(text);
+  kit.say(output, (output.textContent ?? "").slice(-OUTPUT_CHARACTERS_MAX));
+  if (is_at_end) output.scrollTop = output.scrollHeight;
+}
+
+/** Updates the dialog once. Returns whether there is nothing more to watch. */
+async function update(/** @type {Watch} */ watch) {
+  /** @type {Status} */
+  const task = await kit.ask("GET", `/status/${watch.id}`);
+  /** @type {{output: string, offset: number, attempt: number}} */
+  const piece = await kit.ask("GET", `/output/${watch.id}?offset=${watch.offset}&attempt=${watch.attempt}`);
+  // The result of a completed task is not requested, because it may be large and would count as fetched.
+  const failure = state_kind(task.state) === "bad" ? await kit.ask("GET", `/result/${watch.id}`) : {};
+  if (watch !== current) return true;
+
+  // Unchanged elements are kept, so that the focus and selected text survive.
+  const shown = JSON.stringify(task);
+  if (shown !== watch.shown) {
+    show_status(task, failure);
+    show_message("details-trouble", "");
+  }
+  if (piece.attempt !== watch.attempt) kit.say("output", "");
+  if (piece.output) append_output(piece.output);
+  Object.assign(watch, { shown, attempt: piece.attempt, offset: piece.offset });
+  return has_ended(task);
+}
+
+async function follow(/** @type {Watch} */ watch) {
+  while (watch === current) {
+    try {
+      if (!document.hidden && (await update(watch))) return;
+    } catch (error) {
+      watch.shown = "";
+      if (watch === current) show_message("details-trouble", error);
+    }
+    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+  }
+}
+
+/** Opens the dialog for the selected task, or closes it if no task is selected. */
+export function show_details() {
+  const id = selection().get("task");
+  current = id && TASK_ID.test(id) ? { id, attempt: 0, offset: 0, shown: "" } : null;
+  if (!id) return dialog.close();
+  kit.say("details-title", "Task");
+  for (const part of ["facts", "output"]) find(part).replaceChildren();
+  for (const part of ["cancel", "retry", "traceback"]) find(part).hidden = true;
+  show_message("details-trouble", current ? "" : `"${id}" is not a task ID, which is a UUID.`);
+  if (!dialog.open) dialog.showModal();
+  if (current) follow(current);
+}
+
+/** @type {(method: string, path: string) => Promise<void>} */
+const act = (method, path) => kit.ask(method, path).then(show_details, (error) => show_message("details-trouble", error));
+
+find("cancel").addEventListener("click", () => act("DELETE", `/task/${current?.id}`));
+find("retry").addEventListener("click", () => act("POST", `/task/${current?.id}/retry`));
+find("close").addEventListener("click", () => dialog.close());
+dialog.addEventListener("close", () => {
+  if (!dialog.open && selection().has("task")) location.hash = link_to({ task: "" });
+});

@@ -1,0 +1,68 @@
+// The responses of the REST interface, as far as the page reads them.
+/// <reference path="../../../../../runtime/web/kit/kit.d.ts" />
+
+export type Counts = Record<"queued" | "running" | "completed" | "failed" | "cancelled", number>;
+
+export interface Summary {
+  version: string;
+  mode: string;
+  cores: number;
+  tasks: Counts;
+  workers: number;
+  slots: number;
+  task_bytes: number;
+  result_bytes: number;
+}
+
+interface Task {
+  task_id: string;
+  function: string | null;
+  status: string;
+  state: string;
+  attempts: number;
+  group?: string;
+  error?: string;
+  cause?: string;
+}
+
+export interface TaskRow extends Task {
+  accepted_at: number;
+}
+
+export interface Status extends Task {
+  breakdown: { queued?: number; run?: number };
+  inputs?: string[];
+  waiting_for?: string[];
+  missing?: string;
+}
+
+export interface Group {
+  name: string;
+  count: number;
+  counts: Counts;
+}
+
+export interface Registration {
+  function_id: string;
+  name: string;
+  bytes: number;
+  ran_us: number | null;
+  queue?: string | null;
+  concurrency?: number | null;
+  env?: string[];
+}
+
+export interface Worker {
+  worker_id: string;
+  labels?: string[];
+  mode: string;
+  pid: number;
+  slots: number;
+  tasks: number;
+  done: number;
+  failed: number;
+  python: string;
+  dill: string;
+  jails: string[];
+  remarks: string;
+}

@@ -1,0 +1,40 @@
+// Navigation and formatting that all parts of the page share.
+/* global kit */
+
+/** @type {Record<string, string>} */
+const STATE_NAMES = { dead: "out of attempts", waiting: "waiting for inputs" };
+/** @type {Record<string, string>} */
+const STATE_KINDS = { running: "active", completed: "good", failed: "bad", dead: "bad", cancelled: "quiet" };
+
+export const state_name = (/** @type {string} */ state) => STATE_NAMES[state] ?? state;
+
+export const state_kind = (/** @type {string} */ state) => STATE_KINDS[state] ?? "";
+
+export const short_id = (/** @type {string} */ id) => id.slice(0, 8);
+
+export const find = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+/** Returns the filters and the open task. They are kept in the URL's fragment, so that links and the Back button work. */
+export const selection = () => new URLSearchParams(location.hash.slice(1));
+
+/**
+ * Returns a link that changes parts of the selection. An empty value removes its part.
+ * @param {Record<string, string>} changes
+ */
+export function link_to(changes) {
+  const parts = Object.entries({ ...Object.fromEntries(selection()), ...changes });
+  return list_link(Object.fromEntries(parts.filter(([, value]) => value)));
+}
+
+/** Returns a link that replaces the whole selection. */
+export const list_link = (/** @type {Record<string, string>} */ parts) => `#${new URLSearchParams(parts)}`;
+
+/**
+ * Shows a text or an error's message in an element, and hides the element if the text is empty.
+ * @param {string} id
+ * @param {unknown} message
+ */
+export function show_message(id, message) {
+  find(id).hidden = !message;
+  kit.say(id, message instanceof Error ? message.message : String(message));
+}
