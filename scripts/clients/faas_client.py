@@ -5,7 +5,7 @@ interactive interpreter, a terminal and a notebook.
 
     faas_client.py PROGRAM [--notebook]
 
-The notebook test runs only if Jupyter is available. `--notebook` installs it.
+The notebook tests run only if Jupyter is available. `--notebook` installs it.
 """
 
 import contextlib
@@ -67,7 +67,7 @@ def environment():
     # Compile only the modules that are used. -I overrides PYTHONDONTWRITEBYTECODE.
     check(python(folder), "-I", "-c", "import numpy.random, pandas, pytest, ringwise")
     if "--notebook" in sys.argv:
-        check(python(folder), *PIP, "install", "nbconvert", "ipykernel")
+        check(python(folder), *PIP, "install", "nbconvert", "ipykernel", "scikit-learn")
     return folder
 
 

@@ -91,6 +91,13 @@ def client(url):
 
 
 @pytest.fixture
+def ours(service):
+    """A client of the current service, for features that an older service lacks."""
+    with ringwise.Client(service.url) as client:
+        yield client
+
+
+@pytest.fixture
 def gate():
     """A temporary file on which tasks can block. Closing the file deletes it, which lets the waiting tasks continue."""
     with tempfile.NamedTemporaryFile(prefix="ringwise-gate-") as file:

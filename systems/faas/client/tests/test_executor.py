@@ -32,12 +32,6 @@ def executor(request, service):
         yield executor
 
 
-@pytest.fixture
-def ours(service):
-    with ringwise.Client(service.url) as client:
-        yield client
-
-
 def test_map_collects_its_items_at_once(executor):
     count = 4200 if isinstance(executor, ringwise.Client) else 50
     items = (number for number in range(-count, 0))

@@ -1,7 +1,9 @@
-"""The client never waits forever when its proxy hangs or cannot reach the service."""
+"""Failover and outages: the client behind a proxy that hangs or cannot reach the service."""
 
+import concurrent.futures
 import contextlib
 import json
+import socket
 import threading
 import time
 from http.server import ThreadingHTTPServer
@@ -98,3 +100,53 @@ def test_a_proxy_that_ends_long_polls_fails_no_task(proxy, monkeypatch):
     proxy.fault = fault
     monkeypatch.setattr(connection, "AWAY_SECONDS_MAX", 0.2)
     assert ringwise.Client(proxy.url).function(abs, delay=0.6).submit(-1).result(60) == 1
+
+
+@pytest.mark.parametrize("fault", [503, "hang"])
+def test_the_client_fails_over_to_the_next_address(proxy, service, fault, monkeypatch):
+    monkeypatch.setenv("RINGWISE_URL", f"{proxy.url}, {service.url}")
+    client = ringwise.Client()
+    assert client.submit(abs, -1).result(60) == 1
+    monkeypatch.setattr(connection, "FAILOVER_SECONDS", 0.2)
+    proxy.fault = lambda *_: fault
+    assert list(client.map(abs, range(50), timeout=60)) == list(range(50))
+
+
+def test_the_first_call_skips_an_address_that_refuses_connections(service):
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        client = ringwise.Client([f"127.0.0.1:{reserved.getsockname()[1]}", service.url])
+        assert client.submit(abs, -1).result(60) == 1
+
+
+def test_futures_and_maps_outlast_a_long_outage(proxy, monkeypatch):
+    client = ringwise.Client(proxy.url)
+    client.submit(abs, 0).result(60)
+    monkeypatch.setattr(connection, "AWAY_SECONDS_MAX", 0)
+    monkeypatch.setattr(connection, "PAUSE_SECONDS_MAX", 0.02)
+    monkeypatch.setattr(ringwise.futures, "OUTAGE_CHECK_SECONDS", 0.02)
+    proxy.fault = lambda path, _: 502 if path == "/results" else None
+    accepted, results = client.submit(abs, -1), client.map(abs, [-2, -3])
+    client.flush()
+    proxy.fault = lambda *_: 502
+    unsent = client.submit(str, accepted)
+    for wait in (accepted.result, unsent.result, client.flush, lambda: next(results)):
+        with pytest.raises(ringwise.NoServiceError):
+            wait()
+    proxy.fault = lambda *_: None
+    assert (accepted.result(60), unsent.result(60)) == (1, "1")
+    assert not concurrent.futures.wait(list(client._unfinished), 60).not_done
+    assert list(results) == [2, 3]
+
+
+def test_an_id_can_be_used_before_its_call_has_arrived(proxy):
+    lookups = []
+
+    def fault(path, _):
+        if path == "/results":
+            lookups.append(path)
+        return 503 if path == "/execute_function" and len(lookups) < 2 else None
+
+    proxy.fault = fault
+    with ringwise.Client(proxy.url) as client:
+        assert ringwise.Client(proxy.url).future(client.submit(abs, -1).task_id).result(60) == 1

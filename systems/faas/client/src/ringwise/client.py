@@ -234,6 +234,7 @@ class Client(concurrent.futures.Executor, Tracker):
         # After Ctrl-C, do not wait for the remaining tasks.
         if kind is not None and issubclass(kind, KeyboardInterrupt):
             self._on_interrupt()
+            self._is_interrupted = True
         if kind is not None:
             self._unread.clear()  # The input of a map may be endless.
         self.shutdown(wait=True)

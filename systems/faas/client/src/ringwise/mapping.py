@@ -159,6 +159,9 @@ class _Results:
             raise result.error
         return result
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise TypeError("to pass on the results of a map, give it a name and pass `client.group(name).futures`")
+
     def close(self) -> None:
         """Ends the iteration, like the `close` method of a generator."""
         self._results.close()

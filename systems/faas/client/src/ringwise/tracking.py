@@ -35,6 +35,8 @@ class Tracker(Owner):
     def _start(self) -> None:
         self._all_finished = threading.Condition()
         self._is_shut = False
+        # Ctrl-C has ended a `with` block, so the program does not wait for the tasks that continue.
+        self._is_interrupted = False
         # A dict keeps the order of submission. The futures of `Client.future` and `Client.group` have no call.
         self._unfinished: dict[TaskFuture[Any], Call | None] = {}
         # The completed calls of `submit` whose large results were left in the service.
@@ -179,7 +181,7 @@ class Tracker(Owner):
     def _download_unread(self) -> None:
         """Downloads large results that no task has used, so that they are still readable when the service is gone."""
         with self._all_finished:
-            futures = [future for future in self._deferred if not future._is_input]
+            futures = [future for future in self._deferred if not future._is_input and not self._is_interrupted]
         for future in futures:
             with contextlib.suppress(RemoteError):  # The error is raised again when the program reads the result.
                 future.result()
@@ -193,6 +195,8 @@ class Tracker(Owner):
             fail(future, error)
 
     def _awaited_at_exit(self) -> list[TaskFuture[Any]]:
+        if self._is_interrupted:
+            return []
         calls = self._unfinished.copy().items()
         return [
             each for each, call in calls if (each._has_callbacks or (call and self._is_shut)) and not each.cancelled()

@@ -1,0 +1,80 @@
+"""Collecting tasks from another process, by their ID or by the name of their group."""
+
+import concurrent.futures
+import operator
+import threading
+
+import pytest
+import ringwise
+from ringwise import groups, task_ids
+
+
+def test_tasks_outlive_the_process_that_submitted_them(ours, run_script, gate):
+    program = f"""
+        import os, time
+        def wait():
+            while os.path.exists({gate.name!r}):
+                time.sleep(0.01)
+            return 2
+        first = client.submit(wait)
+        client.map(pow, [first] * 7, range(7), chunksize=3, name="powers / 2 + ü?", progress=True)
+        print(client.submit(str, first).task_id)
+    """
+    future = ours.future(run_script(ours.url, program))
+    group = ours.group("powers / 2 + ü?")
+    assert group.counts()["queued"] == len(group) == 3 and not future.done()
+    gate.close()
+    assert list(group) == list(group.results(60)) == [1, 2, 4, 8, 16, 32, 64]
+    assert group.futures[-1].result() == [64] and future.result(60) == "2"
+    assert ours.future(future.task_id.upper()).done()
+
+
+def test_unknown_ids_and_names_raise(ours, monkeypatch):
+    monkeypatch.setattr(task_ids, "ARRIVAL_SECONDS_MIN", 0)
+    with pytest.raises(ringwise.NotFoundError, match="there is no task"):
+        ours.future("00000000-0000-4000-8000-000000000000")
+    with pytest.raises(ValueError, match="not a task ID"):
+        ours.future("sweep")
+    with pytest.raises(ringwise.NotFoundError, match="never used"):
+        ours.group("never used")
+    with pytest.raises(ringwise.ServiceError, match="priority"):
+        ours.function(abs, priority=11).map([1], name="refused")
+
+
+def test_a_reused_name_refers_to_the_latest_map(ours, monkeypatch):
+    monkeypatch.setattr(groups, "PAGE_TASKS_MAX", 2)
+    earlier = ours.map(abs, range(9), name="reused")
+    ours.map(operator.neg, iter(range(5)), name="reused")
+    assert list(ours.group("reused")) == [0, -1, -2, -3, -4] and list(earlier) == list(range(9))
+    assert "reused" in ours.groups()
+    ours.group("reused").forget()
+    assert "reused" not in ours.groups()
+
+
+def test_only_an_explicit_cancellation_stops_a_group_and_its_inputs(service):
+    client = ringwise.Client(service.url)
+    needed, unrelated = (client.function(abs, delay=3600).submit(1) for _ in range(2))
+    with pytest.raises(TypeError):
+        list(client.map(abs, ["text", needed, needed], name="kept"))
+    with pytest.raises(KeyboardInterrupt), client:
+        raise KeyboardInterrupt
+    assert unrelated.cancelled() and not needed.done()
+    group = client.group("kept")
+    with pytest.raises(TypeError):
+        list(group)
+    assert group.cancel() == 2 and needed.cancel()
+    assert not concurrent.futures.wait(group.futures, 60).not_done and group.futures[1].cancelled()
+    assert group.counts() == {"queued": 0, "running": 0, "completed": 0, "failed": 1, "cancelled": 2}
+
+
+def test_an_incomplete_group_does_not_pass_for_a_complete_one(ours, monkeypatch):
+    class Unpicklable:
+        def __reduce__(self):
+            ours.flush()
+            return id, (threading.Lock(),)
+
+    monkeypatch.setattr(groups, "GROWTH_SECONDS_MAX", 0)
+    with pytest.raises(ringwise.PicklingError):
+        ours.map(abs, [1, 2, Unpicklable()], name="incomplete")
+    with pytest.raises(ringwise.ServiceError, match="only 2 of its 3 tasks"):
+        list(ours.group("incomplete"))

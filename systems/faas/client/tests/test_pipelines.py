@@ -1,0 +1,101 @@
+"""Futures as arguments, and futures in coroutines."""
+
+import asyncio
+import functools
+import operator
+import types
+
+import pytest
+import ringwise
+from ringwise import connection, data
+
+
+def test_futures_are_replaced_at_any_depth(ours):
+    two, three = ours.function(abs, delay=0.1).submit(-2), ours.submit(abs, -3)
+    nested = {"list": [two, (three, {two})], three: types.SimpleNamespace(field=two)}
+    expected = {"list": [2, (3, {2})], 3: types.SimpleNamespace(field=2)}
+    assert ours.submit(dict, nested, keyword=three).result(60) == {**expected, "keyword": 3}
+
+
+@pytest.mark.parametrize("chunksize", [1, 2])
+def test_map_accepts_futures_as_items_and_in_a_partial(ours, chunksize):
+    items = [ours.submit(abs, -number) for number in range(5)]
+    times_four = functools.partial(operator.mul, items[4])
+    assert list(ours.map(times_four, items, chunksize=chunksize)) == [0, 4, 8, 12, 16]
+
+
+def test_a_future_works_in_a_pickle_that_is_too_large_for_a_payload(ours, monkeypatch):
+    monkeypatch.setattr(data, "PAYLOAD_BYTES_MAX", 1 << 20)
+    assert ours.submit(str.count, "ab" * (1 << 20), ours.submit(str.lower, "A")).result(60) == 1 << 20
+
+
+def test_a_future_of_another_client_is_an_input(ours):
+    with ringwise.Client(ours.url) as other:
+        assert ours.submit(operator.neg, other.submit(abs, -2)).result(60) == -2
+
+
+@pytest.mark.parametrize("unit", [b"x", "x"])
+def test_a_large_intermediate_result_is_downloaded_only_if_it_is_read(ours, monkeypatch, unit):
+    sizes = []
+    exchange = connection.Connection.exchange
+
+    def measured(self, method, path, body=None, **how):
+        status, answer = exchange(self, method, path, body, **how)
+        sizes.append(len(body or b"") + len(answer))
+        return status, answer
+
+    monkeypatch.setattr(connection.Connection, "exchange", measured)
+    large = ours.submit(operator.mul, unit, 2_000_000)
+    assert large.exception(60) is None
+    assert ours.submit(len, large).result(60) == 2_000_000
+    ours.shutdown()
+    assert sum(sizes) < 100_000
+    assert large.result() == unit * 2_000_000 and large.result() is large.result()
+
+
+def test_a_large_final_result_is_readable_after_shutdown_without_the_service(start):
+    service = start()
+    with ringwise.Client(service.url) as client:
+        large = client.submit(bytes, 2_000_000)
+    service.stop()
+    assert len(large.result()) == 2_000_000
+
+
+def test_a_failure_propagates_with_its_cause(ours):
+    def parse(text):
+        return int(text)
+
+    root = ours.submit(parse, "seven")
+    last = ours.submit(abs, ours.submit(abs, root))
+    error = last.exception(60)
+    assert isinstance(error, ValueError) and "seven" in str(error)
+    assert last.cause == root.task_id and root.cause is None
+    assert root.task_id in str(error.__cause__) and "return int(text)" in str(error.__cause__)
+
+
+def test_a_refused_or_cancelled_input_fails_its_dependents(ours):
+    refused = ours.function(abs, priority=11).submit(1)
+    last = ours.submit(abs, ours.submit(abs, refused))
+    assert last.exception(60) is refused.exception() and last.cause == refused.task_id
+    delayed = ours.function(abs, delay=3600).submit(1)
+    last = ours.submit(abs, delayed)
+    waiting_for = last.status()["waiting_for"]
+    assert delayed.cancel() and waiting_for == [delayed.task_id]
+    assert "cancelled" in str(last.exception(60)) and last.cause == delayed.task_id
+
+
+def test_futures_can_be_awaited(ours):
+    async def use():
+        assert await asyncio.gather(*(ours.submit(abs, -n) for n in range(20))) == list(range(20))
+        assert len(await ours.submit(bytes, 2_000_000)) == 2_000_000
+        with pytest.raises(ZeroDivisionError):
+            await ours.submit(divmod, 1, 0)
+        delayed = ours.function(abs, delay=3600).submit(1)
+        with pytest.raises(asyncio.TimeoutError):
+            await asyncio.wait_for(delayed, 0.01)
+        assert not delayed.done()
+        asyncio.get_running_loop().call_soon(delayed.cancel)
+        with pytest.raises(asyncio.CancelledError):
+            await delayed
+
+    asyncio.run(use())
