@@ -1,0 +1,225 @@
+"""Tests that the shared store of faas survives lost replies, lost writes, a full store and a paused service."""
+
+import contextlib
+import hashlib
+import os
+import pickle
+import queue
+import select
+import signal
+import socket
+import socketserver
+import sys
+import threading
+import uuid
+
+from _faas import WAIT_SECONDS_MAX, eventually, pickled, sum_of
+from _server import run
+from faas_cluster import Site, check_works
+from faas_pipelines import Call, submit, value, worker
+
+
+class ManualWorker:
+    """A service with a worker that finishes a task only when the test asks for it."""
+
+    def __init__(self, site, address, *options):
+        self.given = queue.Queue()
+        behaviour = {"run": lambda _, task, attempt, *__: self.given.put((str(uuid.UUID(bytes=task)), attempt))}
+        self.service = site.serve_with_worker(f"redis://{address}", "--cores", "1", *options, worker=behaviour)
+        (self.worker,) = self.service.workers
+
+    def next_attempt(self):
+        return self.given.get(timeout=WAIT_SECONDS_MAX)
+
+    def start_task(self):
+        task = self.service.execute(self.service.register(abs), -1)
+        assert self.next_attempt() == (task, 1)
+        return task
+
+    def finish(self, task, attempt, result):
+        self.worker.report(uuid.UUID(task).bytes, attempt, result=pickle.dumps(result))
+
+
+def start_proxy(site, target, markers):
+    """Relays connections. A reply that contains the first of `markers` is lost with its connection and that marker."""
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection(target) as store:
+                while data := (source := select.select([store, self.request], [], [])[0][0]).recv(1 << 20):
+                    if source is store and markers and markers[0] in data:
+                        del markers[0]
+                        return
+                    (self.request if source is store else store).sendall(data)
+
+    proxy = site.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay))
+    proxy.daemon_threads = True
+    threading.Thread(target=proxy.serve_forever, args=(0.02,), daemon=True).start()
+    site.callback(proxy.shutdown)
+    return "{}:{}".format(*proxy.server_address)
+
+
+def save_point(server):
+    """Returns a function that discards all later writes, like a failover to a replica that lags."""
+    copy = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('COPY', key, key, 'DB', 1) end"
+    server.ask("EVAL", copy, 0)
+    return lambda: server.ask("SWAPDB", 0, 1)
+
+
+def serve_api(site, server):
+    return site.serve("--store", f"redis://{server.at}", "--no-dispatcher")
+
+
+def test_lost_replies_cost_no_task_and_no_attempt():
+    with Site() as site:
+        server = site.redis()
+        # The first marker is in the reply to the claim, and the second in the reply to the commit.
+        markers = [b"an argument", b"\r\nended "]
+        site.serve_with_worker(f"redis://{start_proxy(site, server.resp, markers)}", "--max-attempts", "1")
+        api = serve_api(site, server)
+        assert api.call(api.register(len), "an argument") == ("COMPLETED", 11)
+        eventually(lambda: not markers)
+        check_works(api)
+        assert api.get("/").json()["tasks"]["completed"] == 2
+
+
+def test_a_task_runs_again_if_the_store_loses_its_result():
+    with Site() as site:
+        server = site.redis()
+        manual = ManualWorker(site, server.at)
+        task = manual.start_task()
+        roll_back = save_point(server)
+        manual.finish(task, 1, "first")
+        assert manual.service.result(task) == ("COMPLETED", "first")
+        roll_back()
+        manual.service.execute(manual.service.register(abs), 0)
+        while (attempt := manual.next_attempt()) != (task, 2):
+            manual.finish(*attempt, None)
+        manual.finish(task, 2, "second")
+        assert manual.service.result(task) == ("COMPLETED", "second")
+
+
+def test_a_task_continues_if_the_store_loses_its_claim():
+    with Site() as site:
+        server = site.redis()
+        api = serve_api(site, server)
+        task = api.execute(api.register(abs), -1)
+        roll_back = save_point(server)
+        manual = ManualWorker(site, server.at)
+        assert manual.next_attempt() == (task, 1)
+        roll_back()
+        eventually(lambda: api.get(f"/status/{task}").json()["status"] == "RUNNING")
+        manual.finish(task, 1, "only")
+        assert api.result(task) == ("COMPLETED", "only") and manual.given.empty()
+
+
+def test_a_flush_ends_waits_and_stops_running_tasks():
+    with Site() as site:
+        server = site.redis()
+        manual = ManualWorker(site, server.at)
+        task = manual.start_task()
+        api, responses = serve_api(site, server), []
+        threading.Thread(target=lambda: responses.append(api.get(f"/result/{task}?wait=3600")), daemon=True).start()
+        eventually(lambda: sum_of(api, "faas_waiting") == 1)
+        server.ask("FLUSHALL")
+        assert eventually(lambda: responses)[0].status_code == 404
+        eventually(lambda: manual.worker.cancelled)
+        manual.finish(task, 1, None)
+        manual.start_task()
+
+
+def test_a_full_store_refuses_tasks_but_still_drains():
+    with Site() as site:
+        server = site.redis()
+        api = serve_api(site, server)
+        function = api.register(abs)
+        tasks = [api.execute(function, -number) for number in range(3)]
+        server.ask("CONFIG", "SET", "maxmemory", 1)
+        call = {"function_id": function, "payload": pickled(((1,), {}))}
+        refused = api.post("/execute_function", json=call)
+        assert refused.status_code == 503 and "maxmemory" in refused.text, refused.text
+        site.serve_with_worker(f"redis://{server.at}")
+        assert api.result(tasks[0]) == ("COMPLETED", 0)
+        assert api.post("/execute_function", json=call).status_code == 503
+        eventually(lambda: api.get(f"/status/{tasks[0]}").status_code == 404)
+        assert [api.result(task)[1] for task in tasks[1:]] == [1, 2]
+        server.ask("CONFIG", "SET", "maxmemory", 0)
+        check_works(api)
+
+
+def test_a_paused_service_commits_no_second_result():
+    with Site() as site:
+        server = site.redis()
+        paused = ManualWorker(site, server.at, "--store-lease", "1s")
+        task = paused.start_task()
+        paused.service.program.process.send_signal(signal.SIGSTOP)
+        try:
+            paused.finish(task, 1, "stale")
+            other = ManualWorker(site, server.at, "--store-lease", "1s")
+            assert other.next_attempt() == (task, 2)
+        finally:
+            paused.service.program.process.send_signal(signal.SIGCONT)
+        eventually(lambda: paused.worker.cancelled or sum_of(paused.service, "faas_results_late_total") > 0)
+        other.finish(task, 2, "current")
+        assert other.service.result(task) == ("COMPLETED", "current")
+        assert other.service.get("/").json()["tasks"]["completed"] == 1
+
+
+def test_another_service_lists_the_worker_and_cancels_its_task():
+    with Site() as site:
+        server = site.redis()
+        manual, api = ManualWorker(site, server.at), serve_api(site, server)
+        task = manual.start_task()
+        eventually(lambda: [row["tasks"] for row in api.get("/workers").json()["workers"]] == [1])
+        assert api.post("/cancel/queued", json={"task_ids": [task]}).json() == {"cancelled": 0, "task_ids": []}
+        assert api.delete(f"/task/{task}").status_code == 200
+        assert eventually(lambda: manual.worker.cancelled) == [(uuid.UUID(task).bytes, 1)]
+
+
+def test_priorities_come_first_and_functions_take_turns():
+    with Site() as site:
+        server = site.redis()
+        api = serve_api(site, server)
+        busy, rare = api.register(abs), api.register(len)
+        calls = [Call(rare, priority=-10), Call(busy), Call(busy), Call(busy), Call(rare), Call(busy, priority=10)]
+        submit(api, *calls)
+        manual = ManualWorker(site, server.at)
+        for index in (5, 1, 4, 2, 3, 0):
+            assert manual.next_attempt() == (calls[index].id, 1)
+            manual.finish(calls[index].id, 1, None)
+
+
+def test_another_format_is_refused():
+    with Site() as site:
+        server = site.redis()
+        server.ask("HSET", "{faas}:totals", "format", 999)
+        refused = serve_api(site, server).get("/")
+        assert refused.status_code == 503 and "format 999" in refused.text, refused.text
+        assert server.ask("DBSIZE") == 1
+
+
+def test_expired_tasks_leave_no_keys():
+    with Site() as site:
+        server = site.redis()
+        faas = site.serve_with_worker(f"redis://{server.at}")
+        data = os.urandom(2_500_000)
+        digest = hashlib.sha256(data).hexdigest()
+        url = f"{faas.base}/data/{digest}"
+        assert [faas.http.put(url, data=data).status_code for _ in "12"] == [201, 200]
+        assert faas.http.get(url).content == data and faas.http.head(url).headers["Content-Length"] == str(len(data))
+        function = faas.register(abs)
+        first, delayed = Call(function, -1, data=[digest], group="g"), Call(function, delay_s=3600)
+        second = Call(function, first, group="g")
+        submit(faas, first, delayed, second, Call(function, second, delayed), Call(function, "text", retries=1))
+        with worker(faas):
+            assert value(faas, second) == 1
+        faas.delete(f"/task/{delayed.id}")
+        site.serve("--store", f"redis://{server.at}", "--no-dispatcher", "--result-ttl", "1ms")
+        lasting = {b"totals", b"leases", b"dispatchers", b"rosters", b"seen_kinds", b"routes"}
+        lasting |= {b"functions", b"code", b"function_digests", b"function_use", b"run_times"}
+        eventually(lambda: {key.split(b":")[1] for key in server.ask("KEYS", "*")} <= lasting)
+        assert faas.get("/").json()["bytes"] == 0
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
