@@ -9,6 +9,7 @@ import select
 import signal
 import socket
 import socketserver
+import subprocess
 import sys
 import threading
 import uuid
@@ -81,6 +82,20 @@ def test_lost_replies_cost_no_task_and_no_attempt():
         eventually(lambda: not markers)
         check_works(api)
         assert api.get("/").json()["tasks"]["completed"] == 2
+
+
+def test_a_result_from_an_outage_is_committed_later():
+    with Site() as site:
+        server = site.redis(appendonly="yes", appendfsync="always")
+        manual = ManualWorker(site, server.at)
+        task = manual.start_task()
+        server.process.kill()
+        server.process.wait()
+        manual.finish(task, 1, "kept")
+        assert manual.service.get(f"/result/{task}?wait=3600").status_code == 503
+        server.process = subprocess.Popen(server.process.args)
+        eventually(lambda: manual.service.get("/").ok)
+        assert manual.service.result(task) == ("COMPLETED", "kept")
 
 
 def test_a_task_runs_again_if_the_store_loses_its_result():

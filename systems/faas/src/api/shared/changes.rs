@@ -15,6 +15,9 @@ use web::Request;
 /// What the limits apply to, in the sentence of a refusal.
 const LIMIT_SCOPE: &str = "for the whole store";
 
+/// The maximum number of inputs of all calls in a request. The store serves nobody else while it links them.
+const INPUTS_MAX: usize = 200_000;
+
 /// A change that has been sent to the store.
 #[derive(Debug)]
 pub(super) enum Change {
@@ -61,6 +64,11 @@ pub(super) fn submit(
         let function = single.call.function.text().to_vec();
         (vec![single], Some(requests::wait_ms(request, config)?), function)
     };
+    if calls.iter().map(|it| it.call.inputs().len()).sum::<usize>() > INPUTS_MAX {
+        let sentence =
+            format!("with a shared store, the calls of a request may have at most {INPUTS_MAX} inputs");
+        return Err(responses::refusal(413, &sentence));
+    }
     let chosen: Vec<Option<Uuid>> = calls.iter().map(|call| call.id).collect();
     let key = match request.head.fields.get("idempotency-key") {
         Some(key) if chosen.contains(&None) => check_key(key).map(|()| [&key_prefix, key].concat())?,

@@ -54,6 +54,9 @@ local function digits(number)
   return string.format('%d', number)
 end
 
+-- Redis formats a number each time it is passed to a command, which is slow.
+local now_text = digits(now)
+
 -- Splits concatenated IDs.
 local function split(text, length)
   local parts = {}
@@ -77,12 +80,12 @@ end
 -- Buffers a variadic write, such as ZADD, with one or two arguments.
 local function write(command, key, first, second)
   local buffer = buffers[key]
-  if not buffer or buffer[1] ~= command or #buffer >= ARGUMENTS_MAX then
+  local length = buffer and #buffer
+  if not buffer or buffer[1] ~= command or length >= ARGUMENTS_MAX then
     flush_key(key)
-    buffer = { command, prefix .. key }
+    buffer, length = { command, prefix .. key, first, second }, 2
     buffers[key] = buffer
   end
-  local length = #buffer
   buffer[length + 1] = first
   buffer[length + 2] = second
 end
@@ -93,7 +96,42 @@ local function call(command, key, ...)
   return redis.call(command, prefix .. key, ...)
 end
 
--- Returns the strings at `kind .. id` for all `ids`, with `false` for a missing key.
+-- The new values of strings, with `false` for a deletion. `flush_keys` writes them with as few commands as possible.
+local new_strings = {}
+
+local function set_string(kind, id, value)
+  new_strings[prefix .. kind .. id] = value
+end
+
+local function get_string(kind, id)
+  local key = prefix .. kind .. id
+  local value = new_strings[key]
+  return value == nil and redis.call('GET', key) or value or false
+end
+
+local function call_in_parts(command, arguments, count)
+  for first = 1, count, ARGUMENTS_MAX do
+    redis.call(command, unpack(arguments, first, math.min(count, first + ARGUMENTS_MAX - 1)))
+  end
+end
+
+local function flush_strings()
+  local written, written_count, deleted, deleted_count = {}, 0, {}, 0
+  for key, value in pairs(new_strings) do
+    if value then
+      written[written_count + 1] = key
+      written[written_count + 2] = value
+      written_count = written_count + 2
+    else
+      deleted_count = deleted_count + 1
+      deleted[deleted_count] = key
+    end
+  end
+  call_in_parts('MSET', written, written_count)
+  call_in_parts('DEL', deleted, deleted_count)
+end
+
+-- Returns the strings at `kind .. id` for all `ids`, as they were before this run, with `false` for a missing key.
 local function get_all(kind, ids)
   local values = {}
   for first = 1, #ids, ARGUMENTS_MAX do
@@ -101,7 +139,11 @@ local function get_all(kind, ids)
     for index = first, math.min(#ids, first + ARGUMENTS_MAX - 1) do
       keys[index - first + 1] = prefix .. kind .. ids[index]
     end
-    for index, value in ipairs(redis.call('MGET', unpack(keys))) do
+    local part = redis.call('MGET', unpack(keys))
+    if #part == #ids then
+      return part
+    end
+    for index, value in ipairs(part) do
       values[first + index - 1] = value
     end
   end
@@ -141,6 +183,15 @@ local function counters(key)
   return counter_tables[key]
 end
 
+-- Returns a table that maps a name to the counters at `kind .. name`, and loads them on first use.
+local function counters_by_name(kind)
+  local function load(loaded, name)
+    loaded[name] = counters(kind .. name)
+    return loaded[name]
+  end
+  return setmetatable({}, { __index = load })
+end
+
 local function add(counts, name, amount)
   counts[name] = counts[name] + amount
 end
@@ -153,6 +204,7 @@ local function next_sequence()
 end
 
 local function flush_keys()
+  flush_strings()
   for key, current in pairs(counter_tables) do
     for name, value in pairs(current) do
       if value ~= stored_counters[key][name] then

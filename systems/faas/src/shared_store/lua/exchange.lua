@@ -5,6 +5,9 @@
 --   dispatchers   hash: dispatcher ID -> the number of its last exchange, and the kinds of its workers
 --   rosters       hash: dispatcher ID -> its workers, in the service's encoding
 
+-- An expired lease is extended once by this time. If the store was stalled, the renewal is already waiting.
+local LAST_CHANCE = 0.2 * SECOND
+
 local function live_dispatchers()
   return call('ZRANGEBYSCORE', 'leases', now, '+inf')
 end
@@ -27,8 +30,10 @@ local function expire_lease(not_before)
   if at > now or holder == caller then
     return
   end
-  call('HDEL', 'dispatchers', holder)
   call('HDEL', 'rosters', holder)
+  if call('HDEL', 'dispatchers', holder) == 1 then
+    return write('ZADD', 'leases', now + LAST_CHANCE, holder)
+  end
   local ids = prefetch_tasks(call('SPOP', 'held:' .. holder, STEP))
   for _, id in ipairs(ids) do
     if load_task(id) then

@@ -8,6 +8,7 @@
 --   run_times         hash: function ID -> its recent mean run time
 
 local loaded_functions = {}
+local function_uses = counters_by_name('uses:')
 
 local function load_function(id)
   if loaded_functions[id] == nil then
@@ -29,7 +30,7 @@ end
 -- Evicts the least recently used function that no task needs.
 local function evict_function()
   for _, id in ipairs(call('ZRANGE', 'function_use', 0, STEP - 1)) do
-    if counters('uses:' .. id).tasks == 0 then
+    if function_uses[id].tasks == 0 then
       local evicted = load_function(id)
       if evicted and call('HGET', 'function_digests', evicted.digest) == id then
         call('HDEL', 'function_digests', evicted.digest)

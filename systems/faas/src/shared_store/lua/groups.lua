@@ -21,14 +21,14 @@ local function join_group(task, membership)
     joined_groups[name] = group
     set_record('groups', name, group)
   end
-  add(scope_counts(group.scope), 'members', 1)
+  add(scope_counts[group.scope], 'members', 1)
   task.extra.group, task.extra.group_name = group.scope, name
   write('ZADD', 'members:' .. group.scope, membership.index or UNINDEXED + task.sequence, task.id)
   write('ZADD', 'scope:' .. group.scope, task.sequence, task.id)
 end
 
 local function remove_group(name, scope)
-  local counts = scope_counts(scope)
+  local counts = scope_counts[scope]
   for field in pairs(counts) do
     counts[field] = 0
   end
@@ -42,15 +42,15 @@ local function leave_group(task)
   if scope then
     write('ZREM', 'members:' .. scope, task.id)
     write('ZREM', 'scope:' .. scope, task.id)
-    add(scope_counts(scope), 'members', -1)
-    if scope_counts(scope).members == 0 then
+    add(scope_counts[scope], 'members', -1)
+    if scope_counts[scope].members == 0 then
       remove_group(task.extra.group_name, scope)
     end
   end
 end
 
 local function describe_group(name, group)
-  return { name, group.size or false, group.chunksize or false, counts_by_state(scope_counts(group.scope)) }
+  return { name, group.size or false, group.chunksize or false, counts_by_state(scope_counts[group.scope]) }
 end
 
 function operations.group()
@@ -69,7 +69,7 @@ function operations.delete_group()
   if not group then
     return { 0 }
   end
-  local count = scope_counts(group.scope).members
+  local count = scope_counts[group.scope].members
   remove_group(name, group.scope)
   return { count }
 end

@@ -50,7 +50,7 @@ local function settle(task, input)
     return 0
   end
   task.extra.cause = input.extra.cause or { input.id, function_name(input.function_id) }
-  local encoded = call('GET', 'result:' .. input.id) or ''
+  local encoded = get_string('result:', input.id) or ''
   finish(task, 'failed', { encoded = encoded, value_bytes = input.value_bytes, data = input.extra.result_data or '' })
   return #encoded
 end
@@ -110,7 +110,7 @@ end
 function operations.inputs()
   local results, bytes = {}, 0
   for index, id in ipairs(split(next_text(), ID_LENGTH)) do
-    results[index] = call('GET', 'result:' .. id)
+    results[index] = get_string('result:', id)
     bytes = bytes + #(results[index] or '')
     if bytes >= STEP_BYTES then
       break

@@ -32,7 +32,7 @@ function operations.output()
   if not task then
     return {}
   end
-  local result = HAS_ENDED[task.state] and call('GETRANGE', 'result:' .. task.id, 0, digits(-task.value_bytes - 1))
+  local result = HAS_ENDED[task.state] and result_without_value(task)
   local window = task.extra.output
   if window and call('EXISTS', 'output:' .. task.id) == 1 then
     local seen = (attempt == 0 or attempt == window.attempt) and offset or 0
@@ -74,8 +74,8 @@ local function plan_listing(states, scopes)
     keys[index] = 'state:' .. state
   end
   for _, scope in ipairs(scopes) do
-    local members = count_states(scope_counts(scope), STATES)
-    count = math.min(count, count_states(scope_counts(scope), states))
+    local members = count_states(scope_counts[scope], STATES)
+    count = math.min(count, count_states(scope_counts[scope], states))
     if members < size then
       keys, size = { 'scope:' .. scope }, members
     end

@@ -66,17 +66,17 @@ local function concurrency_left(called)
   if not called or called.concurrency == 0 then
     return math.huge
   end
-  return called.concurrency - scope_counts(called.scope).running
+  return called.concurrency - scope_counts[called.scope].running
 end
 
 local function block_lane(route, lane, scope)
   close_lane(route, lane)
   write('SADD', 'blocked:' .. scope, lane)
-  scope_counts(scope).is_blocked = 1
+  scope_counts[scope].is_blocked = 1
 end
 
 local function unblock_lanes(scope)
-  local counts = scope_counts(scope)
+  local counts = scope_counts[scope]
   if counts.is_blocked == 1 then
     counts.is_blocked = 0
     for _, lane in ipairs(call('SMEMBERS', 'blocked:' .. scope)) do

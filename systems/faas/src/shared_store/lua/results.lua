@@ -5,7 +5,7 @@
 --   bulky     sorted set: those of them that refer to large data
 
 local function make_evictable(task)
-  write('ZADD', 'ended', digits(task.ended), task.id)
+  write('ZADD', 'ended', task.ended == now and now_text or task.ended, task.id)
   if task.extra.data or task.extra.result_data then
     write('ZADD', 'bulky', task.ended, task.id)
   end
@@ -19,8 +19,8 @@ end
 
 -- Frees everything that a task needs only in order to run.
 local function release_call(task)
-  call('DEL', 'call:' .. task.id)
-  add(counters('uses:' .. task.function_id), 'tasks', -1)
+  set_string('call:', task.id, false)
+  add(function_uses[task.function_id], 'tasks', -1)
   add_references(task.extra.data or '', -1)
   task.call_bytes, task.extra.data = 0, nil
   if task.extra.waiting_for then
@@ -31,7 +31,7 @@ local function release_call(task)
 end
 
 local function release_result(task)
-  call('DEL', 'result:' .. task.id)
+  set_string('result:', task.id, false)
   protect(task.id)
   add(totals, 'result_bytes', -(TASK_BYTES + task.call_bytes + task.result_bytes))
   add_references(task.extra.result_data or '', -1)
@@ -51,7 +51,7 @@ local function finish(task, state, result)
   set_state(task, state)
   add(totals, 'all_' .. state, 1)
   add(totals, 'task_bytes', -(TASK_BYTES + task.call_bytes))
-  call('SET', 'result:' .. task.id, result.encoded)
+  set_string('result:', task.id, result.encoded)
   task.holder, task.ended, task.result_bytes, task.value_bytes = '', now, #result.encoded, result.value_bytes
   if result.data ~= '' then
     task.extra.result_data = result.data
@@ -86,7 +86,8 @@ local function evict_result(id)
   set_state(task, nil)
   leave_group(task)
   write('ZREM', 'scope:' .. task.scope, id)
-  call('DEL', 'task:' .. id, prefix .. 'output:' .. id)
+  set_string('task:', id, false)
+  set_string('output:', id, false)
   tasks[id] = false
   add(totals, 'all_expired', 1)
 end
@@ -145,33 +146,34 @@ local function trim_data(is_store_full)
   remind(now)
 end
 
+local function result_without_value(task)
+  return call('GETRANGE', 'result:' .. task.id, '0', digits(-task.value_bytes - 1))
+end
+
+-- Returns the row of an ended task. A completed result that is larger than `inline_max`, or refers to data, is
+-- returned without its value and does not count as fetched.
+local function fetch_result(task, inline_max)
+  local id, extra = task.id, task.extra
+  if inline_max and task.state == 'completed' and (task.value_bytes > inline_max or extra.result_data) then
+    return { id, task.state, result_without_value(task), false, 1 }
+  end
+  if not extra.pins and not group_of(task) then
+    write('ZADD', 'fetched', now_text, id)
+  end
+  return { id, task.state, get_string('result:', id), extra.cause }
+end
+
 -- Returns a row for each of the tasks that has ended or does not exist, and for the others if the caller wants them.
--- A completed result that is larger than `inline_max`, or refers to data, is returned without its value.
 function operations.results()
   local ids, wants_unfinished, inline_max = split(next_text(), ID_LENGTH), next_number() == 1, next_number()
-  local rows, bytes, fetched_at = {}, 0, digits(now)
+  local rows, bytes = {}, 0
   ignore_memory_limit()
   for _, id in ipairs(prefetch_tasks(ids)) do
-    local task = load_task(id)
-    if task and HAS_ENDED[task.state] then
-      local extra, result = task.extra, nil
-      local is_deferred = inline_max and task.state == 'completed'
-        and (task.value_bytes > inline_max or extra.result_data)
-      if is_deferred then
-        result = call('GETRANGE', 'result:' .. id, 0, digits(-task.value_bytes - 1))
-      else
-        result = call('GET', 'result:' .. id)
-        if not extra.pins and not group_of(task) then
-          write('ZADD', 'fetched', fetched_at, id)
-        end
-      end
-      rows[#rows + 1] = result and { id, task.state, result, extra.cause or false, is_deferred and 1 } or { id }
-      bytes = bytes + #(result or '')
-      if bytes >= STEP_BYTES then
-        break
-      end
-    elseif not task or wants_unfinished then
-      rows[#rows + 1] = { id, task and task.state }
+    if bytes < STEP_BYTES and (wants_unfinished or not is_unfinished(id)) then
+      local task = load_task(id)
+      local row = task and HAS_ENDED[task.state] and fetch_result(task, inline_max) or { id, task and task.state }
+      rows[#rows + 1] = row
+      bytes = bytes + #(row[3] or '')
     end
   end
   return rows

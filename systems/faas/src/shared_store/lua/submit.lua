@@ -7,6 +7,9 @@ local RECEIPT_TTL = 24 * 3600 * SECOND
 local RECEIPTS_MAX = 1000000
 
 local function trim_receipts()
+  if totals.receipts == 0 then
+    return
+  end
   for _ = 1, STEP do
     local key, since = lowest('receipt_times')
     if not key or (since + RECEIPT_TTL > now and totals.receipts <= RECEIPTS_MAX) then
@@ -80,9 +83,9 @@ local function accept(new)
     },
   }
   tasks[task.id] = task
-  call('SET', 'call:' .. task.id, new.encoded)
+  set_string('call:', task.id, new.encoded)
   write('ZADD', 'scope:' .. task.scope, task.sequence, task.id)
-  add(counters('uses:' .. task.function_id), 'tasks', 1)
+  add(function_uses[task.function_id], 'tasks', 1)
   add(totals, 'task_bytes', TASK_BYTES + task.call_bytes)
   add_references(options.data or '', 1)
   if options.group then

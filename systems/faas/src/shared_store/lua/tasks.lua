@@ -15,6 +15,9 @@ local HAS_ENDED = { completed = true, failed = true, cancelled = true, dead = tr
 -- The approximate overhead of a task in bytes, which counts towards the limits.
 local TASK_BYTES = 400
 
+-- The fields that every task has: five strings and seven numbers.
+local RECORD = '<sssssddddddd'
+
 -- `extra` holds the fields that most tasks lack:
 --
 --   priority, retries, retry_delay, not_before   the options of the call
@@ -28,18 +31,21 @@ local TASK_BYTES = 400
 --   cause                    the ID and function name of the failed task that kept this task from running
 --   output                   the position of the live output
 local function pack_task(task)
-  return cmsgpack.pack({
-    task.state, task.sequence, task.function_id, task.scope, task.attempts, task.holder,
-    task.accepted, task.sent, task.ended, task.call_bytes, task.result_bytes, task.value_bytes, task.extra,
-  })
+  local extra = next(task.extra) and cmsgpack.pack(task.extra) or ''
+  return struct.pack(
+    RECORD, task.state, task.sequence, task.function_id, task.scope, task.holder, task.attempts,
+    task.accepted, task.sent, task.ended, task.call_bytes, task.result_bytes, task.value_bytes
+  ) .. extra
 end
 
 local function unpack_task(id, packed)
-  local fields = cmsgpack.unpack(packed)
+  local state, sequence, function_id, scope, holder, attempts, accepted, sent, ended, call_bytes, result_bytes,
+    value_bytes, rest = struct.unpack(RECORD, packed)
   return {
-    id = id, state = fields[1], sequence = fields[2], function_id = fields[3], scope = fields[4],
-    attempts = fields[5], holder = fields[6], accepted = fields[7], sent = fields[8], ended = fields[9],
-    call_bytes = fields[10], result_bytes = fields[11], value_bytes = fields[12], extra = fields[13],
+    id = id, state = state, sequence = sequence, function_id = function_id, scope = scope, holder = holder,
+    attempts = attempts, accepted = accepted, sent = sent, ended = ended, call_bytes = call_bytes,
+    result_bytes = result_bytes, value_bytes = value_bytes,
+    extra = rest <= #packed and cmsgpack.unpack(string.sub(packed, rest)) or {},
   }
 end
 
@@ -72,21 +78,19 @@ local function save_task(task)
   changed_tasks[task.id] = task
 end
 
+-- Whether a prefetched task exists and has not ended. This is much cheaper than loading the task.
+local function is_unfinished(id)
+  local packed = packed_tasks[id]
+  return packed and not HAS_ENDED[struct.unpack('s', packed)]
+end
+
 local function flush_tasks()
-  local arguments, length = {}, 0
   for id, task in pairs(changed_tasks) do
-    arguments[length + 1], arguments[length + 2] = prefix .. 'task:' .. id, pack_task(task)
-    length = length + 2
-    if length >= ARGUMENTS_MAX or not next(changed_tasks, id) then
-      redis.call('MSET', unpack(arguments, 1, length))
-      length = 0
-    end
+    set_string('task:', id, pack_task(task))
   end
 end
 
-local function scope_counts(scope)
-  return counters('counts:' .. scope)
-end
+local scope_counts = counters_by_name('counts:')
 
 local function counts_by_state(counts)
   local list = {}
@@ -99,7 +103,7 @@ end
 -- Returns the scope of the task's group, unless it has no group or the group was deleted.
 local function group_of(task)
   local scope = task.extra.group
-  return scope and scope_counts(scope).members > 0 and scope
+  return scope and scope_counts[scope].members > 0 and scope
 end
 
 local function move_count(counts, from, to)
@@ -113,7 +117,7 @@ end
 
 -- Changes a task's state. A new task has no previous state, and a removed task has no new one.
 local function set_state(task, state)
-  local previous, group = task.state, group_of(task)
+  local previous, group = task.state, task.extra.group and group_of(task)
   if previous then
     write('ZREM', 'state:' .. previous, task.id)
   end
@@ -121,9 +125,9 @@ local function set_state(task, state)
     write('ZADD', 'state:' .. state, task.sequence, task.id)
   end
   move_count(totals, previous, state)
-  move_count(scope_counts(task.scope), previous, state)
+  move_count(scope_counts[task.scope], previous, state)
   if group then
-    move_count(scope_counts(group), previous, state)
+    move_count(scope_counts[group], previous, state)
   end
   task.state = state
   changed_tasks[task.id] = state and task
