@@ -213,9 +213,18 @@ def test_another_format_is_refused():
         assert server.ask("DBSIZE") == 1
 
 
+def test_requests_that_would_stall_the_store_are_refused():
+    with Site() as site:
+        api = serve_api(site, site.redis())
+        first = Call(api.register(abs))
+        wide = Call(first["function_id"], inputs=[first.id] * 200_001)
+        assert api.post("/execute_functions", json={"tasks": [first, wide]}).status_code == 413
+        assert api.post("/register_function", json={"name": "f" * 70_000, "payload": pickled(abs)}).status_code == 413
+
+
 def test_expired_tasks_leave_no_keys():
     with Site() as site:
-        server = site.redis()
+        server = site.redis(proto_max_bulk_len="8mb")
         faas = site.serve_with_worker(f"redis://{server.at}")
         data = os.urandom(2_500_000)
         digest = hashlib.sha256(data).hexdigest()
@@ -228,9 +237,10 @@ def test_expired_tasks_leave_no_keys():
         submit(faas, first, delayed, second, Call(function, second, delayed), Call(function, "text", retries=1))
         with worker(faas):
             assert value(faas, second) == 1
+            assert faas.call(faas.register(bytes), data * 4) == ("COMPLETED", data * 4)
         faas.delete(f"/task/{delayed.id}")
         site.serve("--store", f"redis://{server.at}", "--no-dispatcher", "--result-ttl", "1ms")
-        lasting = {b"totals", b"leases", b"dispatchers", b"rosters", b"seen_kinds", b"routes"}
+        lasting = {b"totals", b"leases", b"dispatchers", b"worker_lists", b"seen_kinds", b"routes"}
         lasting |= {b"functions", b"code", b"function_digests", b"function_use", b"run_times"}
         eventually(lambda: {key.split(b":")[1] for key in server.ask("KEYS", "*")} <= lasting)
         assert faas.get("/").json()["bytes"] == 0

@@ -13,17 +13,17 @@ mod loading;
 mod offers;
 mod queries;
 mod records;
-mod roster;
 mod script;
 mod session;
 mod transfers;
+mod worker_list;
 
 pub(crate) use changes::{Receipt, Submitted};
 pub(crate) use queries::{Description, Listing, Output, Pages, Status, StoredTask};
-pub(crate) use roster::Roster;
 pub(crate) use script::{Operation, Reply};
 pub(crate) use session::{Ticket, Totals, Unavailable};
 pub(crate) use transfers::Transferred;
+pub(crate) use worker_list::WorkerList;
 
 use crate::config::{self, Config};
 use crate::data::DataId;
@@ -47,7 +47,7 @@ use transfers::Transfers;
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// A core with at most this many workers publishes them with every report, so that their counts match the results.
-const SMALL_ROSTER: usize = 4;
+const SMALL_WORKER_LIST: usize = 4;
 
 /// An event for the REST interface.
 #[derive(Debug)]
@@ -198,7 +198,7 @@ impl SharedStore {
         let loading = self.loader.len();
         self.loader.proceed(&self.attempts, &mut self.transfers, &mut self.session, dispatcher);
         if self.loader.len() < loading {
-            self.exchange.touch_roster(now);
+            self.exchange.touch_worker_list(now);
         }
     }
 
@@ -206,12 +206,12 @@ impl SharedStore {
     pub(crate) fn exchange(
         &mut self,
         dispatcher: &mut Dispatcher,
-        roster: impl FnOnce(&Dispatcher) -> Roster,
+        worker_list: impl FnOnce(&Dispatcher) -> WorkerList,
         now: Instant,
     ) -> Option<Instant> {
         for event in core::mem::take(&mut dispatcher.shared_events) {
             self.attempts.report(event, dispatcher, now);
-            self.exchange.touch_roster(now);
+            self.exchange.touch_worker_list(now);
         }
         if self.exchange.is_in_flight() || !self.redis().is_connected() {
             return None;
@@ -224,11 +224,11 @@ impl SharedStore {
         if due > now {
             return Some(due);
         }
-        let is_small = dispatcher.workers().nth(SMALL_ROSTER).is_none();
-        let has_roster = self.exchange.roster_due.is_some_and(|at| at <= now || is_small);
-        let roster =
-            has_roster.then(|| if self.is_shutting_down { Roster::default() } else { roster(dispatcher) });
-        self.exchange.begin(&mut self.attempts, (&offers, roster), &mut self.session, &self.config, now);
+        let is_small = dispatcher.workers().nth(SMALL_WORKER_LIST).is_none();
+        let has_worker_list = self.exchange.worker_list_due.is_some_and(|at| at <= now || is_small);
+        let worker_list = has_worker_list
+            .then(|| if self.is_shutting_down { WorkerList::default() } else { worker_list(dispatcher) });
+        self.exchange.begin(&mut self.attempts, (&offers, worker_list), &mut self.session, &self.config, now);
         // The reads of waiting clients follow the commit without waiting for its reply.
         self.events.push_back(Event::Ended(self.attempts.ending()));
         None
@@ -304,7 +304,7 @@ impl SharedStore {
         for (attempt, call) in attempts.zip(calls.each(Reply::bytes)) {
             self.loader.add(attempt, &call.into(), &mut self.attempts, dispatcher);
         }
-        if let Some((route, why)) = roster::explain_route(reply.list()) {
+        if let Some((route, why)) = worker_list::explain_route(reply.list()) {
             self.run(Operation::new("refuse").text(route).failure("RuntimeError", &why, &self.config));
         }
     }

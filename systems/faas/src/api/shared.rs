@@ -181,8 +181,8 @@ impl SharedApi {
             Endpoint::Tasks => next_page(Pages::new(Listing::Tasks(requests::task_filter(request)?))),
             Endpoint::Groups => next_page(Pages::new(Listing::Groups(GROUPS_MAX))),
             Endpoint::Functions => next_page(Pages::new(Listing::Functions)),
-            Endpoint::Workers => Step::Run(Operation::rosters(), Pending::Workers),
-            Endpoint::Summary => Step::Run(Operation::rosters(), Pending::Summary),
+            Endpoint::Workers => Step::Run(Operation::worker_lists(), Pending::Workers),
+            Endpoint::Summary => Step::Run(Operation::worker_lists(), Pending::Summary),
         })
     }
 
@@ -283,8 +283,9 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Option<Instant> {
         let shared = self.shared.as_mut()?;
-        let roster = |dispatcher: &Dispatcher| views::roster(dispatcher, self.config.mode, cx.core());
-        let exchange = shared.store.exchange(dispatcher, roster, cx.now());
+        let worker_list =
+            |dispatcher: &Dispatcher| views::worker_list(dispatcher, self.config.mode, cx.core());
+        let exchange = shared.store.exchange(dispatcher, worker_list, cx.now());
         while let Some(event) = shared.store.events.pop_front() {
             shared.on_event(event, dispatcher, cx);
         }

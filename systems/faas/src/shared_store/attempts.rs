@@ -11,7 +11,7 @@ use crate::data::DataId;
 use crate::dispatch::{Dispatcher, LeaseEvent};
 use crate::message::Cx;
 use crate::persistence::Store;
-use crate::tasks::{Attempt, AttemptResult, Outcome, given_up};
+use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput, given_up};
 use crate::uuid::Uuid;
 use machine::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -140,7 +140,12 @@ impl Attempts {
         let batch = self.reports.iter().take(STEP).take_while(|(_, report)| {
             let fits = bytes < BATCH_BYTES;
             bytes += match report {
-                Report::Event(LeaseEvent::Result(result)) => result.value.len() + result.output.output.len(),
+                Report::Event(LeaseEvent::Result(result)) => {
+                    let TaskOutput { output, traceback, error } = &result.output;
+                    // Each data ID is sent once as bytes and once as text.
+                    let data = 3 * size_of_val(&*result.data);
+                    result.value.len() + output.len() + traceback.len() + error.len() + data
+                }
                 Report::Event(LeaseEvent::Output(piece)) => piece.text.len(),
                 _ => 0,
             };

@@ -6,9 +6,9 @@
 
 use super::attempts::Attempts;
 use super::offers::{Backlog, Offer, Offers};
-use super::roster::{Roster, encode_kinds};
 use super::script::{Operation, Reply, micros};
 use super::session::{Session, Ticket};
+use super::worker_list::{WorkerList, encode_kinds};
 use crate::config::{Config, Workers};
 use crate::tasks::RESUME_GRACE;
 use crate::worker_kinds::WorkerKind;
@@ -25,7 +25,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 const RENEWALS: u32 = 3;
 
 /// The counts in the published list of workers lag by at most this time.
-const ROSTER_INTERVAL: Duration = Duration::from_millis(100);
+const WORKER_LIST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -63,7 +63,7 @@ pub(super) struct Exchange {
     sent_at: Instant,
     paused_until: Instant,
     /// When the list of workers must be published, if it has changed.
-    pub roster_due: Option<Instant>,
+    pub worker_list_due: Option<Instant>,
 }
 
 impl Exchange {
@@ -85,7 +85,7 @@ impl Exchange {
             connected_at: Instant::ZERO,
             sent_at: Instant::ZERO,
             paused_until: Instant::ZERO,
-            roster_due: None,
+            worker_list_due: None,
         }
     }
 
@@ -103,7 +103,7 @@ impl Exchange {
     /// Forgets what this core knows about the store, and schedules an exchange.
     pub(super) fn start_over(&mut self, now: Instant) {
         self.backlogs.clear();
-        self.roster_due = Some(now);
+        self.worker_list_due = Some(now);
     }
 
     pub(super) fn pause(&mut self, now: Instant) {
@@ -111,8 +111,8 @@ impl Exchange {
     }
 
     /// Records that the task counts of workers have changed.
-    pub(super) fn touch_roster(&mut self, now: Instant) {
-        self.roster_due.get_or_insert(now + ROSTER_INTERVAL);
+    pub(super) fn touch_worker_list(&mut self, now: Instant) {
+        self.worker_list_due.get_or_insert(now + WORKER_LIST_INTERVAL);
     }
 
     /// Returns when the next exchange should begin.
@@ -121,7 +121,7 @@ impl Exchange {
             return self.paused_until;
         }
         let renewal = self.sent_at + if attempts.is_empty() { IDLE_INTERVAL } else { self.renewal_interval };
-        [self.roster_due, session.work_due]
+        [self.worker_list_due, session.work_due]
             .into_iter()
             .flatten()
             .fold(renewal, Instant::min)
@@ -131,13 +131,13 @@ impl Exchange {
     pub(super) fn begin(
         &mut self,
         attempts: &mut Attempts,
-        (offers, roster): (&Offers<'_>, Option<Roster>),
+        (offers, worker_list): (&Offers<'_>, Option<WorkerList>),
         session: &mut Session,
         config: &Config,
         now: Instant,
     ) {
         let may_claim = attempts.begin_batch();
-        let run_times = if roster.is_some() { &offers.run_times[..] } else { &[] };
+        let run_times = if worker_list.is_some() { &offers.run_times[..] } else { &[] };
         self.number += 1;
         let request = Request {
             number: self.number,
@@ -155,11 +155,12 @@ impl Exchange {
             short: offers.short().map(|(id, _)| (id.to_string(), true)).collect(),
             run_times: run_times.iter().map(|(id, run_us)| (id.to_string(), *run_us)).collect(),
         };
-        if roster.is_some() {
-            self.roster_due = None;
+        if worker_list.is_some() {
+            self.worker_list_due = None;
         }
         let operation = Operation::new("exchange").joined(serde_json::to_string(&request));
-        let operation = operation.joined(roster.and_then(|roster| serde_json::to_string(&roster).ok()));
+        let operation =
+            operation.joined(worker_list.and_then(|worker_list| serde_json::to_string(&worker_list).ok()));
         self.ticket = session.run(attempts.write_batch(operation, config));
         self.sent_at = now;
         session.work_due = None;

@@ -102,7 +102,7 @@ impl Loader {
             if !is_arriving && requested.insert(part) {
                 let inputs = task.call.inputs()[task.values.len()..].iter().take(STEP);
                 let ticket = match part {
-                    Part::Function(id) => session.read(&format!("code:{id}"), None),
+                    Part::Function(id) => session.run(Operation::new("code").text(id)),
                     Part::Inputs(_) => session.run(Operation::new("inputs").joined(inputs)),
                     Part::Data(id) => transfers.download(id, session),
                 };

@@ -1,8 +1,8 @@
 //! The operations by which clients read the store, and the rows of their replies.
 
 use super::records::read_result;
-use super::roster::explain_route;
 use super::script::{Operation, Reply};
+use super::worker_list::explain_route;
 use crate::live_output::OutputWindow;
 use crate::message::TaskFilter;
 use crate::tasks::{Outcome, StateName, TaskResult, TaskState, Times, at_concurrency_limit};
@@ -30,9 +30,9 @@ impl Operation {
         Self::new("group").text(name).text(offset).text(limit)
     }
 
-    /// The reply is a `Roster`.
-    pub(crate) fn rosters() -> Self {
-        Self::new("rosters")
+    /// The reply is a `WorkerList`.
+    pub(crate) fn worker_lists() -> Self {
+        Self::new("worker_lists")
     }
 }
 

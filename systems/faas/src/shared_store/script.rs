@@ -30,6 +30,9 @@ pub(super) const SOURCE: &str = concat!(
 /// The maximum number of reports or inputs in one operation.
 pub(super) const STEP: usize = 1000;
 
+/// Longer arguments are sent and stored in parts, because `dht` limits a value to 16 MiB by default.
+const PART_BYTES: usize = 8 * 1024 * 1024;
+
 const ID_LENGTH: usize = 36;
 
 pub(super) fn micros(duration: Duration) -> u64 {
@@ -71,7 +74,9 @@ impl Operation {
 
     /// Adds an argument that consists of the bytes that `write` appends.
     pub(super) fn with(mut self, write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let start = self.buffer.len();
         write(&mut self.buffer);
+        self.ends.extend((start + PART_BYTES..=self.buffer.len()).step_by(PART_BYTES));
         self.ends.push(self.buffer.len());
         self
     }
@@ -93,7 +98,7 @@ impl Operation {
         self.with(|into| values.into_iter().for_each(|value| drop(write!(into, "{value}"))))
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.buffer.len()
     }
 

@@ -53,7 +53,7 @@ pub(crate) struct Totals {
     pub data_bytes: u64,
 }
 
-/// Large values are read by plain commands, because a script would copy them twice.
+/// Chunks of large data are read by plain commands, because a script would copy them twice.
 #[derive(Clone, Copy, Debug)]
 enum Via {
     Script,
@@ -131,10 +131,9 @@ impl Session {
         self.enqueue(Via::Script, operation)
     }
 
-    /// Reads a string, or the element of a list at `index`.
-    pub(super) fn read(&mut self, key: &str, index: Option<usize>) -> Ticket {
-        let command = |name| Operation::new(name).joined([&*self.prefix, key]);
-        let command = index.map_or_else(|| command("GET"), |index| command("LINDEX").text(index));
+    /// Reads the element of a list at `index`.
+    pub(super) fn read(&mut self, key: &str, index: usize) -> Ticket {
+        let command = Operation::new("LINDEX").joined([&*self.prefix, key]).text(index);
         self.enqueue(Via::Command, command)
     }
 

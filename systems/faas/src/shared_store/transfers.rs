@@ -116,7 +116,7 @@ impl Transfer {
             Progress::Measure => {
                 let length = reply.optional_number().ok_or(Transferred::Missing)? as usize;
                 self.progress = Progress::Download { bytes: Vec::new(), length };
-                Ok(session.read(&key, Some(0)))
+                Ok(session.read(&key, 0))
             }
             Progress::Download { bytes, length } => {
                 let chunk = reply.bytes();
@@ -127,7 +127,7 @@ impl Transfer {
                 if bytes.len() == *length {
                     return Err(Transferred::Downloaded(core::mem::take(bytes).into()));
                 }
-                Ok(session.read(&key, Some(bytes.len() / CHUNK_BYTES)))
+                Ok(session.read(&key, bytes.len() / CHUNK_BYTES))
             }
         }
     }

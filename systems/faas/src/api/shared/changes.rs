@@ -18,6 +18,12 @@ const LIMIT_SCOPE: &str = "for the whole store";
 /// The maximum number of inputs of all calls in a request. The store serves nobody else while it links them.
 const INPUTS_MAX: usize = 200_000;
 
+/// The maximum size of the decoded calls of a request. By default, `dht` disconnects a client that sends 48 MiB at once.
+const CALLS_BYTES_MAX: usize = 46 * 1024 * 1024;
+
+/// The maximum length of a function's name, which the script reads with every batch of its tasks.
+const NAME_BYTES_MAX: usize = 64 * 1024;
+
 /// A change that has been sent to the store.
 #[derive(Debug)]
 pub(super) enum Change {
@@ -47,6 +53,7 @@ pub(super) fn register(
     now: Instant,
 ) -> Result<(Operation, Change), Response> {
     let function = requests::registration(&request.body, config, now)?;
+    check_limit(function.name.len(), NAME_BYTES_MAX, "bytes in its function's name")?;
     let may_reuse = request.head.fields.get("idempotency-key").is_some();
     let description = responses::function_fields(&function);
     Ok((Operation::register(Uuid::random(ids), &function, may_reuse, &description), Change::Register))
@@ -64,18 +71,23 @@ pub(super) fn submit(
         let function = single.call.function.text().to_vec();
         (vec![single], Some(requests::wait_ms(request, config)?), function)
     };
-    if calls.iter().map(|it| it.call.inputs().len()).sum::<usize>() > INPUTS_MAX {
-        let sentence =
-            format!("with a shared store, the calls of a request may have at most {INPUTS_MAX} inputs");
-        return Err(responses::refusal(413, &sentence));
-    }
+    check_limit(calls.iter().map(|it| it.call.inputs().len()).sum(), INPUTS_MAX, "inputs")?;
     let chosen: Vec<Option<Uuid>> = calls.iter().map(|call| call.id).collect();
     let key = match request.head.fields.get("idempotency-key") {
         Some(key) if chosen.contains(&None) => check_key(key).map(|()| [&key_prefix, key].concat())?,
         Some(_) | None => Vec::new(),
     };
     let receipt = Receipt::new(ids);
-    Ok((Operation::submit(&calls, &receipt.ids(&chosen), &key, receipt), Change::Submit { chosen, wait_ms }))
+    let operation = Operation::submit(&calls, &receipt.ids(&chosen), &key, receipt);
+    check_limit(operation.size(), CALLS_BYTES_MAX, "bytes of calls")?;
+    Ok((operation, Change::Submit { chosen, wait_ms }))
+}
+
+fn check_limit(count: usize, limit: usize, unit: &str) -> Result<(), Response> {
+    if count <= limit {
+        return Ok(());
+    }
+    Err(responses::refusal(413, &format!("with a shared store, a request may have at most {limit} {unit}")))
 }
 
 pub(super) fn cancel_one(id: Uuid, config: &Config) -> (Operation, Change) {

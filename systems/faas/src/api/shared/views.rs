@@ -5,7 +5,7 @@ use crate::api::responses::{self, GroupSummary, TaskView, ok};
 use crate::config::{Config, Mode};
 use crate::dispatch::Dispatcher;
 use crate::message::Response;
-use crate::shared_store::{Description, Listing, Pages, Reply, Roster, Status, Totals};
+use crate::shared_store::{Description, Listing, Pages, Reply, Status, Totals, WorkerList};
 use crate::tasks::StateName;
 use crate::uuid::Uuid;
 use machine::CoreId;
@@ -80,22 +80,22 @@ pub(super) fn group(name: &str, mut reply: Reply, config: &Config) -> Response {
 }
 
 /// Describes this core's workers for the other cores and services.
-pub(super) fn roster(dispatcher: &Dispatcher, mode: Mode, core: CoreId) -> Roster {
+pub(super) fn worker_list(dispatcher: &Dispatcher, mode: Mode, core: CoreId) -> WorkerList {
     let workers = dispatcher.workers().map(|(worker, info)| {
         let mut entry = String::new();
         responses::write_worker(mode, core, worker, info, &mut entry);
         (info.id.to_string(), (info.slots, entry))
     });
     let missing = dispatcher.missing_worker().map(|why| serde_json::Value::from(why).to_string());
-    Roster { workers: workers.collect(), missing: missing.into_iter().collect() }
+    WorkerList { workers: workers.collect(), missing: missing.into_iter().collect() }
 }
 
-pub(super) fn workers(roster: &Roster) -> Response {
-    let entries: Vec<&str> = roster.workers.values().map(|(_, entry)| entry.as_str()).collect();
-    ok(responses::workers(&entries.join(","), &roster.missing.join(",")))
+pub(super) fn workers(worker_list: &WorkerList) -> Response {
+    let entries: Vec<&str> = worker_list.workers.values().map(|(_, entry)| entry.as_str()).collect();
+    ok(responses::workers(&entries.join(","), &worker_list.missing.join(",")))
 }
 
-pub(super) fn summary(roster: &Roster, totals: Totals, config: &Config, cores: u16) -> Response {
+pub(super) fn summary(worker_list: &WorkerList, totals: Totals, config: &Config, cores: u16) -> Response {
     let [accepted, completed, failed, cancelled, dead, ..] = totals.counters;
     let [ready, delayed, waiting, running, ..] = totals.states;
     let sums = [
@@ -104,8 +104,8 @@ pub(super) fn summary(roster: &Roster, totals: Totals, config: &Config, cores: u
         running,
         completed,
         failed + cancelled + dead,
-        roster.workers.len() as u64,
-        roster.workers.values().map(|(slots, _)| u64::from(*slots)).sum(),
+        worker_list.workers.len() as u64,
+        worker_list.workers.values().map(|(slots, _)| u64::from(*slots)).sum(),
         totals.task_bytes,
         totals.result_bytes,
         cancelled,

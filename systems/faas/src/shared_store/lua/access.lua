@@ -12,6 +12,9 @@ local STEP = 1000
 local STEP_BYTES = 16 * 1024 * 1024
 -- The maximum number of buffered arguments for one command. Lua's `unpack` fails at about 8000.
 local ARGUMENTS_MAX = 4000
+-- Long arguments and strings are split into parts of this size, and a shorter last part that may be empty. The key of
+-- each further part has one more '+'. See `PART_BYTES` in script.rs.
+local PART_BYTES = 8 * 1024 * 1024
 local SECOND = 1000000
 -- The lengths of the IDs of tasks and of data, which are both stored as text.
 local ID_LENGTH, DATA_ID_LENGTH = 36, 64
@@ -27,7 +30,8 @@ local position = 0
 
 local function next_text()
   position = position + 1
-  return ARGV[position]
+  local part = ARGV[position]
+  return #part == PART_BYTES and part .. next_text() or part
 end
 
 local function next_number()
@@ -100,13 +104,31 @@ end
 local new_strings = {}
 
 local function set_string(kind, id, value)
+  if #value >= PART_BYTES then
+    set_string(kind, id .. '+', string.sub(value, PART_BYTES + 1))
+    value = string.sub(value, 1, PART_BYTES)
+  end
   new_strings[prefix .. kind .. id] = value
+end
+
+local function delete_string(kind, id, length)
+  if length and length >= PART_BYTES then
+    delete_string(kind, id .. '+', length - PART_BYTES)
+  end
+  new_strings[prefix .. kind .. id] = false
 end
 
 local function get_string(kind, id)
   local key = prefix .. kind .. id
   local value = new_strings[key]
-  return value == nil and redis.call('GET', key) or value or false
+  if value == nil then
+    value = redis.call('GET', key)
+  end
+  if value and #value == PART_BYTES then
+    local rest = get_string(kind, id .. '+')
+    return rest and value .. rest
+  end
+  return value
 end
 
 local function call_in_parts(command, arguments, count)
@@ -139,12 +161,8 @@ local function get_all(kind, ids)
     for index = first, math.min(#ids, first + ARGUMENTS_MAX - 1) do
       keys[index - first + 1] = prefix .. kind .. ids[index]
     end
-    local part = redis.call('MGET', unpack(keys))
-    if #part == #ids then
-      return part
-    end
-    for index, value in ipairs(part) do
-      values[first + index - 1] = value
+    for index, value in ipairs(redis.call('MGET', unpack(keys))) do
+      values[first + index - 1] = value and #value == PART_BYTES and get_string(kind, ids[first + index - 1]) or value
     end
   end
   return values

@@ -3,7 +3,7 @@
 --
 --   leases        sorted set: the IDs of dispatchers by the time at which their lease expires
 --   dispatchers   hash: dispatcher ID -> the number of its last exchange, and the kinds of its workers
---   rosters       hash: dispatcher ID -> its workers, in the service's encoding
+--   worker_lists  hash: dispatcher ID -> its workers, in the service's encoding
 
 -- An expired lease is extended once by this time. If the store was stalled, the renewal is already waiting.
 local LAST_CHANCE = 0.2 * SECOND
@@ -30,7 +30,7 @@ local function expire_lease(not_before)
   if at > now or holder == caller then
     return
   end
-  call('HDEL', 'rosters', holder)
+  call('HDEL', 'worker_lists', holder)
   if call('HDEL', 'dispatchers', holder) == 1 then
     return write('ZADD', 'leases', now + LAST_CHANCE, holder)
   end
@@ -67,15 +67,15 @@ local function claim_tasks(request, kinds)
   }
 end
 
-local function record_dispatcher(request, previous, kinds, roster)
+local function record_dispatcher(request, previous, kinds, worker_list)
   local recorded = previous and previous.kinds == request.kinds and previous.recorded or 0
   if recorded + KIND_TTL / 24 <= now then
     record_kinds(kinds)
     recorded = now
   end
   set_record('dispatchers', caller, { number = request.number, kinds = request.kinds, recorded = recorded })
-  if roster ~= '' then
-    write('HSET', 'rosters', caller, roster)
+  if worker_list ~= '' then
+    write('HSET', 'worker_lists', caller, worker_list)
   end
   for id, run_us in pairs(request.run_times) do
     if load_function(id) then
@@ -85,14 +85,14 @@ local function record_dispatcher(request, previous, kinds, roster)
 end
 
 function operations.exchange()
-  local request, roster = cjson.decode(next_text()), next_text()
+  local request, worker_list = cjson.decode(next_text()), next_text()
   local previous, kinds = get_record('dispatchers', caller), cjson.decode(request.kinds)
   -- A request from an abandoned connection can arrive after its replacement.
   if previous and previous.number >= request.number then
     return { 'superseded' }
   end
   ignore_memory_limit()
-  record_dispatcher(request, previous, kinds, roster)
+  record_dispatcher(request, previous, kinds, worker_list)
   local refused = apply_reports()
   expire_lease(now + request.patience)
   end_delays()
@@ -114,10 +114,10 @@ function operations.exchange()
   return reply
 end
 
-function operations.rosters()
-  local rosters = {}
+function operations.worker_lists()
+  local worker_lists = {}
   for _, id in ipairs(live_dispatchers()) do
-    rosters[#rosters + 1] = call('HGET', 'rosters', id) or nil
+    worker_lists[#worker_lists + 1] = call('HGET', 'worker_lists', id) or nil
   end
-  return rosters
+  return worker_lists
 end

@@ -38,7 +38,7 @@ local function evict_function()
       call('HDEL', 'functions', id)
       call('HDEL', 'run_times', id)
       call('ZREM', 'function_use', id)
-      call('DEL', 'code:' .. id)
+      delete_string('code:', id, evicted and evicted.code_bytes)
       add(totals, 'functions', -1)
       return
     end
@@ -71,10 +71,15 @@ function operations.register()
     return { 'functions_max' }
   end
   new.scope = name_scope(new.name)
-  call('SET', 'code:' .. id, code)
+  new.code_bytes = #code
+  set_string('code:', id, code)
   set_record('functions', id, new)
   write('HSET', 'function_digests', new.digest, id)
   write('ZADD', 'function_use', now, id)
   add(totals, 'functions', 1)
   return { 'ok', id }
+end
+
+function operations.code()
+  return { get_string('code:', next_text()) }
 end

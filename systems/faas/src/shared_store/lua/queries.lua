@@ -5,10 +5,10 @@
 local RESULT_HEAD_BYTES = 4100
 
 local function describe_task(task)
+  local head = HAS_ENDED[task.state] and call('GETRANGE', 'result:' .. task.id, 0, RESULT_HEAD_BYTES)
   return {
-    task.id, task.state, HAS_ENDED[task.state] and call('GETRANGE', 'result:' .. task.id, 0, RESULT_HEAD_BYTES) or false,
-    task.extra.cause or false, task.function_id, function_name(task.function_id), task.attempts,
-    task.accepted, task.sent, task.ended, group_of(task) and task.extra.group_name or false,
+    task.id, task.state, head or false, task.extra.cause or false, task.function_id, function_name(task.function_id),
+    task.attempts, task.accepted, task.sent, task.ended, group_of(task) and task.extra.group_name or false,
   }
 end
 

@@ -19,7 +19,7 @@ end
 
 -- Frees everything that a task needs only in order to run.
 local function release_call(task)
-  set_string('call:', task.id, false)
+  delete_string('call:', task.id, task.call_bytes)
   add(function_uses[task.function_id], 'tasks', -1)
   add_references(task.extra.data or '', -1)
   task.call_bytes, task.extra.data = 0, nil
@@ -31,7 +31,7 @@ local function release_call(task)
 end
 
 local function release_result(task)
-  set_string('result:', task.id, false)
+  delete_string('result:', task.id, task.result_bytes)
   protect(task.id)
   add(totals, 'result_bytes', -(TASK_BYTES + task.call_bytes + task.result_bytes))
   add_references(task.extra.result_data or '', -1)
@@ -86,8 +86,8 @@ local function evict_result(id)
   set_state(task, nil)
   leave_group(task)
   write('ZREM', 'scope:' .. task.scope, id)
-  set_string('task:', id, false)
-  set_string('output:', id, false)
+  delete_string('task:', id)
+  delete_string('output:', id)
   tasks[id] = false
   add(totals, 'all_expired', 1)
 end
@@ -147,7 +147,7 @@ local function trim_data(is_store_full)
 end
 
 local function result_without_value(task)
-  return call('GETRANGE', 'result:' .. task.id, '0', digits(-task.value_bytes - 1))
+  return call('GETRANGE', 'result:' .. task.id, '0', digits(task.result_bytes - task.value_bytes - 1))
 end
 
 -- Returns the row of an ended task. A completed result that is larger than `inline_max`, or refers to data, is

@@ -7,20 +7,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Roster {
+pub(crate) struct WorkerList {
     /// The number of slots and the entry in `GET /workers`, by worker ID.
     pub workers: BTreeMap<String, (u32, String)>,
     /// The reasons why local workers are not running.
     pub missing: Vec<String>,
 }
 
-impl From<Reply> for Roster {
-    /// Merges the rosters of all dispatchers. A worker that has failed over may still be in a dead dispatcher's roster.
+impl From<Reply> for WorkerList {
+    /// Merges the lists of all dispatchers. A worker that has failed over may still be in a dead dispatcher's list.
     fn from(reply: Reply) -> Self {
         let mut all = Self::default();
-        for roster in reply.each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Self>(&json).ok()) {
-            all.workers.extend(roster.workers);
-            all.missing.extend(roster.missing);
+        for worker_list in
+            reply.each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Self>(&json).ok())
+        {
+            all.workers.extend(worker_list.workers);
+            all.missing.extend(worker_list.missing);
         }
         all
     }
