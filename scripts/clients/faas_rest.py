@@ -306,7 +306,7 @@ def test_lists():
             refused(faas.get(f"/tasks?limit={limit}"), 422, whole)
         assert faas.get("/workers").json() == {"workers": []}
         faas.worker()
-        [worker] = faas.get("/workers").json()["workers"]
+        [worker] = eventually(lambda: faas.get("/workers").json()["workers"])
         assert (worker["slots"], worker["python"], worker["pid"]) == (1, "3.11.0", os.getpid())
         assert faas.get("/functions").json()["functions"][0]["name"] == 'a "name"'
         for task in tasks:
@@ -339,6 +339,7 @@ def test_a_silent_worker_is_lost_and_what_it_says_late_does_not_count():
             silent.beats = False
             function = faas.register(double)
             task = faas.execute(function, 21)
+            eventually(lambda: faas.get(f"/status/{task}").json()["attempts"] == 1)
             began = time.monotonic()
             faas.worker()
             assert faas.result(task) == ("COMPLETED", 42)
