@@ -142,7 +142,11 @@ impl Redis {
         let master = address(host, port);
         match self.sockets.get(&Link::Commands) {
             None => self.dial_server(master, cx),
-            Some(socket) if socket.address != master => return Err(Failure::Moved(master)),
+            Some(socket) if socket.address != master => {
+                // Return to the same Sentinel, because the others may not know of the failover yet.
+                self.next_host = self.next_host.checked_sub(1).unwrap_or(self.url.hosts.len() - 1);
+                return Err(Failure::Moved(master));
+            }
             Some(_) => {}
         }
         Ok(())
