@@ -105,7 +105,7 @@ impl Api {
         if let Some(shared) = &mut self.shared {
             shared.reload(config.clone(), dispatcher);
         }
-        self.http.guard(config.tokens.clone(), |_| false);
+        self.http.set_tokens(config.tokens.clone());
         self.config = config;
     }
 
@@ -161,6 +161,9 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         match request.to {
+            Endpoint::Readiness => {
+                self.respond(Requester::new(request.id, cx), responses::readiness(true), cx)
+            }
             Endpoint::RegisterFunction => self.register_function(request, &mut dispatcher.store, cx)?,
             Endpoint::Execute => self.execute(request, &mut dispatcher.store, cx)?,
             Endpoint::ExecuteBatch => self.execute_batch(request, &mut dispatcher.store, cx)?,

@@ -81,6 +81,12 @@ pub(crate) fn write(core: CoreId, api: &Api, dispatcher: &Dispatcher, into: &mut
         "responses waiting for the log to be flushed to disk",
         store.log.waiting() as i64,
     );
+    let is_disconnected = api.shared.as_ref().is_some_and(|shared| !shared.store.redis().is_connected());
+    into.gauge(
+        "faas_store_disconnected",
+        "1 while the shared store is unreachable",
+        i64::from(is_disconnected),
+    );
     into.gauge("faas_workers", "workers connected", dispatcher.workers().count() as i64);
     let slots = dispatcher.workers().map(|(_, info)| i64::from(info.slots)).sum();
     into.gauge("faas_slots", "total slots of connected workers", slots);

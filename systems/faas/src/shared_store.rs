@@ -77,6 +77,8 @@ pub(crate) struct SharedStore {
     /// The error of the latest exchange. A repeated error is logged once.
     error: Option<String>,
     log_warning: fn(&str),
+    /// `None` once it has been called.
+    on_first_attempt: Option<fn()>,
     is_shutting_down: bool,
     pub events: VecDeque<Event>,
 }
@@ -98,6 +100,7 @@ impl SharedStore {
             missing_worker: None,
             error: None,
             log_warning,
+            on_first_attempt: Some(store.on_first_attempt),
             is_shutting_down: false,
             events: VecDeque::new(),
             config,
@@ -236,6 +239,11 @@ impl SharedStore {
 
     /// Sends the requests of this event. Returns when the connection needs attention next.
     pub(crate) fn flush(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        if self.redis().has_tried()
+            && let Some(report) = self.on_first_attempt.take()
+        {
+            report();
+        }
         self.session.flush(cx)
     }
 

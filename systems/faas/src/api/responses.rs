@@ -396,3 +396,12 @@ pub(super) fn summary(mode: Mode, cores: u16, functions: usize, sums: [u64; 10])
         task_bytes + result_bytes,
     )
 }
+
+/// The response to `GET /readyz`. That route needs no token, so the response does not name the store.
+pub(super) fn readiness(is_ready: bool) -> Response {
+    if is_ready {
+        Response { status: 200, body: br#"{"ready":true}"#.into() }
+    } else {
+        refusal(503, "the store is unavailable; the service's log has the reason")
+    }
+}

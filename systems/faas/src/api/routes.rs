@@ -7,6 +7,7 @@ use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Summary,
+    Readiness,
     RegisterFunction,
     Execute,
     ExecuteBatch,
@@ -46,6 +47,7 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
     let body = BodyRule::Whole(config.limits.body_max);
     let routes = [
         Route::get("/", Endpoint::Summary).read_only(),
+        Route::get("/readyz", Endpoint::Readiness).read_only(),
         Route::post("/register_function", Endpoint::RegisterFunction).body(body),
         Route::post("/execute_function", Endpoint::Execute).body(body),
         Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
@@ -72,9 +74,10 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
     let http =
         HttpConfig { assets: PAGES, slash: Slash::Ignored, refusal, host_names, ..HttpConfig::default() };
     let mut server = HttpServer::new(http, routes);
-    server.guard(config.tokens.clone(), |_| false);
+    let is_open = |to| to == Endpoint::Readiness;
+    server.guard(config.tokens.clone(), is_open);
     if !config.allows_other_users {
-        server.refuse_other_users(|_| false);
+        server.refuse_other_users(is_open);
     }
     server
 }

@@ -129,10 +129,13 @@ impl SharedApi {
         uploads: &mut Uploads,
         now: Instant,
     ) -> Result<Step, Response> {
-        self.store.check()?;
+        if request.to != Endpoint::Readiness {
+            self.store.check()?;
+        }
         let task_id = || validation::path_id(&request.parameters.get("id"), "task_id");
         let change = |(operation, change)| Step::Run(operation, Pending::Change(change));
         Ok(match request.to {
+            Endpoint::Readiness => responses::readiness(self.store.redis().is_connected()).into(),
             Endpoint::RegisterFunction => {
                 change(changes::register(request, &self.config, &mut self.ids, now)?)
             }

@@ -375,7 +375,7 @@ fn run(cli: &Dispatcher, role: Role, port: Option<u16>) -> Result<(), ExitError>
     doctor::before_start(count, super::CLIENTS)?;
     let Listeners { ports, http, workers, sockets, ready_line } =
         Listeners::bind(cli, role, ports, port, data.as_deref())?;
-    readiness::announce_after(1, ready_line);
+    readiness::announce_after(if shared_store.is_some() { 1 + count } else { 1 }, ready_line);
     if let Some(store) = &mut shared_store {
         store.on_first_attempt = readiness::report;
     }
