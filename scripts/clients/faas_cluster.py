@@ -28,6 +28,11 @@ class Site(contextlib.ExitStack):
         self.folder.chmod(0o755)
         self.count = 0
 
+    def __exit__(self, kind, *details):
+        for log in sorted(self.folder.glob("*.log")) if kind else ():
+            print(f"{log.name}:\n{log.read_text()}")
+        return super().__exit__(kind, *details)
+
     def redis(self, **options):
         server = self.enter_context(Redis(**options))
         server.at = "{}:{}".format(*server.resp)

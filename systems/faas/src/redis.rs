@@ -30,10 +30,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of distinct problems that are logged during one outage.
 const LOGGED_MAX: usize = 32;
 
-/// Identifies a command. IDs increase, also across sessions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CommandId(pub u64);
-
 /// Each command causes exactly one `Reply` or `Failed`, in the order of the commands.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -41,14 +37,11 @@ pub(crate) enum Event {
     Connected,
     /// The session has ended. `Failed` follows for each unanswered command.
     Disconnected,
-    Reply(CommandId, Value),
+    Reply(Value),
     /// The command may or may not have been executed.
-    Failed(CommandId),
+    Failed,
     /// A published message. Messages are not ordered with replies.
-    Message {
-        channel: Vec<u8>,
-        payload: Vec<u8>,
-    },
+    Message(Vec<u8>),
 }
 
 /// The purpose of a socket.
@@ -62,7 +55,7 @@ enum Link {
 /// The purpose of a request, which determines how its reply is handled.
 #[derive(Clone, Copy, Debug)]
 enum Request {
-    Command(CommandId),
+    Command,
     /// Any reply other than an error is accepted.
     Required,
     /// Any reply is accepted.
@@ -97,7 +90,6 @@ pub(crate) struct Redis {
     sockets: BTreeMap<Link, Socket<Request>>,
     /// The index of the host in `url` that is dialled next.
     next_host: usize,
-    last_command: u64,
     events: VecDeque<Event>,
     has_connected: bool,
     outage: Outage,
@@ -125,7 +117,6 @@ impl Redis {
             state: State::Waiting { until: Instant::from_nanos(0), target: None },
             sockets: BTreeMap::new(),
             next_host: 0,
-            last_command: 0,
             events: VecDeque::new(),
             has_connected: false,
             outage: Outage::default(),
@@ -148,11 +139,6 @@ impl Redis {
         self.outage.problem.as_deref().unwrap_or("the store is not connected yet")
     }
 
-    /// Returns the number of unanswered commands.
-    pub(crate) fn pending(&self) -> usize {
-        self.sockets.get(&Link::Commands).map_or(0, Socket::pending)
-    }
-
     /// Returns the size of the unanswered commands, which the caller must bound.
     pub(crate) fn pending_bytes(&self) -> usize {
         self.sockets.get(&Link::Commands).map_or(0, Socket::pending_bytes)
@@ -163,16 +149,13 @@ impl Redis {
     }
 
     /// Sends a command. The command fails if the client is not connected.
-    pub(crate) fn send(&mut self, command: &[impl AsRef<[u8]>], cx: &mut impl Context) -> CommandId {
-        self.last_command += 1;
-        let id = CommandId(self.last_command);
+    pub(crate) fn send(&mut self, command: &[impl AsRef<[u8]>], cx: &mut impl Context) {
         if self.is_connected() {
             let command: Vec<&[u8]> = command.iter().map(AsRef::as_ref).collect();
-            self.socket(Link::Commands).send(Request::Command(id), &command, cx);
+            self.socket(Link::Commands).send(Request::Command, &command, cx);
         } else {
-            self.events.push_back(Event::Failed(id));
+            self.events.push_back(Event::Failed);
         }
-        id
     }
 
     /// Runs the script that has this index in the list given to [`new`](Self::new).
@@ -182,13 +165,13 @@ impl Redis {
         keys: &[impl AsRef<[u8]>],
         args: &[impl AsRef<[u8]>],
         cx: &mut impl Context,
-    ) -> CommandId {
+    ) {
         // The digest is missing only while the client is disconnected.
         let digest = self.digests.get(script).cloned().unwrap_or_default();
         let key_count = keys.len().to_string();
         let mut command = vec![b"EVALSHA", digest.as_bytes(), key_count.as_bytes()];
         command.extend(keys.iter().map(AsRef::as_ref).chain(args.iter().map(AsRef::as_ref)));
-        self.send(&command, cx)
+        self.send(&command, cx);
     }
 
     pub(crate) fn owns(&self, conn: ConnId) -> bool {
@@ -271,14 +254,13 @@ impl Redis {
     fn on_reply(&mut self, link: Link, mut reply: Value, cx: &mut impl Context) -> Result<(), Failure> {
         if link != Link::Commands
             && let Value::Array(items) = &mut reply
-            && let [kind, Value::Bytes(channel), Value::Bytes(payload)] = &mut items[..]
+            && let [kind, _channel, Value::Bytes(payload)] = &mut items[..]
             && kind.as_str() == "message"
         {
             if link == Link::Sentinel {
                 return self.on_switch_master(&String::from_utf8_lossy(payload), cx);
             }
-            let [channel, payload] = [channel, payload].map(core::mem::take);
-            self.events.push_back(Event::Message { channel, payload });
+            self.events.push_back(Event::Message(core::mem::take(payload)));
             return Ok(());
         }
         if link == Link::Commands
@@ -288,7 +270,7 @@ impl Redis {
             return Err(Failure::from_error(error));
         }
         match self.socket(link).pop_request() {
-            Some(Request::Command(id)) => self.events.push_back(Event::Reply(id, reply)),
+            Some(Request::Command) => self.events.push_back(Event::Reply(reply)),
             Some(request) => self.on_handshake_reply(request, &reply, cx)?,
             None => return Err(Failure::Transient("sent a reply without a request".into())),
         }
@@ -323,8 +305,8 @@ impl Redis {
         let Some(mut socket) = self.sockets.remove(&link) else { return };
         cx.abort(socket.conn);
         while let Some(request) = socket.pop_request() {
-            if let Request::Command(id) = request {
-                self.events.push_back(Event::Failed(id));
+            if let Request::Command = request {
+                self.events.push_back(Event::Failed);
             }
         }
     }

@@ -93,7 +93,7 @@ impl Redis {
             (_, Value::Error(error)) => return Err(Failure::from_error(error)),
             (Request::TrialWrite, _) => self.load_and_subscribe(cx),
             (Request::LoadScript, _) => self.digests.push(reply.as_str().into()),
-            (Request::Required | Request::Command(_), _) => {}
+            (Request::Required | Request::Command, _) => {}
         }
         let is_answered = |link| self.sockets.get(&link).is_some_and(|socket| socket.pending() == 0);
         if !self.is_connected() && is_answered(Link::Commands) && is_answered(Link::Subscriptions) {

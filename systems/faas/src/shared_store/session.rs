@@ -156,7 +156,7 @@ impl Session {
             match via {
                 Via::Script => self.redis.eval(0, &[&self.prefix], &words(head.len()), cx),
                 Via::Command => self.redis.send(&words(1), cx),
-            };
+            }
             self.unsent_bytes -= operation.size();
             self.in_flight.push_back((ticket, via));
         }
@@ -168,9 +168,9 @@ impl Session {
             match self.redis.next_event()? {
                 redis::Event::Connected => return Some(Event::Connected),
                 redis::Event::Disconnected => return Some(Event::Disconnected),
-                redis::Event::Reply(_, value) => return Some(self.on_reply(Some(value), now)),
-                redis::Event::Failed(_) => return Some(self.on_reply(None, now)),
-                redis::Event::Message { payload, .. } => {
+                redis::Event::Reply(value) => return Some(self.on_reply(Some(value), now)),
+                redis::Event::Failed => return Some(self.on_reply(None, now)),
+                redis::Event::Message(payload) => {
                     // A core gets its own notices earlier, with the reply.
                     if let Some((sender, notices)) = payload.split_at_checked(self.caller.len())
                         && sender != self.caller.as_bytes()

@@ -126,7 +126,7 @@ impl StoreOptions {
 
 fn read_password(path: &Path) -> Result<String, String> {
     let text = auth::decode(&std::fs::read(path).map_err(|error| error.to_string())?)?;
-    match text.trim().lines().collect::<Vec<_>>()[..] {
+    match text.trim_start_matches('\u{feff}').trim().lines().collect::<Vec<_>>()[..] {
         [password] => Ok(password.into()),
         _ => Err("it must have exactly one line, which is the password".into()),
     }
