@@ -3,6 +3,7 @@
 use crate::crash_point::CrashPoint;
 use core::time::Duration;
 use machine::{Address, Command, NodeId};
+use wire::cluster_auth::Key;
 
 /// The role that a node is configured for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,5 +117,21 @@ impl Config {
     /// Returns the name of the node with this ID, or `?` if there is none.
     pub(crate) fn node_name(&self, node: u16) -> &str {
         self.member(NodeId(node)).map_or("?", |member| &member.name)
+    }
+}
+
+/// A [`Config`] with further settings. Create it with `Settings::from`, and run it as `Scheduler<Settings>`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The basic configuration.
+    pub config: Config,
+    /// The key that all nodes of the cluster share, if they have one.
+    pub cluster_key: Option<Key>,
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self { config, cluster_key: None }
     }
 }

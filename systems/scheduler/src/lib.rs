@@ -35,7 +35,7 @@ pub mod state_machine;
 mod worker;
 
 pub use client::{ClientPage, ClientPageConfig};
-pub use config::{Config, Member, NodeKind, ProcessHooks};
+pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
 pub use crash_point::CrashPoint;
 pub use node::Node;
 pub use service::Scheduler;

@@ -27,6 +27,10 @@ pub enum Message {
         boot_id: u64,
         number: u64,
     },
+    /// Follows a part of bulk data, with the total number of bytes that were sent.
+    BulkMark(u64),
+    /// Echoes a `BulkMark`.
+    BulkAck(u64),
     /// Asks the leader to propose a change.
     Propose {
         origin: Origin,

@@ -4,6 +4,7 @@
 //! decisions only after it has applied all previously committed entries. One loop, [`Node::advance`], guarantees both.
 //! It handles the Raft group's effects in order, and only then lets the leader and the worker act.
 
+pub(crate) mod bulk;
 mod crash;
 mod logs;
 mod membership;
@@ -21,7 +22,7 @@ pub(crate) use requests::{ReadKind, RequestOutcome};
 pub(crate) use status::MemberStatus;
 pub(crate) use waiting::WaitingReasons;
 
-use crate::config::{Config, Member, NodeKind};
+use crate::config::{Config, Member, NodeKind, Settings};
 use crate::crash_point::CrashPoint;
 use crate::leader::Leader;
 use crate::message::Cx;
@@ -71,7 +72,10 @@ const ROUNDS_MAX: usize = 16;
 /// One node.
 pub struct Node {
     pub(crate) me: Member,
+    /// The configuration, whose `members` are kept equal to the current members.
     pub(crate) config: Config,
+    /// The settings with which the node was started.
+    pub(crate) settings: Settings,
     /// A random number that changes at each start, so that other nodes can detect a restart.
     boot_id: u64,
     rng: Rng,
@@ -112,7 +116,8 @@ impl Node {
     ///
     /// # Panics
     /// Panics if the node is not a member of its cluster.
-    pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
+    pub(crate) fn new(settings: &Settings, shard: ShardInfo, seed: Seed) -> Self {
+        let config = &settings.config;
         let me = config.member(shard.node).expect("a node is a member of its cluster").clone();
         let voters: Vec<NodeId> = config.members.iter().map(|member| member.node).collect();
         let raft = consensus::Config { is_reluctant: me.kind == NodeKind::Log, ..config.raft };
@@ -149,6 +154,7 @@ impl Node {
             acknowledged: 0,
             me,
             config: config.clone(),
+            settings: settings.clone(),
         }
     }
 
@@ -252,6 +258,7 @@ impl Node {
         if !self.is_stopped {
             if !self.storage.has_failed {
                 self.send_heartbeat(cx);
+                self.repeat_bulk_marks(cx);
             }
             self.refuse_expired_requests(cx.now());
             self.log_standing(cx.now());

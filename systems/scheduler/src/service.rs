@@ -1,21 +1,25 @@
 //! The scheduler's `Service` implementation, which only routes events to the components that handle them.
 
 use crate::api::Api;
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::message::{ArchivedMessage, Cx, Message};
 use crate::node::{ADVANCE, CORE, Node, RAFT, TICK};
+use core::marker::PhantomData;
 use machine::{
     Blob, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
     Listening, Metrics, NodeId, Opened, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 
 /// One core of a node. Only the first core does any work, because the replicated log is sequential.
-pub struct Scheduler {
+///
+/// `C` is the type of the configuration, either [`Config`] or [`Settings`].
+pub struct Scheduler<C = Config> {
     node: Option<Box<Node>>,
     api: Api,
+    config: PhantomData<fn(C)>,
 }
 
-impl Scheduler {
+impl<C> Scheduler<C> {
     /// Replaces the tokens that requests need, to add read-only tokens or a limit on failed logins.
     pub fn set_tokens(&mut self, tokens: web::Tokens) {
         self.api.server.set_tokens(tokens);
@@ -35,6 +39,13 @@ impl Scheduler {
         }
     }
 
+    fn deliver(&mut self, from: Peer, message: &ArchivedMessage, blob: Option<Blob>, cx: &mut impl Cx) {
+        if let (Some(node), Peer::Node(from, _)) = (&mut self.node, from) {
+            node.on_message(from, message, blob, cx);
+            self.finish_event(cx);
+        }
+    }
+
     /// Handles a closed connection. Returns whether it was a child's pipe.
     fn on_pipe_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
         let is_pipe = self.node.as_mut().is_some_and(|node| node.on_pipe_close(conn, reason));
@@ -45,13 +56,14 @@ impl Scheduler {
     }
 }
 
-impl Service for Scheduler {
-    type Config = Config;
+impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
+    type Config = C;
     type Message = Message;
 
-    fn start(config: &Config, cx: &mut impl Cx) -> Self {
-        let node = (cx.core() == CORE).then(|| Box::new(Node::new(config, cx.shard(), cx.seed())));
-        Self { node, api: Api::new(config) }
+    fn start(config: &C, cx: &mut impl Cx) -> Self {
+        let settings: Settings = config.clone().into();
+        let node = (cx.core() == CORE).then(|| Box::new(Node::new(&settings, cx.shard(), cx.seed())));
+        Self { node, api: Api::new(&settings.config), config: PhantomData }
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
@@ -106,15 +118,11 @@ impl Service for Scheduler {
     }
 
     fn on_message(&mut self, from: Peer, message: &ArchivedMessage, cx: &mut impl Cx) {
-        if let (Some(node), Peer::Node(from, _)) = (&mut self.node, from) {
-            node.on_message(from, message, cx);
-            self.finish_event(cx);
-        }
+        self.deliver(from, message, None, cx);
     }
 
-    /// Nodes do not send blobs, but a blob from another version must not crash this process.
-    fn on_message_with_blob(&mut self, from: Peer, message: &ArchivedMessage, _: Blob, cx: &mut impl Cx) {
-        self.on_message(from, message, cx);
+    fn on_message_with_blob(&mut self, from: Peer, message: &ArchivedMessage, blob: Blob, cx: &mut impl Cx) {
+        self.deliver(from, message, Some(blob), cx);
     }
 
     fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Cx) {

@@ -6,7 +6,28 @@ use consensus::{IdentityError, Standing};
 use machine::{Instant, NodeId};
 
 impl Node {
-    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+    /// Whether `node` is this node, or is alive and can receive messages from this node.
+    pub(crate) fn is_reachable(&self, node: NodeId, now: Instant) -> bool {
+        node == self.me.node
+            || self.peers.get(&node.0).is_some_and(|peer| peer.is_reachable && peer.is_alive(now))
+    }
+
+    /// Whether `node` is being removed, or is not a member.
+    pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
+        self.config.member(node).is_none()
+    }
+
+    /// Returns the members that are not being removed.
+    pub(crate) fn staying_members(&self) -> impl Iterator<Item = NodeId> {
+        self.config.members.iter().map(|member| member.node).filter(|node| !self.is_leaving(*node))
+    }
+
+    /// Whether the removal of a node must wait until its files have been copied to other nodes.
+    pub(super) fn holds_needed_files(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.raft.standing(node) == Standing::Voter
     }
 

@@ -1,6 +1,6 @@
 //! Messages between this node and its peers, and this node's view of each peer.
 
-use super::{CORE, Node};
+use super::{CORE, Node, bulk};
 use crate::config::NodeKind;
 use crate::job::JobId;
 use crate::lease::LEASE;
@@ -9,7 +9,7 @@ use crate::resources::Resources;
 use crate::state_machine::JobStore;
 use crate::worker::Worker;
 use consensus::{ParseError, Standing};
-use machine::{Instant, LinkEvent, NodeId};
+use machine::{Blob, Instant, LinkEvent, NodeId};
 
 /// This node's view of another node.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +24,7 @@ pub(super) struct Peer {
     /// The number of the next log line to send to the peer.
     pub(super) next_log_line: u64,
     pub(super) is_logged_as_foreign: bool,
+    pub(super) bulk: bulk::Window,
 }
 
 impl Peer {
@@ -39,7 +40,13 @@ impl Peer {
 }
 
 impl Node {
-    pub(crate) fn on_message(&mut self, from: NodeId, message: &ArchivedMessage, cx: &mut impl Cx) {
+    pub(crate) fn on_message(
+        &mut self,
+        from: NodeId,
+        message: &ArchivedMessage,
+        _blob: Option<Blob>,
+        cx: &mut impl Cx,
+    ) {
         match message {
             _ if self.is_stopped || self.storage.has_failed => {}
             // Raft must not make progress while it cannot write its records.
@@ -64,6 +71,10 @@ impl Node {
                     worker.lease.on_heartbeat_ack(number.to_native());
                 }
             }
+            ArchivedMessage::BulkMark(mark) => {
+                cx.send_to_node(from, CORE, Message::BulkAck(mark.to_native()))
+            }
+            ArchivedMessage::BulkAck(mark) => self.on_bulk_ack(from, mark.to_native()),
             ArchivedMessage::Propose { origin, change } => {
                 let origin = rkyv::deserialize::<_, rkyv::rancor::Error>(origin);
                 let change = rkyv::deserialize::<_, rkyv::rancor::Error>(change);

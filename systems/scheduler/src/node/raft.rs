@@ -195,7 +195,7 @@ mod tests {
         let http = Address::Ip(([127, 0, 0, 1], 3002).into());
         let me = Member { node: NodeId(1), name: "node-1".into(), kind: NodeKind::Server, http };
         let shard = ShardInfo { node: NodeId(1), core: CORE, cores: 1 };
-        let mut node = Node::new(&Config::new(vec![me]), shard, Seed::new(1));
+        let mut node = Node::new(&Config::new(vec![me]).into(), shard, Seed::new(1));
         node.raft.on_start(Instant::ZERO);
         node
     }

@@ -2,8 +2,8 @@
 
 use machine::message::{Batch, Message as _};
 use machine::{
-    ChildEvent, ChildId, ConnId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening, Metrics,
-    NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Blob, ChildEvent, ChildId, ConnId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening,
+    Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use scheduler::job::JobId;
 use scheduler::message::{ArchivedMessage, Cx, Message};
@@ -111,6 +111,7 @@ impl Service for FaultyNode {
         on_writable(conn: ConnId);
         on_read_closed(conn: ConnId);
         on_close(conn: ConnId, reason: DisconnectReason);
+        on_message_with_blob(from: Peer, message: &ArchivedMessage, blob: Blob);
         on_link(node: NodeId, link: LinkEvent);
         on_storage(event: StorageEvent);
         on_child(child: ChildId, event: ChildEvent);

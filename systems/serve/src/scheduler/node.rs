@@ -12,15 +12,17 @@ use crate::{auth, doctor, logs};
 use clap::Args;
 use reactor::supervisor::Isolation;
 use reactor::{ExitError, Neighbours, ProcessSupervisor, default_cores, fatal};
-use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler};
+use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
+use wire::cluster_auth::Key;
 
 /// The version of the protocol between nodes. Since version 2, a node reports how the memory of its jobs is limited.
-/// Since version 3, Raft messages carry the cluster's identity and member IDs.
-const VERSION: u16 = 3;
+/// Since version 3, Raft messages carry the cluster's identity and member IDs. Version 4 adds workflows, files and
+/// membership changes.
+const VERSION: u16 = 4;
 
 #[derive(Args)]
 pub(super) struct NodeOptions {
@@ -144,7 +146,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         addresses.set_own_name(host, http.ip());
         config.host_names.push(host.into());
     }
-    let mut plan = common.runtime("scheduler", config, addresses);
+    let mut plan = common.runtime("scheduler", settings(args, config, key.clone()), addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
@@ -165,7 +167,14 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         std::process::id()
     );
     plan.on_ready = Box::new(move || logs::announce(&ready));
-    reactor::run_with_setup::<Scheduler>(plan, move |node| node.set_tokens(all_tokens.clone())).map(drop)
+    reactor::run_with_setup::<Scheduler<Settings>>(plan, move |node| node.set_tokens(all_tokens.clone()))
+        .map(drop)
+}
+
+fn settings(_args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
+    let mut settings = Settings::from(config);
+    settings.cluster_key = key;
+    settings
 }
 
 fn config(args: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {
