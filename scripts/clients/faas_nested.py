@@ -90,6 +90,10 @@ def test_every_way_of_waiting_works_with_one_slot():
         async def awaits():
             return sum(await asyncio.gather(double.submit(1), double.submit(2)))
 
+        def in_process_pool():
+            with concurrent.futures.ProcessPoolExecutor(1) as pool:
+                return pool.submit(lambda: double.submit(3).result()).result()
+
         def polls():
             future = double.submit(3)
             while not future.done():
@@ -106,6 +110,7 @@ def test_every_way_of_waiting_works_with_one_slot():
             lambda: len(double.submit(bytes(3 << 20)).result()) >> 20,
             new_client,
             awaits,
+            in_process_pool,
             polls,
         ]:
             assert result(client.submit(function)) == 6, function.__code__

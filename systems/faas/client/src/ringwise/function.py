@@ -5,12 +5,12 @@ from __future__ import annotations
 import functools
 import inspect
 import math
-import operator
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .futures import TaskFuture
+from .nested import reduce_function
 
 T = TypeVar("T")
 
@@ -100,8 +100,8 @@ class Function(Generic[T]):
         return f"<ringwise function {getattr(self.function, '__qualname__', self.function)}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Unpickle as the plain function, because the client cannot be pickled. For workers, see nested.py.
-        return operator.getitem, ((self.function,), 0)
+        options = {**self.task_options._asdict(), **self.task_options.settings()}
+        return reduce_function(self.function, {name: value for name, value in options.items() if value is not None})
 
     def submit(self, /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
         """Runs the function on a worker."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import http.client
 import operator
+import pickle
 import re
 import sys
 from collections.abc import Callable
@@ -71,13 +72,13 @@ def with_lineage(service: Service, payload: bytes, fields: dict[str, Any]) -> tu
 
 
 class _Attribute:
-    """Unpickles as an attribute of a module. It is callable only because `pickle` requires that of a constructor."""
+    """A function of a module, which is looked up in the process that unpickles or calls it."""
 
     def __init__(self, module: str, name: str, *default: Any) -> None:
         self.arguments = NamedModule(module), name, *default
 
-    def __call__(self) -> None:
-        raise NotImplementedError
+    def __call__(self, *args: Any) -> Any:
+        return pickle.loads(pickle.dumps(self))(*args)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return getattr, self.arguments

@@ -9,7 +9,6 @@ import weakref
 from typing import Any
 
 from . import generators, nested
-from .function import Function
 from .futures import Owner
 from .modules import cloudpickle, is_installed
 
@@ -31,10 +30,6 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
     def reducer_override(self, value: Any) -> Any:
         """Overrides how particular kinds of objects are reduced."""
         kind = type(value)
-        if kind is Function:
-            options = {**value.task_options._asdict(), **value.task_options.settings()}
-            given = {name: option for name, option in options.items() if option is not None}
-            return nested.reduce_function(value.function, given)
         if issubclass(kind, Owner):
             return nested.reduce_client()
         if generators.is_generator(value):
