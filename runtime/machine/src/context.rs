@@ -370,6 +370,14 @@ pub trait Context {
     /// Sends a signal to a child's process group. Does nothing if the child has exited.
     fn signal(&mut self, child: ChildId, signal: Signal);
 
+    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless the lease
+    /// is renewed, they are then stopped, even if this process is frozen. Do not use this in a program that supports hot
+    /// upgrades, because the supervisor of an earlier release does not know leases.
+    #[doc(hidden)]
+    fn lease_children(&mut self, until: Instant) {
+        let _ = until;
+    }
+
     /// Adopts a child of the previous process after a hot upgrade. `child` is the id that the previous process used for
     /// it. `on_child` reports whether the child is still running, and is called again when the child exits. The child's
     /// pipes stay with the previous process.

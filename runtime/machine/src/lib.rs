@@ -18,6 +18,8 @@ mod archived_ids;
 pub mod blob;
 pub mod blob_store;
 mod blocking_work;
+#[doc(hidden)]
+pub mod child_options;
 pub mod closing;
 pub mod context;
 mod core_call;

@@ -312,6 +312,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.children.signal(child, signal);
     }
 
+    fn lease_children(&mut self, until: Instant) {
+        self.children.lease(until);
+    }
+
     fn adopt(&mut self, child: ChildId) {
         let failed = self.children.adopt(child);
         self.report_spawn_failure(child, failed);

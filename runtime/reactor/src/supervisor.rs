@@ -18,6 +18,7 @@ mod client;
 mod core_io;
 mod exec;
 mod isolation;
+mod lease;
 mod memory;
 mod memory_group;
 pub(crate) mod packet_socket;
@@ -123,6 +124,8 @@ impl ProcessSupervisor {
         let pairs: io::Result<Vec<_>> = (0..=cores).map(|_| packet_socket::pair(4 * MESSAGE_MAX)).collect();
         let (ours, theirs): (Vec<_>, Vec<_>) = pairs.map_err(cannot)?.into_iter().unzip();
         let defaults = spawn::ChildDefaults::of_this_process(isolation).map_err(cannot)?;
+        // The first reading sets the origin of the clock, which the supervisor must share in order to enforce leases.
+        crate::timers::clock::instant();
         // SAFETY: the child runs `process::run` and never returns to the caller. The caller guarantees that there is no
         // other thread, so the child cannot inherit a held lock.
         match unsafe { libc::fork() } {

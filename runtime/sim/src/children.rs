@@ -120,6 +120,7 @@ pub(crate) struct Child {
     pub(crate) started: machine::Instant,
     pub(crate) running: bool,
     pub(crate) stopped: bool,
+    pub(crate) has_lost_lease: bool,
     pub(crate) wakes: u64,
     pub(crate) fate: Fate,
 }

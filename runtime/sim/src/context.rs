@@ -177,6 +177,8 @@ pub(crate) struct SimContext<M> {
     pub(crate) collections: Vec<(Ticket, Vec<Option<Metrics>>)>,
     pub(crate) listeners: u32,
     pub(crate) children: u64,
+    /// The end of the children's lease, on the node's clock.
+    pub(crate) child_lease: Instant,
     pub(crate) drained: bool,
     pub(crate) draining: bool,
     /// The number of messages sent during the current event.
@@ -212,6 +214,7 @@ impl<M> SimContext<M> {
             collections: Vec::new(),
             listeners: 0,
             children,
+            child_lease: Instant::ZERO,
             drained: false,
             draining: false,
             fanout: 0,
@@ -500,6 +503,10 @@ impl<M: Message> Context for SimContext<M> {
 
     fn signal(&mut self, child: ChildId, signal: Signal) {
         self.requests.push(Request::Signal(child, signal));
+    }
+
+    fn lease_children(&mut self, until: Instant) {
+        self.child_lease = until;
     }
 
     /// Does nothing, because the simulator has no handover between programs.

@@ -64,6 +64,13 @@ impl Key {
         self.hmac(b"ringwise certificate authority 1").finalize().into_bytes().into()
     }
 
+    /// Derives the key that encrypts stored secrets. No handshake can reveal it, and it is independent of
+    /// [`authority_seed`](Self::authority_seed).
+    #[must_use]
+    pub fn storage_seed(&self) -> [u8; 32] {
+        self.hmac(b"ringwise stored secrets 1").finalize().into_bytes().into()
+    }
+
     /// Computes the proof that `end` sends to show that it knows the key.
     #[must_use]
     pub fn proof(&self, end: End, dialler: &Hello<'_>, acceptor: &Hello<'_>) -> [u8; PROOF] {

@@ -2,7 +2,7 @@
 //! connections.
 
 use super::SupervisorClient;
-use machine::{ChildId, Command, Signal};
+use machine::{ChildId, Command, Instant, Signal};
 
 pub(crate) struct Children {
     pub(super) client: Option<SupervisorClient>,
@@ -44,6 +44,13 @@ impl Children {
     pub(crate) fn signal(&mut self, child: ChildId, signal: Signal) {
         if let Some(client) = &mut self.client {
             client.signal(child, signal);
+            self.has_requests = true;
+        }
+    }
+
+    pub(crate) fn lease(&mut self, until: Instant) {
+        if let Some(client) = &mut self.client {
+            client.lease(until);
             self.has_requests = true;
         }
     }

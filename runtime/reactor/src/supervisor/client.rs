@@ -120,6 +120,11 @@ impl SupervisorClient {
         }
     }
 
+    /// Renews the lease of this client's children.
+    pub(super) fn lease(&mut self, until: machine::Instant) {
+        self.queue(ChildId(0), protocol::write_lease(until));
+    }
+
     /// Sends as many queued requests as possible without blocking.
     pub fn flush(&mut self) {
         while let Some((_, bytes)) = self.unsent.front() {

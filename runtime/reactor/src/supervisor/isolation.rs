@@ -5,6 +5,7 @@
 //! prepared in advance.
 
 use crate::syscall::check;
+use machine::child_options::is_option;
 use std::ffi::{CStr, CString, OsStr, OsString};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
@@ -226,7 +227,7 @@ pub(super) fn is_file(name: &str) -> bool {
 
 /// Writes the file entries of `env` to a child's directory, owned by `user`.
 pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Option<u32>) -> io::Result<()> {
-    for (name, text) in env.iter().filter(|(name, _)| is_file(name)) {
+    for (name, text) in env.iter().filter(|(name, _)| is_file(name) && !is_option(name)) {
         let mut file =
             File::options().write(true).create_new(true).mode(FOR_OWNER).open(folder.join(&name[1..]))?;
         file.write_all(text.as_bytes())?;

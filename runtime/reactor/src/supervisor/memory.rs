@@ -5,7 +5,7 @@
 //! because the kernel can evict them.
 
 use super::memory_group::{MemoryGroup, MemoryGroups};
-use super::process_table::{Families, read_proc_file};
+use super::process_table::{Families, read_proc_file, tree_of};
 use machine::{ChildId, Command, Limit};
 use std::fs::File;
 use std::io;
@@ -48,12 +48,7 @@ impl MemoryLimit {
 
     /// Whether `root` and its descendants together exceed the limit.
     pub(super) fn is_over(&mut self, root: libc::pid_t, families: &Families) -> bool {
-        let mut tree = vec![root];
-        let mut next = 0;
-        while let Some(pid) = tree.get(next).copied() {
-            tree.extend(families.get(&pid).into_iter().flatten());
-            next += 1;
-        }
+        let tree = tree_of(root, families);
         // Pages that several processes share, for example after a fork, should count only once. The sum of the PSS
         // values does that, but is slow to read. So first check the sum of the RSS values, which is an upper bound.
         if tree.iter().map(|pid| used(*pid)).sum::<u64>() > self.bytes {

@@ -4,6 +4,7 @@
 //! queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
 use super::isolation::{remove_folder, remove_now};
+use super::lease::ChildLease;
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
 use super::packet_socket;
 use super::process_table::{
@@ -14,6 +15,8 @@ use super::protocol::{self, Report, Request};
 use super::spawn::{self, ChildDefaults};
 use super::{CHILDREN_MAX, CLEANUP_MAX, MESSAGE_MAX};
 use crate::syscall::check;
+use crate::timers::clock;
+use machine::child_options::{LEASE_EXPIRED, lease_grace};
 use machine::{ChildEvent, ChildId, Command, PipeKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -46,6 +49,14 @@ struct Supervisor {
 struct Client {
     socket: OwnedFd,
     reports: VecDeque<(Vec<u8>, Vec<OwnedFd>)>,
+    /// The end of the lease of this client's children.
+    lease: machine::Instant,
+}
+
+impl Client {
+    fn new(socket: OwnedFd) -> Self {
+        Self { socket, reports: VecDeque::new(), lease: machine::Instant::ZERO }
+    }
 }
 
 struct OwnedChild {
@@ -57,6 +68,7 @@ struct OwnedChild {
     /// The PID of the program, which leads a process group.
     program: libc::pid_t,
     memory: Option<MemoryLimit>,
+    lease: Option<ChildLease>,
     started_at: Instant,
 }
 
@@ -66,6 +78,8 @@ impl OwnedChild {
     fn signal(&self, pid: libc::pid_t, signal: i32) {
         if signal == libc::SIGKILL && pid != self.program {
             process_tree::end(pid);
+        } else if signal == libc::SIGTERM && pid != self.program && self.lease.is_some() {
+            process_tree::terminate(pid);
         } else if pid == self.program || parent_of(self.program).is_none_or(|parent| parent == pid) {
             // The condition guards against PID reuse. If the process with the child program's PID has a parent other
             // than the watcher, it is an unrelated process and must not be signalled.
@@ -78,8 +92,7 @@ impl OwnedChild {
 pub(super) fn run(sockets: Vec<OwnedFd>, defaults: ChildDefaults, cleanup: Option<Command>) -> ! {
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         let child_signals = detach(&sockets)?;
-        let clients =
-            sockets.into_iter().map(|socket| Some(Client { socket, reports: VecDeque::new() })).collect();
+        let clients = sockets.into_iter().map(|socket| Some(Client::new(socket))).collect();
         let (children, pids) = (BTreeMap::new(), BTreeMap::new());
         let (buffer, next_watch) = (vec![0; MESSAGE_MAX], Instant::now());
         let processes = ProcessTable::default();
@@ -145,7 +158,7 @@ impl Supervisor {
     fn serve(&mut self) -> io::Result<()> {
         let mut is_sending_stuck = false;
         while self.clients.iter().any(Option::is_some) {
-            let until_watch = self.watch_memory();
+            let until_watch = self.watch_memory().into_iter().chain(self.watch_leases()).min().unwrap_or(-1);
             let ready =
                 self.poll(if is_sending_stuck { RETRY_MS } else { until_watch }, !is_sending_stuck)?;
             if ready[0] {
@@ -165,12 +178,11 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Kills children that exceed their memory limit. Returns the milliseconds until the next check, or -1 if none is
-    /// needed.
-    fn watch_memory(&mut self) -> libc::c_int {
+    /// Kills children that exceed their memory limit. Returns the milliseconds until the next check, if one is needed.
+    fn watch_memory(&mut self) -> Option<libc::c_int> {
         let is_watched = |owned: &OwnedChild| owned.memory.as_ref().is_some_and(MemoryLimit::is_watched);
         let watched: Vec<_> = self.children.iter_mut().filter(|(_, owned)| is_watched(owned)).collect();
-        let Some(oldest) = watched.iter().map(|(_, owned)| owned.started_at).min() else { return -1 };
+        let oldest = watched.iter().map(|(_, owned)| owned.started_at).min()?;
         // A check lists all of /proc, which is slow. Delay the first check by one interval, so that short-lived
         // children need no check at all.
         self.next_watch = self.next_watch.max(oldest + WATCH_EVERY);
@@ -184,7 +196,20 @@ impl Supervisor {
             }
             self.next_watch = Instant::now() + WATCH_EVERY.max(began.elapsed() * WATCH_TIME_DIVISOR);
         }
-        self.next_watch.saturating_duration_since(began).as_millis() as libc::c_int + 1
+        Some(self.next_watch.saturating_duration_since(began).as_millis() as libc::c_int + 1)
+    }
+
+    /// Signals children whose lease has expired. Returns the milliseconds until the next signal may be due.
+    fn watch_leases(&mut self) -> Option<libc::c_int> {
+        let now = clock::instant();
+        let deadlines = self.children.iter_mut().filter_map(|(pid, owned)| {
+            let until = self.clients[*owned.owners.first()?].as_ref()?.lease;
+            if let Some(signal) = owned.lease.as_mut()?.take_signal(until, now) {
+                owned.signal(*pid, signal);
+            }
+            owned.lease?.deadline(until)
+        });
+        deadlines.min().map(|next| (next.since(now).as_millis() + 1).try_into().unwrap_or(libc::c_int::MAX))
     }
 
     /// Polls the signalfd and the clients' sockets, and returns for each whether it is readable. If `room` is set, the
@@ -224,7 +249,7 @@ impl Supervisor {
 
     fn take_requests(&mut self, index: usize) {
         for _ in 0..REQUESTS_PER_ROUND {
-            let Some(client) = &self.clients[index] else { return };
+            let Some(client) = &mut self.clients[index] else { return };
             let (length, descriptors) = match packet_socket::receive(&client.socket, &mut self.buffer) {
                 Ok(packet) => (packet.length, packet.descriptors),
                 Err(error) => match error.kind() {
@@ -236,6 +261,7 @@ impl Supervisor {
                 Some(Request::Spawn(child, command)) => self.start(index, child, &command),
                 Some(Request::Signal(child, signal)) => self.signal(child, signal),
                 Some(Request::Adopt(child)) => self.adopt(index, child),
+                Some(Request::Lease(until)) => client.lease = until,
                 Some(Request::AddClient) => {
                     descriptors.into_iter().for_each(|socket| self.add_client(socket))
                 }
@@ -245,7 +271,11 @@ impl Supervisor {
     }
 
     fn start(&mut self, index: usize, child: ChildId, command: &Command) {
-        let started = if self.children.len() < CHILDREN_MAX {
+        let lease = lease_grace(command).map(|grace| ChildLease::Held { grace });
+        let has_expired = |client: &Client| client.lease <= clock::instant();
+        let started = if lease.is_some() && self.clients[index].as_ref().is_none_or(has_expired) {
+            Err(LEASE_EXPIRED.into())
+        } else if self.children.len() < CHILDREN_MAX {
             spawn::spawn(child, command, &mut self.defaults)
         } else {
             Err(format!(
@@ -262,6 +292,7 @@ impl Supervisor {
                     folder,
                     program,
                     memory,
+                    lease,
                     started_at: Instant::now(),
                 };
                 self.children.insert(started.pid, owned);
@@ -283,7 +314,7 @@ impl Supervisor {
 
     /// Adds a client, reusing the index of a disconnected one if possible.
     fn add_client(&mut self, socket: OwnedFd) {
-        let client = Some(Client { socket, reports: VecDeque::new() });
+        let client = Some(Client::new(socket));
         match self.clients.iter().position(Option::is_none) {
             Some(free) => self.clients[free] = client,
             None => self.clients.push(client),
@@ -355,7 +386,8 @@ impl Supervisor {
             self.pids.remove(&owned.child);
             owned.folder.as_deref().map(remove_folder);
             let excess = owned.memory.as_ref().and_then(MemoryLimit::excess);
-            let end = excess.map_or(end, |sentence| ChildEvent::Unstarted(sentence.into()));
+            let expired = owned.lease.is_some_and(ChildLease::has_expired).then(|| LEASE_EXPIRED.into());
+            let end = expired.or(excess).map_or(end, |sentence| ChildEvent::Unstarted(sentence.into()));
             for owner in owned.owners {
                 self.report(owner, owned.child, end.clone(), Vec::new());
             }

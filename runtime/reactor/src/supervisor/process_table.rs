@@ -13,6 +13,17 @@ pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
 /// Maps each parent PID to the PIDs of its children.
 pub(super) type Families = BTreeMap<libc::pid_t, Vec<libc::pid_t>>;
 
+/// Returns `root`, followed by its descendants.
+pub(super) fn tree_of(root: libc::pid_t, families: &Families) -> Vec<libc::pid_t> {
+    let mut tree = vec![root];
+    let mut next = 0;
+    while let Some(pid) = tree.get(next).copied() {
+        tree.extend(families.get(&pid).into_iter().flatten());
+        next += 1;
+    }
+    tree
+}
+
 pub(super) fn kill_group(group: libc::pid_t, signal: i32) {
     // SAFETY: `kill` takes only integers. A member of the group is our unreaped child, so the ID has not been reused.
     unsafe { libc::kill(-group, signal) };

@@ -7,7 +7,8 @@
 
 use super::exec::Exec;
 use super::process_table::{
-    ENDING_MAX, has_child_in, has_no_child, kill_children, kill_group, next_exited, reap_one,
+    ENDING_MAX, ProcessTable, has_child_in, has_no_child, kill_children, kill_group, next_exited, reap_one,
+    tree_of,
 };
 use crate::syscall::check;
 use machine::ChildEvent;
@@ -16,6 +17,9 @@ use std::time::{Duration, Instant};
 
 /// The signal that makes the watcher kill its tree. No [`machine::Signal`] maps to it.
 const END: libc::c_int = libc::SIGQUIT;
+
+/// The signal that makes the watcher send SIGTERM to its tree. No [`machine::Signal`] maps to it.
+const TERMINATE: libc::c_int = libc::SIGALRM;
 
 /// How long descendants may keep running after the program exits. A script that pipes its output through `tee` or a
 /// filter exits before that filter has written the script's last lines.
@@ -28,6 +32,12 @@ const ROUND: Duration = Duration::from_millis(1);
 pub(super) fn end(watcher: libc::pid_t) {
     // SAFETY: `kill` takes only integers. The watcher is our unreaped child, so its PID has not been reused.
     unsafe { libc::kill(watcher, END) };
+}
+
+/// Asks a watcher to send SIGTERM to its tree, unless it has done so before. The watcher then waits for the whole tree.
+pub(super) fn terminate(watcher: libc::pid_t) {
+    // SAFETY: as in `end`.
+    unsafe { libc::kill(watcher, TERMINATE) };
 }
 
 /// Turns a process that the supervisor has forked into a watcher. The watcher starts `program` and writes the program's
@@ -67,25 +77,55 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
         libc::prctl(libc::PR_SET_PDEATHSIG, END);
         libc::getppid()
     };
-    let end = loop {
-        match next_exited() {
-            Some((pid, end)) if pid == program => break end,
-            Some((pid, _)) => reap_one(pid),
-            None if parent != supervisor || next_signal(None) == END => {
-                break ChildEvent::Killed(libc::SIGKILL);
-            }
-            None => {}
-        }
-    };
-    if matches!(end, ChildEvent::Exited(_)) {
-        wait_for_rest();
-    }
+    let end = if parent == supervisor { wait_for(program) } else { ChildEvent::Killed(libc::SIGKILL) };
     // Most descendants are in the program's group and can be killed with one call.
     if has_child_in(program) {
         kill_group(program, libc::SIGKILL);
     }
     end_tree();
     exit_like(&end)
+}
+
+/// Waits until the program has ended and the other descendants have had their time to exit. Returns how the program
+/// ended.
+fn wait_for(program: libc::pid_t) -> ChildEvent {
+    let mut is_terminating = false;
+    let end = loop {
+        match next_exited() {
+            Some((pid, end)) if pid == program => break end,
+            Some((pid, _)) => reap_one(pid),
+            None => match next_signal(None) {
+                END => return ChildEvent::Killed(libc::SIGKILL),
+                TERMINATE if !is_terminating => {
+                    is_terminating = true;
+                    terminate_tree(program);
+                }
+                _ => {}
+            },
+        }
+    };
+    if is_terminating {
+        // A shell dies of SIGTERM at once, while the command that it started may still be cleaning up.
+        while !is_tree_gone() && next_signal(None) != END {}
+    } else if matches!(end, ChildEvent::Exited(_)) {
+        wait_for_rest();
+    }
+    end
+}
+
+/// Sends SIGTERM to the program's group, and to each descendant that has left the group.
+fn terminate_tree(program: libc::pid_t) {
+    let tree = tree_of(std::process::id().cast_signed(), &ProcessTable::default().families());
+    kill_group(program, libc::SIGTERM);
+    for pid in tree.into_iter().skip(1) {
+        // SAFETY: both calls take only integers. The PID was listed a moment ago, and the kernel reuses a PID only
+        // after it has cycled through all others.
+        unsafe {
+            if libc::getpgid(pid) != program {
+                libc::kill(pid, libc::SIGTERM);
+            }
+        }
+    }
 }
 
 /// Waits up to [`GRACE`] for the remaining descendants to exit.
@@ -107,7 +147,7 @@ fn is_tree_gone() -> bool {
     has_no_child()
 }
 
-/// Waits for SIGCHLD or [`END`] and returns the signal, or -1 on timeout.
+/// Waits for SIGCHLD, [`END`] or [`TERMINATE`], and returns the signal, or -1 on timeout.
 fn next_signal(timeout: Option<Duration>) -> libc::c_int {
     let timeout = timeout
         .map(|left| libc::timespec { tv_sec: left.as_secs() as _, tv_nsec: left.subsec_nanos().into() });
@@ -119,6 +159,7 @@ fn next_signal(timeout: Option<Duration>) -> libc::c_int {
         libc::sigemptyset(&raw mut awaited);
         libc::sigaddset(&raw mut awaited, libc::SIGCHLD);
         libc::sigaddset(&raw mut awaited, END);
+        libc::sigaddset(&raw mut awaited, TERMINATE);
         libc::sigtimedwait(&raw const awaited, std::ptr::null_mut(), timeout)
     }
 }

@@ -4,7 +4,7 @@
 //! versions ([`PROTOCOL`](crate::PROTOCOL)). The parsers still return `None` for malformed input instead of panicking,
 //! because the supervisor must survive bugs in the program.
 
-use machine::{ChildEvent, ChildId, Command, Limit, PipeKind, Signal};
+use machine::{ChildEvent, ChildId, Command, Instant, Limit, PipeKind, Signal};
 use std::time::Duration;
 
 /// The maximum length in bytes of an `Unstarted` message. Longer ones are truncated.
@@ -18,6 +18,7 @@ const EXITED: u8 = 5;
 const KILLED: u8 = 6;
 const ADOPT: u8 = 7;
 const ADD_CLIENT: u8 = 8;
+const LEASE: u8 = 9;
 
 /// The order in which a packet carries the ends of pipes.
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
@@ -37,6 +38,8 @@ pub(super) enum Request {
     Adopt(ChildId),
     /// Registers the attached socket as a new client, for a hot upgrade.
     AddClient,
+    /// Renews the lease of this client's children until this time of the monotonic clock.
+    Lease(Instant),
 }
 
 /// A message from the supervisor. The descriptors of `pipes` are attached to it in the same order.
@@ -97,6 +100,10 @@ pub(super) fn write_add_client() -> Vec<u8> {
     begin(ADD_CLIENT, ChildId(0))
 }
 
+pub(super) fn write_lease(until: Instant) -> Vec<u8> {
+    [&begin(LEASE, ChildId(0))[..], &until.nanos().to_le_bytes()].concat()
+}
+
 pub(super) fn read_request(bytes: &[u8]) -> Option<Request> {
     let mut reader = Reader { rest: bytes };
     let kind = reader.read_u8()?;
@@ -106,6 +113,7 @@ pub(super) fn read_request(bytes: &[u8]) -> Option<Request> {
         SIGNAL => Request::Signal(child, reader.read_i32()?),
         ADOPT => Request::Adopt(child),
         ADD_CLIENT => Request::AddClient,
+        LEASE => Request::Lease(Instant::from_nanos(reader.read_u64()?)),
         _ => return None,
     };
     reader.rest.is_empty().then_some(request)

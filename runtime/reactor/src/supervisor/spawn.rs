@@ -9,10 +9,12 @@ use super::isolation::{
 use super::memory::MemoryLimit;
 use super::process_tree;
 use crate::syscall::{check, limit_of};
+use machine::child_options::{self, DIRECTORY};
 use machine::{ChildId, Command, Limit, PipeKind};
-use std::ffi::OsString;
+use std::ffi::{CString, OsString};
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -117,7 +119,7 @@ fn prepare(
     memory: Option<&MemoryLimit>,
 ) -> io::Result<(std::process::Command, Option<PipeReader>)> {
     let mut prepared = std::process::Command::new(&*command.program);
-    prepared.args(command.args.iter().map(|arg| &**arg)).env_clear();
+    prepared.args(command.args.iter().map(|arg| argument(arg, command, &place))).env_clear();
     prepared.envs(defaults.env.iter().map(|(name, value)| (name, value)));
     if let Some(dir) = &place.dir {
         prepared.current_dir(dir);
@@ -142,6 +144,7 @@ fn prepare(
             prepared.stderr(Stdio::inherit());
         }
     }
+    let directory = child_options::get(command, DIRECTORY).map(|path| expand(path, &prepared)).transpose()?;
     let has_tree = place.isolation.is_some();
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
@@ -153,6 +156,11 @@ fn prepare(
         }
         // Enter the sandbox before `become_child` sets PR_SET_PDEATHSIG, because changing the user clears that setting.
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
+        // Change the directory inside the sandbox, so that the child cannot start in a hidden directory.
+        if let Some(directory) = &directory {
+            // SAFETY: the kernel reads a string that outlives the call.
+            check(unsafe { libc::chdir(directory.as_ptr()) })?;
+        }
         become_child(parent, &limits)
     };
     if !has_tree {
@@ -165,6 +173,34 @@ fn prepare(
     // handlers before it unblocks signals.
     unsafe { prepared.pre_exec(move || process_tree::become_watcher(supervisor, &program, &begin, &writer)) };
     Ok((prepared, Some(reader)))
+}
+
+/// Returns an argument as the child gets it. If the child starts outside its private directory, `./NAME` becomes an
+/// absolute path for each file that was written there.
+fn argument(word: &str, command: &Command, place: &Place) -> OsString {
+    let is_written = |name: &str| command.env.iter().any(|(entry, _)| entry.strip_prefix('=') == Some(name));
+    match (word.strip_prefix("./"), &place.dir) {
+        (Some(name), Some(dir)) if is_written(name) && child_options::get(command, DIRECTORY).is_some() => {
+            dir.join(name).into()
+        }
+        _ => word.into(),
+    }
+}
+
+/// Replaces a leading `~` with the child's `HOME`, and checks that the directory exists.
+fn expand(directory: &str, prepared: &std::process::Command) -> io::Result<CString> {
+    let home = prepared.get_envs().find(|(name, _)| *name == "HOME").and_then(|(_, value)| value);
+    let path = match (Path::new(directory).strip_prefix("~"), home) {
+        (Ok(rest), Some(home)) => Path::new(home).join(rest),
+        (Ok(_), None) => {
+            return Err(io::Error::other(format!("the directory {directory} needs HOME, which is not set")));
+        }
+        (Err(_), _) => directory.into(),
+    };
+    if !path.is_dir() {
+        return Err(io::Error::other(format!("there is no directory {}", path.display())));
+    }
+    Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
 /// Resets signals and applies limits in the child before `exec`.

@@ -7,6 +7,7 @@ use crate::children::{Child, ChildScript, Fate, Process, Stage};
 use crate::context::{CoreReport, Ends};
 use crate::net::{Owner, Wire};
 use core::time::Duration;
+use machine::child_options::{LEASE_EXPIRED, lease_grace};
 use machine::id::Key;
 use machine::{
     ChildEvent, ChildId, Command, ConnId, CoreId, DisconnectReason, NodeId, Opened, PipeKind, Rng, Service,
@@ -81,7 +82,26 @@ impl<S: Service> Simulation<S> {
         self.wake_soon(node, core);
         if runs {
             self.act(node, child, |process, stage| process.on_start(stage));
+            self.check_child_lease(node, child);
         }
+    }
+
+    /// Stops a child whose lease has expired, as the supervisor does even while the node is paused.
+    pub(super) fn check_child_lease(&mut self, node: NodeId, child: ChildId) {
+        let found = &mut self.nodes[usize::from(node.0)];
+        let Some(leased) = found.children.get_mut(&child) else { return };
+        let Some(grace) = lease_grace(&leased.command) else { return };
+        if leased.has_lost_lease {
+            return self.signal(node, child, Signal::Kill);
+        }
+        let until = found.cores[leased.core.index()].context.child_lease;
+        let mut next = found.clock.time_of(until);
+        if next <= self.time {
+            leased.has_lost_lease = true;
+            next = found.clock.time_of(until + grace).max(self.time);
+            self.signal(node, child, Signal::Terminate);
+        }
+        self.schedule_on(node, next, NodeEvent::ChildLease(child));
     }
 
     /// Opens a child's pipe as a connection, after the service has been notified that the child started.
@@ -188,6 +208,7 @@ impl<S: Service> Simulation<S> {
     pub(super) fn child_dies(&mut self, node: NodeId, child: ChildId) {
         let Some(found) = self.node_mut(node).children.remove(&child) else { return };
         let outcome = match found.fate {
+            _ if found.has_lost_lease => ChildEvent::Unstarted(LEASE_EXPIRED.into()),
             Fate::Exits(status) => ChildEvent::Exited(status),
             Fate::Killed(signal) => ChildEvent::Killed(signal),
             Fate::Lives => return,

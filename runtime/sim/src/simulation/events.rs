@@ -84,6 +84,8 @@ pub(super) enum NodeEvent {
     ChildWakes(ChildId, u64),
     /// A child process terminates.
     ChildDies(ChildId),
+    /// A child's lease, or the grace period after it, may have ended.
+    ChildLease(ChildId),
 }
 
 impl<S: Service> Simulation<S> {
@@ -148,6 +150,7 @@ impl<S: Service> Simulation<S> {
             NodeEvent::Retry(core) => self.commit_begins(node, core),
             NodeEvent::ChildStarts(child) => self.child_starts(node, child),
             NodeEvent::ChildWakes(child, number) => self.child_wakes(node, child, number),
+            NodeEvent::ChildLease(child) => self.check_child_lease(node, child),
             NodeEvent::ChildDies(child) => self.child_dies(node, child),
         }
     }

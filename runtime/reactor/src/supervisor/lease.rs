@@ -1,0 +1,43 @@
+//! Stops a child whose core has not renewed its [lease](machine::Context::lease_children). The supervisor does this,
+//! because it keeps running while the program is frozen or stuck.
+
+use machine::Instant;
+use std::time::Duration;
+
+/// The state of a child that depends on a lease. Once the lease has expired, a renewal no longer saves the child.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ChildLease {
+    Held { grace: Duration },
+    Terminating { kill_at: Instant },
+    Killed,
+}
+
+impl ChildLease {
+    /// Returns when the next signal is due if the lease lasts `until` then.
+    pub(super) fn deadline(self, until: Instant) -> Option<Instant> {
+        match self {
+            Self::Held { .. } => Some(until),
+            Self::Terminating { kill_at } => Some(kill_at),
+            Self::Killed => None,
+        }
+    }
+
+    /// Returns the signal to send now, if one is due.
+    pub(super) fn take_signal(&mut self, until: Instant, now: Instant) -> Option<i32> {
+        if now < self.deadline(until)? {
+            return None;
+        }
+        if let Self::Held { grace } = *self
+            && now < until + grace
+        {
+            *self = Self::Terminating { kill_at: until + grace };
+            return Some(libc::SIGTERM);
+        }
+        *self = Self::Killed;
+        Some(libc::SIGKILL)
+    }
+
+    pub(super) fn has_expired(self) -> bool {
+        !matches!(self, Self::Held { .. })
+    }
+}
