@@ -36,7 +36,6 @@ const BODY_MAX: usize = 64 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct OutgoingRequest<P> {
     pub(super) purpose: P,
-    /// GET or POST.
     pub(super) method: &'static str,
     /// Path and query.
     pub(super) target: String,

@@ -27,6 +27,9 @@ pub(super) enum Endpoint {
 /// The event stream that updates open pages.
 pub(super) const UPDATES: u16 = 1;
 
+/// The maximum size of a forwarded PUT body, in bytes. The largest such body is a file of definitions.
+const PUT_BYTES_MAX: usize = 16 << 20;
+
 const NOTHING_HERE: &str = "there is no such route";
 
 pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
@@ -43,6 +46,8 @@ pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
         Route::post("/nodes/{id}/stop", Endpoint::StopNode),
         api(Method::Get).read_only(),
         api(Method::Post),
+        api(Method::Put).body(BodyRule::Whole(PUT_BYTES_MAX)),
+        api(Method::Delete),
     ];
     let mut server = HttpServer::new(http_config(&config.host_names), routes);
     server.guard(Tokens::new(config.tokens.clone()), |_| false);
@@ -126,8 +131,10 @@ impl ClientPage {
         let method = match request.head.method {
             Method::Get | Method::Head => "GET",
             Method::Post => "POST",
+            Method::Put => "PUT",
+            Method::Delete => "DELETE",
             _ => {
-                let why = "only GET and POST are allowed";
+                let why = "only GET, POST, PUT and DELETE are allowed";
                 return self.server.refuse(request.id, 405, why, cx);
             }
         };
