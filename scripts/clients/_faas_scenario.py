@@ -31,7 +31,6 @@ def square(brakes, stage_tasks, number):
     deadline = time.monotonic() + 0.5
     while os.path.exists(f"{brakes}/{number // stage_tasks}") and time.monotonic() < deadline:
         time.sleep(0.01)
-    time.sleep(0.001)
     return number * number, int(os.environ["FAAS_ATTEMPT"]), os.urandom(8)
 
 

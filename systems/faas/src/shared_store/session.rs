@@ -119,7 +119,7 @@ impl Session {
     }
 
     pub(super) fn outage(&self) -> Unavailable {
-        Unavailable(format!("{}; try again", self.redis.problem()))
+        Unavailable(self.redis.problem().into())
     }
 
     pub(super) fn new_ticket(&mut self) -> Ticket {
