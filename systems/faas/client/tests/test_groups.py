@@ -78,3 +78,10 @@ def test_an_incomplete_group_does_not_pass_for_a_complete_one(ours, monkeypatch)
         ours.map(abs, [1, 2, Unpicklable()], name="incomplete")
     with pytest.raises(ringwise.ServiceError, match="only 2 of its 3 tasks"):
         list(ours.group("incomplete"))
+
+
+def test_all_futures_of_the_same_task_get_its_result(ours):
+    first = ours.submit(abs, -1)
+    assert first.result(60) == 1
+    # Attaching both at once puts them into the same poll.
+    assert [future.result(60) for future in ours._attach([first.task_id] * 2)] == [1, 1]

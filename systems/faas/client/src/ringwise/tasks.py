@@ -220,25 +220,28 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
         return futures
 
     def handle(self, items: list[TaskFuture[Any]], connection: Connection) -> None:
-        futures = {str(future.task_id): future for future in items if not future.done()}
+        pending = [future for future in items if not future.done()]
+        # `Client.future` and `Client.group` can create several futures for one task. One of them stands for the task.
+        futures = {str(future.task_id): future for future in pending}
         connection.is_wanted = lambda: not all(future.done() for future in items)
         ended: list[dict[str, Any]] = []
         try:
             if futures:
                 ended = self._ended(futures, connection)
             if not ended:
-                self.warnings.check(futures.values(), connection)
+                self.warnings.check(pending, connection)
         except Exception as error:  # noqa: BLE001 (it is passed on to the futures)
-            self._fail(list(futures.values()), error)
-            futures = {}
+            self._fail(pending, error)
+            pending = []
         finally:
             with self.changed:
                 self.polls -= 1
-        found = [(futures.pop(result["task_id"]), result) for result in ended if result["task_id"] in futures]
-        if futures:
+        reports = {result["task_id"]: result for result in ended}
+        found = [(future, reports[future.task_id]) for future in pending if future.task_id in reports]
+        if unfinished := [future for future in pending if future.task_id not in reports]:
             # Tasks end roughly in the order of submission. If some tasks of this batch have ended, the rest are likely
             # to end next, so put them at the front of the queue.
-            self.put(futures.values(), first=bool(found) and self.has_batches)
+            self.put(unfinished, first=bool(found) and self.has_batches)
         try:
             for future, result in found:
                 if result["status"] != "UNKNOWN" or not self.resubmit(future):
