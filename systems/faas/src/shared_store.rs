@@ -180,7 +180,10 @@ impl SharedStore {
         }
         while let Some(event) = self.session.next_event(cx.now()) {
             match event {
-                session::Event::Connected => self.exchange.on_connected(cx.now()),
+                session::Event::Connected => {
+                    self.attempts.drop_stale_resumes(dispatcher, cx.now());
+                    self.exchange.on_connected(cx.now());
+                }
                 session::Event::Disconnected | session::Event::Reset => {
                     self.exchange.start_over(cx.now());
                     self.events.push_back(Event::Unknown);
@@ -194,6 +197,7 @@ impl SharedStore {
                 session::Event::Revoked(tasks) => self.revoked.extend(tasks),
             }
         }
+        dispatcher.set_store_connected(self.redis().is_connected(), cx.now());
     }
 
     /// Lends the claimed tasks whose parts are in the cache. Call this before the dispatcher assigns tasks.

@@ -29,6 +29,9 @@ pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 /// and their waiting clients get their results.
 const HAND_OFF_DELAY: Duration = Duration::from_secs(1);
 
+/// After this time without the shared store, the service turns remote workers away, so that they try other services.
+const STORE_OUTAGE_MAX: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Default)]
 pub(super) struct Resuming {
     /// The requests to other cores that are being collected for one worker.
@@ -36,6 +39,7 @@ pub(super) struct Resuming {
     /// The attempts that are in their `RECONNECT_WAIT`, oldest first.
     pub interrupted: VecDeque<Interrupted>,
     hand_off_at: Option<Instant>,
+    store_lost_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -157,6 +161,23 @@ impl Dispatcher {
         }
     }
 
+    /// Whether a connected worker is waiting for the answer to its request to resume this attempt.
+    pub(crate) fn is_resuming(&self, attempt: Attempt) -> bool {
+        self.workers().any(|(worker, _)| worker.resuming.contains(&attempt))
+    }
+
+    /// Records whether the shared store is connected.
+    pub(crate) fn set_store_connected(&mut self, is_connected: bool, now: Instant) {
+        let lost_at = &mut self.resuming.store_lost_at;
+        *lost_at = (!is_connected).then(|| lost_at.unwrap_or(now));
+    }
+
+    /// During an outage of the shared store, returns the time from which remote workers are turned away.
+    pub(super) fn turn_away_at(&self) -> Option<Instant> {
+        let is_remote = matches!(self.config.workers, Workers::External(_));
+        self.resuming.store_lost_at.filter(|_| is_remote).map(|at| at + STORE_OUTAGE_MAX)
+    }
+
     /// Loses the attempts whose workers have not reconnected. Returns when to call this again.
     pub(super) fn lose_interrupted(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         while let Some(lost) = self.resuming.interrupted.pop_front_if(|next| next.lost_at <= cx.now()) {
@@ -165,12 +186,14 @@ impl Dispatcher {
         self.resuming.interrupted.front().map(|next| next.lost_at)
     }
 
-    /// During shutdown, leaves running tasks to the next service, provided that the store outlasts this process. Returns
-    /// when to call this again.
+    /// Leaves running tasks to another service, if this one has lost the shared store, or is shutting down and has a store
+    /// that outlasts it. Returns when to call this again.
     pub(super) fn hand_off(&mut self, cx: &mut impl Cx) -> Option<Instant> {
-        let deadline = self.shutdown_by.filter(|_| self.config.is_durable || self.has_shared_store)?;
-        let delay = HAND_OFF_DELAY.min(deadline.since(cx.now()) / 2);
-        let at = *self.resuming.hand_off_at.get_or_insert(cx.now() + delay);
+        if let Some(deadline) = self.shutdown_by.filter(|_| self.config.is_durable || self.has_shared_store) {
+            let delay = HAND_OFF_DELAY.min(deadline.since(cx.now()) / 2);
+            self.resuming.hand_off_at.get_or_insert(cx.now() + delay);
+        }
+        let at = self.resuming.hand_off_at.or(self.turn_away_at())?;
         if at > cx.now() {
             return Some(at);
         }

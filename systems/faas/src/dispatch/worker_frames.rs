@@ -163,6 +163,7 @@ impl Dispatcher {
         registration: &Registration<'_>,
         cx: &mut impl Context,
     ) -> Result<(), String> {
+        let is_turning_away = self.turn_away_at().is_some_and(|at| at <= cx.now());
         let config = &self.config;
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
         let field =
@@ -181,6 +182,9 @@ impl Dispatcher {
         let version = registration.version;
         worker.sender.set_version(version);
         if worker.sender.takes_extensions() {
+            if is_turning_away {
+                return Err("the service cannot reach its store".to_owned());
+            }
             worker.joining = Some(WorkerInfo::from(registration));
         } else {
             worker.admit(WorkerInfo::from(registration), &[]);

@@ -115,6 +115,20 @@ impl Attempts {
         }
     }
 
+    /// Withdraws the requests to resume of workers that have left during an outage. Such a request would take the attempt
+    /// from the worker's new service.
+    pub(super) fn drop_stale_resumes(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
+        self.sent = 0;
+        for (attempt, report) in core::mem::take(&mut self.reports) {
+            if matches!(report, Report::Event(LeaseEvent::Resume(_))) && !dispatcher.is_resuming(attempt) {
+                // The store may have granted the request just before the outage.
+                self.report(LeaseEvent::Detached(attempt), dispatcher, now);
+            } else {
+                self.reports.push_back((attempt, report));
+            }
+        }
+    }
+
     /// Asks the store whether this core still holds its attempts at these tasks.
     pub(super) fn verify(&mut self, tasks: impl IntoIterator<Item = Uuid>) {
         for task in tasks {
