@@ -1,0 +1,198 @@
+"""Remote workers keep their tasks while the service restarts or fails over, and take tasks by their labels.
+
+Each task connects to a socket of the test when it starts, and runs until the test releases it. The number of connections
+is therefore the number of real starts. `--full` adds an outage of three minutes.
+"""
+
+import contextlib
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+import time
+
+from _dispatcher import Worker
+from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch
+from _redis_server import Redis
+from _server import free_ports, run
+from redis import Redis as RedisClient
+
+sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "systems/faas/client/src"))
+from ringwise import Client
+
+LARGE = 8_000_000
+
+
+def gated(port, size):
+    import socket
+
+    with socket.create_connection(("127.0.0.1", port)) as gate:
+        gate.recv(1)
+    return b"x" * size
+
+
+class Rig(contextlib.ExitStack):
+    """The processes of one test, and the socket to which its tasks connect."""
+
+    def __init__(self):
+        super().__init__()
+        self.gate = self.enter_context(socket.create_server(("127.0.0.1", 0)))
+        self.gate.settimeout(WAIT_SECONDS_MAX)
+        self.port = self.gate.getsockname()[1]
+
+    def service(self, store=None):
+        """Starts a service that keeps its ports when it restarts. A shutdown that waits for a task fails the test."""
+        http, dispatch = map(str, free_ports(2))
+        options = [
+            "--dispatch-port",
+            dispatch,
+            "--max-attempts",
+            "1",
+            "--drain-timeout",
+            "10m",
+            "--task-timeout",
+            "10m",
+        ]
+        faas = Faas(*options, "--log-level", "error", store=store or f"log:{self.enter_context(scratch())}")
+        faas.command[faas.command.index("--port") + 1] = http
+        self.callback(faas.start().kill)
+        return faas
+
+    def worker(self, *words, **options):
+        return self.enter_context(Worker(*words, "--allow-network", **options))
+
+    def started(self):
+        """Waits for the next start of a task, and returns the task's connection."""
+        connection = self.enter_context(self.gate.accept()[0])
+        connection.settimeout(WAIT_SECONDS_MAX)
+        return connection
+
+    def start_task(self, faas, size=1):
+        return faas.execute(faas.register(gated), self.port, size), self.started()
+
+    def assert_no_other_start(self):
+        self.gate.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            self.gate.accept()
+            raise AssertionError("a task was started again")
+
+
+def dispatch(faas):
+    return "tcp://{}:{}".format(*faas.dispatch)
+
+
+def workers(faas):
+    return faas.get("/workers").json()["workers"]
+
+
+def finish(connection):
+    connection.sendall(b"!")
+    assert connection.recv(1) == b""
+
+
+def test_tasks_and_results_survive_kill_and_sigterm():
+    with Rig() as rig:
+        faas = rig.service()
+        rig.worker(dispatch(faas), slots=4)
+        client = Client(faas.base)
+        with_data = client.function(timeout=600)(gated).submit(rig.port, LARGE)
+        with_data_gate = rig.started()
+        unread, unread_gate = rig.start_task(faas)
+        large, large_gate = rig.start_task(faas, LARGE)
+        long, long_gate = rig.start_task(faas)
+
+        faas.process.send_signal(signal.SIGSTOP)
+        finish(unread_gate)
+        faas.kill()
+        finish(large_gate)
+        finish(with_data_gate)
+        if "--full" in sys.argv:
+            time.sleep(180)
+        faas.command += ["--cores", str(min(os.sched_getaffinity(0)))]
+        faas.start()
+        assert faas.result(unread) == ("COMPLETED", b"x")
+        assert faas.result(large) == ("COMPLETED", b"x" * LARGE)
+        assert with_data.result(WAIT_SECONDS_MAX) == b"x" * LARGE
+        client.shutdown()
+
+        faas.stop()
+        del faas.command[-2:]
+        faas.start()
+        eventually(lambda: [worker["tasks"] for worker in workers(faas)] == [1])
+        finish(long_gate)
+        assert faas.result(long) == ("COMPLETED", b"x")
+        assert faas.get(f"/status/{long}").json()["attempts"] == 1
+        rig.assert_no_other_start()
+
+
+def test_worker_stops_tasks_that_were_cancelled_or_forgotten():
+    for store, status in [(None, 200), ("memory", 404)]:
+        with Rig() as rig:
+            faas = rig.service(store)
+            worker = rig.worker(dispatch(faas), slots=1, mode="--push")
+            task, gate = rig.start_task(faas)
+            worker.process.send_signal(signal.SIGSTOP)
+            faas.kill()
+            assert faas.start().delete(f"/task/{task}").status_code == status
+            worker.process.send_signal(signal.SIGCONT)
+            assert gate.recv(1) == b"", "the task's process should be killed"
+            assert faas.call(faas.register(abs), -2) == ("COMPLETED", 2)
+            faas.stop()
+            rig.assert_no_other_start()
+
+
+def test_task_follows_its_worker_between_services_on_one_redis():
+    with Redis() as redis, Rig() as rig:
+        services = [rig.service("redis://{}:{}".format(*redis.resp)) for _ in range(4)]
+        addresses = [dispatch(faas) for faas in services]
+        rig.worker(",".join(addresses[:2]), *addresses[2:])
+        last = services[-1]
+        long, long_gate = rig.start_task(last)
+        for faas, fault in zip(services, [signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP]):
+            task, gate = rig.start_task(last, LARGE)
+            faas.process.send_signal(fault)
+            if fault == signal.SIGTERM:
+                assert faas.process.wait(WAIT_SECONDS_MAX) == 0
+            finish(gate)
+            assert last.result(task) == ("COMPLETED", b"x" * LARGE), fault
+        services[2].process.send_signal(signal.SIGCONT)
+        services[2].stop()
+        finish(long_gate)
+        assert last.result(long) == ("COMPLETED", b"x")
+        rig.assert_no_other_start()
+
+
+def test_worker_leaves_a_service_that_has_lost_the_store():
+    with Redis() as redis, Rig() as rig:
+        admin = RedisClient(*redis.resp)
+        admin.execute_command("ACL SETUSER first on >secret ~* &* +@all")
+        first = rig.service("redis://first:secret@{}:{}".format(*redis.resp))
+        second = rig.service("redis://{}:{}".format(*redis.resp))
+        rig.worker(dispatch(first), dispatch(second))
+        task, gate = rig.start_task(second)
+        admin.execute_command("ACL DELUSER first")
+        finish(gate)
+        assert second.result(task) == ("COMPLETED", b"x")
+        rig.assert_no_other_start()
+
+
+def test_task_waits_for_a_worker_with_its_label():
+    with Rig() as rig:
+        faas = rig.service("memory")
+        function = faas.post("/register_function", json={"name": "f", "payload": pickled(abs), "queue": "gpu"}).json()
+        task = faas.execute(function["function_id"], -3)
+        assert "--label gpu" in faas.get(f"/status/{task}").json()["missing"]
+        closed = f"127.0.0.1:{free_ports(1)[0]}"
+        rig.worker(closed, dispatch(faas), "--label", "ssd,gpu", "--label", "ssd")
+        assert faas.result(task) == ("COMPLETED", 3)
+        assert [worker["labels"] for worker in workers(faas)] == [["gpu", "ssd"]]
+        for words, error in [([closed, "--label", "a b"], "without spaces"), ([closed, f"tls://{closed}"], "or none")]:
+            command = [sys.argv[1], "worker", "1", *words]
+            refused = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
+            assert refused.returncode == 2 and error in refused.stderr, refused
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
