@@ -118,6 +118,11 @@ class TaskFuture(_Future[T]):
         """Yields the task's output in pieces as the task prints it, until the task ends."""
         return self._owner._follow(self)
 
+    def done(self) -> bool:
+        """Whether the task has ended or was cancelled."""
+        # The base class locks the future for this single read, which is a large part of the cost of a short task.
+        return self._state not in ("PENDING", "RUNNING")
+
     def running(self) -> bool:
         """Whether a worker has the task now. This asks the service."""
         return self._is_accepted and not self.done() and self._owner.is_task_running(self) and not self.done()

@@ -49,7 +49,7 @@ class PickledCall:
     def __init__(self, args: tuple[Any, ...], kwargs: dict[str, Any], store: DataStore) -> None:
         self.data: list[Data] = []
         self.inputs: Sequence[TaskFuture[Any]] = ()
-        if not kwargs and all(type(value) in _SIMPLE for value in args):
+        if not kwargs and _SIMPLE.issuperset(map(type, args)):
             self.payload = pickle.dumps((args, kwargs), _PROTOCOL)
             self.size = len(self.payload)
             if self.size < DATA_BYTES_MIN:

@@ -17,10 +17,22 @@ ARRIVAL_SECONDS_MIN = 1
 
 _VARIANTS = dict(zip("0123456789abcdef", "89ab" * 4))
 
+# Random bits are read for this many IDs at once, because each read is a system call and hands the GIL to another thread.
+_BATCH = 128
+_RANDOM_BYTES = 12
+_unused_bits: list[str] = []
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_unused_bits.clear)
+
 
 def new() -> str:
     """Returns a new ID in the format of a version 4 UUID."""
-    bits = os.urandom(12).hex()
+    try:
+        bits = _unused_bits.pop()
+    except IndexError:
+        bits, *others = os.urandom(_RANDOM_BYTES * _BATCH).hex(" ", _RANDOM_BYTES).split()
+        _unused_bits.extend(others)
     return (
         f"{bits[:8]}-{bits[8:12]}-4{bits[13:16]}-{_VARIANTS[bits[16]]}{bits[17:20]}-{bits[20:]}{int(time.time()):08x}"
     )

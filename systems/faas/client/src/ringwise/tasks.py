@@ -57,6 +57,8 @@ class Submissions(BackgroundQueue[Call]):
 
     def wait_for_room(self, until: float | None) -> bool:
         """Waits until the queued calls fit into `WAITING_BYTES_MAX`. Returns False if the deadline passes first."""
+        if self.bytes_waiting <= WAITING_BYTES_MAX:
+            return True
         return self._wait_for(lambda: self.bytes_waiting <= WAITING_BYTES_MAX, until)
 
     def wait_until_sent(self, future: TaskFuture[Any], until: float | None = None) -> bool:
