@@ -1,9 +1,12 @@
 //! A node's REST API, web page, log and metrics.
 
 mod jobs;
+mod listing;
 mod output;
 mod parameters;
-mod submission;
+mod routes;
+mod runs;
+pub(crate) mod submission;
 mod views;
 
 use crate::config::Config;
@@ -12,6 +15,7 @@ use crate::node::Node;
 use crate::page::{self, LogPage};
 use core::time::Duration;
 use machine::{Address, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Ticket};
+use routes::{PendingCall, TopicRoute};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use web::{
@@ -40,7 +44,7 @@ pub(crate) enum Endpoint {
     /// Starts or ends a simulated crash.
     Stop,
     Submit,
-    List,
+    Topic(&'static TopicRoute),
     Job,
     Result,
     /// The output that a program has printed so far.
@@ -57,6 +61,7 @@ pub(crate) enum Endpoint {
 pub(crate) struct Api {
     pub(crate) server: HttpServer<Endpoint>,
     log_page: LogPage,
+    calls: BTreeMap<RequestId, PendingCall>,
     /// The source port of each client connection, for log lines.
     ports: BTreeMap<ConnId, u16>,
     /// The jobs whose result has been sent to a client. They are remembered so that each job's delivery is logged only once.
@@ -93,7 +98,6 @@ impl Api {
             Route::get("/stop", Endpoint::Stop),
             Route::post("/stop", Endpoint::Stop),
             submit.body(BodyRule::Whole(JOB_BYTES_MAX)),
-            Route::get("/api/v1/jobs", Endpoint::List).read_only(),
             Route::get("/api/v1/jobs/{id}", Endpoint::Job).read_only(),
             Route::get("/api/v1/jobs/{id}/result", Endpoint::Result).read_only(),
             Route::get("/api/v1/jobs/{id}/output", Endpoint::Output).read_only(),
@@ -104,6 +108,7 @@ impl Api {
             Route::get("/metrics", Endpoint::Metrics).read_only(),
             Route::get("/healthz", Endpoint::Health).read_only(),
         ];
+        let routes: Vec<_> = routes.into_iter().chain(routes::all()).collect();
         let mut server = HttpServer::new(http, routes).with_fallback(Endpoint::Unknown);
         server.guard(Tokens::new(config.tokens.clone()), |to| to == Endpoint::Health);
         if !config.allow_other_users {
@@ -112,6 +117,7 @@ impl Api {
         Self {
             server,
             log_page: LogPage::default(),
+            calls: BTreeMap::new(),
             ports: BTreeMap::new(),
             results_sent: BTreeSet::new(),
             updated_at: None,
@@ -195,7 +201,7 @@ impl Api {
                 self.log_page.respond(request, &node.me.name, node.shown_log(), &mut self.server, cx);
             }
             Endpoint::Submit => self.submit(request, node, cx),
-            Endpoint::List => self.list(request, node, cx),
+            Endpoint::Topic(route) => self.on_topic_request(route, request, node, cx),
             Endpoint::Job | Endpoint::Result | Endpoint::Cancel | Endpoint::Retry => {
                 self.on_job_request(request, node, cx);
             }
@@ -228,6 +234,7 @@ impl Api {
     /// is stopped.
     fn stop(&mut self, id: RequestId, node: &mut Node, cx: &mut impl Context) {
         let waiting = node.waiting_requests();
+        self.calls.clear();
         let is_stopped = node.toggle_stopped(cx);
         for request in waiting.into_iter().chain(core::mem::take(&mut self.metrics_requests)) {
             self.server.respond(request, Response::text(418, STOPPED), cx);

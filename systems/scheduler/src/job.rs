@@ -5,7 +5,11 @@
 mod command;
 mod earlier_output;
 mod id;
+mod indexes;
+mod options;
+mod order;
 pub(crate) mod output;
+mod relations;
 mod spec;
 mod state;
 
@@ -13,6 +17,10 @@ pub use id::JobId;
 pub use spec::{COMMAND_BYTES_MAX, JobSpec};
 pub use state::JobState;
 
+pub(crate) use indexes::Indexes;
+pub(crate) use options::JobOptions;
+pub(crate) use order::dependency_order;
+pub(crate) use relations::{Prerequisite, SKIPPED};
 pub(crate) use spec::Size;
 
 use rkyv::{Archive, Deserialize, Serialize};
@@ -110,14 +118,19 @@ pub struct LateResult {
     pub result: JobResult,
 }
 
+impl JobSpec {
+    /// Returns the approximate size in bytes of a job that has this specification and no result.
+    pub(crate) fn approximate_bytes(&self) -> usize {
+        const FIXED: usize = 1024;
+        let option = |name| self.option(name).map_or(0, str::len);
+        FIXED + self.program.len() + self.stdin.len() + option(options::OPTIONS) + option(relations::NEEDS)
+    }
+}
+
 impl Job {
     /// Returns the job's approximate size in bytes, excluding the output of earlier attempts.
     pub(crate) fn approximate_bytes(&self) -> usize {
-        const FIXED: usize = 1024;
         let results = self.result.iter().chain(self.late_results().map(|late| &late.result));
-        FIXED
-            + self.spec.program.len()
-            + self.spec.stdin.len()
-            + results.map(JobResult::text_bytes).sum::<usize>()
+        self.spec.approximate_bytes() + results.map(JobResult::text_bytes).sum::<usize>()
     }
 }

@@ -36,6 +36,11 @@ pub enum Message {
         origin: Origin,
         change: Change,
     },
+    /// Asks the leader to propose an operation, which is given as JSON.
+    ProposeOperation {
+        origin: Origin,
+        json: Vec<u8>,
+    },
     /// Asks a worker to start an attempt, unless the worker has already started it. `index` is the log entry that
     /// assigned the attempt to this worker.
     RunJob {

@@ -6,6 +6,7 @@
 //! - A job's outcome never changes unless the job is retried. Only its last attempt can end it, and any other result is
 //!   stored as late.
 //! - A job marked `at_most_once` is assigned at most once.
+//! - A job is assigned only while all of its prerequisites are met.
 //! - A key identifies one job for as long as that job is stored.
 //!
 //! Entries can race. For example, a result may be in flight when a lease expires, or a job may be cancelled while its
@@ -15,20 +16,29 @@
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
 mod apply_result;
+mod arrays;
+mod dependencies;
 mod entry;
 mod job_store;
+mod operation;
 mod queue;
+mod retention;
 mod retries;
+mod runs;
 mod snapshot;
+mod topics;
 mod transitions;
 
 pub use apply_result::{ApplyResult, Rejection};
 pub use entry::{Change, Entry, Origin};
-pub(crate) use job_store::UNFINISHED_BYTES_MAX;
 pub use job_store::{Counts, JobStore};
+pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry, Reply};
+pub(crate) use retention::UNFINISHED_BYTES_MAX;
 pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
+pub(crate) use runs::{Run, RunState};
 pub(crate) use snapshot::SnapshotParts;
-pub(crate) use transitions::CANCELLED;
+pub(crate) use topics::Operation;
+pub(crate) use transitions::{AppliedEntry, CANCELLED};
 
 /// The maximum number of waiting and running jobs. Further submissions are rejected.
 pub const UNFINISHED_MAX: usize = 100_000;

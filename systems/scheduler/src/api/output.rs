@@ -18,8 +18,9 @@ const BYTES: &str = "application/octet-stream";
 
 impl Api {
     pub(super) fn output(&mut self, request: &Request<'_, Endpoint>, node: &Node, cx: &mut impl Context) {
-        let job = JobId::parse(&request.parameters.get("id")).and_then(|id| node.store().job(id));
-        let Some(job) = job else {
+        let job = JobId::parse_reference(&request.parameters.get("id"))
+            .and_then(|id| node.store().job_or_planned(id));
+        let Some(job) = job.as_deref() else {
             return match node.incomplete_reason(cx.now()) {
                 Some(why) => self.server.refuse(request.id, 503, &why, cx),
                 None => self.server.refuse(request.id, 404, "there is no such job", cx),
@@ -57,7 +58,7 @@ impl Api {
             && !is_live(job, attempt, node, cx.now());
         let answer = json!({
             "id": job.id.to_string(),
-            "state": job.state.name(),
+            "state": job.state_name(),
             "attempt": job.attempt,
             "stdout": String::from_utf8_lossy(&stdout.bytes),
             "stdout_base64": base64_unless_text(&stdout.bytes),

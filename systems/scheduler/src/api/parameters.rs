@@ -11,7 +11,7 @@ const CACHE_BUSTER: &str = "_";
 /// Returns an error message if the query or body has a parameter that the endpoint does not accept.
 pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<String> {
     let (known, instead): (&[&str], &str) = match to {
-        Endpoint::List => (&["state", "limit", "whole"], ""),
+        Endpoint::Topic(route) => (route.query, ""),
         Endpoint::Output => (&["stdout", "stderr", "stream", "attempt"], ""),
         Endpoint::Submit => (&[], ": put the options of a job in its JSON body"),
         Endpoint::Cancel | Endpoint::Retry => (&[], ": a job keeps the options it was submitted with"),
@@ -44,8 +44,9 @@ mod tests {
             let found = refusal(to, Query::new(query), body.as_bytes());
             assert_eq!(found.as_deref().and_then(|why| why.split('"').nth(1)), expected, "{found:?}");
         }
-        check(Endpoint::List, "limit=1&status=failed", "", Some("status"));
-        check(Endpoint::List, "limit=1&state=failed&_=17&", "", None);
+        let list = Endpoint::Topic(&crate::api::listing::ROUTES[0]);
+        check(list, "limit=1&status=failed", "", Some("status"));
+        check(list, "limit=1&state=failed&_=17&", "", None);
         check(Endpoint::Result, "wait", "", Some("wait"));
         check(Endpoint::Submit, "retries=3", r#"{"program":""}"#, Some("retries"));
         check(Endpoint::Submit, "", r#"{"program":""}"#, None);

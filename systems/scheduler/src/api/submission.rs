@@ -1,6 +1,7 @@
 //! Parses job submissions. An unknown field causes an error that names the field and suggests the most similar known field.
 
-use crate::job::JobSpec;
+use crate::job::{JobOptions, JobSpec};
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 /// The maximum length of a job's name, in bytes.
@@ -38,6 +39,18 @@ const FIELDS: &[(&str, Kind)] = &[
     ("name", Kind::Text),
     ("retries", Kind::Number),
     ("retry_delay_s", Kind::Number),
+    ("after", Kind::Texts),
+    ("after_any", Kind::Texts),
+    ("array", Kind::Text),
+    ("inputs", Kind::Text),
+    ("outputs", Kind::Texts),
+    ("keep_output", Kind::Flag),
+    ("secrets", Kind::Texts),
+    ("labels", Kind::Variables),
+    ("directory", Kind::Text),
+    ("grace_s", Kind::Number),
+    ("soft_limits", Kind::Flag),
+    ("notify", Kind::Text),
 ];
 
 impl Kind {
@@ -81,7 +94,15 @@ pub(super) fn parse(json: &[u8]) -> Result<JobSpec, String> {
         return Err("a job may have \"at_most_once\" or \"retries\", but not both".into());
     }
     spec.env.extend(options);
+    let typed = JobOptions::deserialize(&fields).map_err(|error| error.to_string())?;
+    typed.validate()?;
+    spec.set_options(&typed);
     Ok(spec)
+}
+
+/// Like [`parse`], for a job that is part of a larger document.
+pub(crate) fn parse_value(json: &Value) -> Result<JobSpec, String> {
+    parse(json.to_string().as_bytes())
 }
 
 fn check_field(name: &str, value: &Value) -> Result<(), String> {

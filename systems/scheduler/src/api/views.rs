@@ -11,10 +11,17 @@ use serde_json::{Value, json};
 const PAGE_JOBS: usize = 50;
 
 pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
+    let array = node.store().array(job.id).map(|array| {
+        json!({"indexes": array.indexes, "count": array.indexes.count(), "states": array.states(job)})
+    });
     json!({
         "id": job.id.to_string(),
         "name": job.spec.option("name"),
-        "state": job.state.name(),
+        "state": job.state_name(),
+        "why": job.skip_cause(),
+        "run": node.store().array_or_self(job).run().map(|run| run.to_string()),
+        "array": array,
+        "index": job.element().map(|(_, index)| index),
         "attempt": job.attempt,
         "worker": worker(job.worker, &node.config),
         "waits": reasons.of(job),
@@ -27,6 +34,16 @@ pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
     })
 }
 
+/// Returns a job's summary together with the IDs of its prerequisites.
+pub(super) fn job_with_prerequisites(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
+    let mut summary = job_summary(job, node, reasons);
+    for (field, is_any) in [("after", false), ("after_any", true)] {
+        let listed = job.prerequisites().filter(|each| each.is_any == is_any);
+        summary[field] = listed.map(|each| each.id.to_string()).collect();
+    }
+    summary
+}
+
 /// Returns a job's summary together with its program, history and result.
 pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
     let history: Vec<Value> = job.history.iter().map(|each| event(each, &node.config)).collect();
@@ -34,7 +51,7 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         let worker = worker(Some(late.worker), &node.config);
         json!({"attempt": late.attempt, "worker": worker, "result": job_result(&late.result)})
     });
-    let spec = &job.spec;
+    let spec = &node.store().array_or_self(job).spec;
     let number = |name: &str| spec.option(name).and_then(|text| text.parse::<u64>().ok());
     let more = json!({
         "history": history,
@@ -50,7 +67,7 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "retries": number("retries").unwrap_or(0),
         "retry_delay_s": number("retry_delay_ms").map(|delay_ms| delay_ms as f64 / 1000.0),
     });
-    let mut details = job_summary(job, node, reasons);
+    let mut details = job_with_prerequisites(job, node, reasons);
     if let (Value::Object(details), Value::Object(more)) = (&mut details, more) {
         details.extend(more);
     }
@@ -140,7 +157,7 @@ pub(super) fn overview(node: &Node, now: Instant) -> Value {
     let mut all = nodes(node, now);
     all["jobs"] = jobs.collect::<Vec<Value>>().into();
     all["counts"] = json!({
-        "waiting": counts.waiting,
+        "waiting": counts.waiting + store.blocked_count(),
         "held": counts.with_workers,
         "ended": counts.ended,
         "late": store.late(),

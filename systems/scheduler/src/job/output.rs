@@ -10,6 +10,9 @@ use std::borrow::Cow;
 /// encoded as if it were invalid.
 const FIRST: u32 = 0x10_FF00;
 
+/// The bytes that a shortened result keeps of each stream.
+const TAIL_BYTES: usize = 256;
+
 impl JobResult {
     /// Returns the program's standard output. It is borrowed unless it has to be decoded.
     #[must_use]
@@ -21,6 +24,22 @@ impl JobResult {
     #[must_use]
     pub fn stderr_bytes(&self) -> Cow<'_, [u8]> {
         to_bytes(&self.stderr)
+    }
+
+    /// Returns this result with only the end of each stream.
+    pub(crate) fn shortened(&self) -> Self {
+        let shorten = |text: &str, left_out: u64| {
+            let bytes = to_bytes(text);
+            let marker = if left_out > 0 { gap_line(left_out).len() } else { 0 };
+            let Some(cut @ 1..) = bytes.len().checked_sub(TAIL_BYTES + marker) else {
+                return (text.to_owned(), left_out);
+            };
+            let left_out = left_out + cut as u64;
+            (gap_line(left_out) + &to_text(&bytes[cut + marker..]), left_out)
+        };
+        let (stdout, stdout_left_out) = shorten(&self.stdout, self.stdout_left_out);
+        let (stderr, stderr_left_out) = shorten(&self.stderr, self.stderr_left_out);
+        Self { stdout, stdout_left_out, stderr, stderr_left_out, ..self.clone() }
     }
 }
 

@@ -24,7 +24,9 @@ const CPU_MAX: f64 = 1024.0;
 /// The maximum memory that a job may declare, in MiB (16 TiB).
 const MEMORY_MB_MAX: u64 = 16 << 20;
 
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[derive(
+    Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize,
+)]
 pub struct JobSpec {
     pub program: String,
     /// The interpreter's command line, as words.

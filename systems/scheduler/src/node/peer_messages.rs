@@ -82,6 +82,11 @@ impl Node {
                     self.propose(cx.clocks(), origin, change);
                 }
             }
+            ArchivedMessage::ProposeOperation { origin, json } => {
+                if let Ok(origin) = rkyv::deserialize::<_, rkyv::rancor::Error>(origin) {
+                    self.append_operation(cx.clocks(), origin, json);
+                }
+            }
             ArchivedMessage::RunJob { id, attempt, index, boot_id } => {
                 let id = JobId(id.0.to_native());
                 self.on_run_job(id, attempt.to_native(), index.to_native(), boot_id.to_native());

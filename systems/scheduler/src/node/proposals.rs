@@ -13,9 +13,22 @@ pub(super) const PENDING_MAX: usize = 20_000;
 /// A proposal that has not been applied is resent after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Proposal {
+    Change(Change),
+    /// An operation as JSON.
+    Operation(Vec<u8>),
+}
+
+impl From<Change> for Proposal {
+    fn from(change: Change) -> Self {
+        Self::Change(change)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
-    change: Change,
+    change: Proposal,
     /// The client request that is waiting for this proposal.
     request: Option<RequestId>,
     since: Instant,
@@ -40,7 +53,8 @@ impl Proposals {
         Self { node, boot_id, last_number: 0, pending, unsent, checked_at: Instant::ZERO }
     }
 
-    pub(super) fn add(&mut self, now: Instant, change: Change, request: Option<RequestId>) {
+    pub(super) fn add(&mut self, now: Instant, change: impl Into<Proposal>, request: Option<RequestId>) {
+        let change = change.into();
         self.last_number += 1;
         self.pending.insert(self.last_number, Pending { change, request, since: now, sent_at: None });
         self.unsent.push(self.last_number);
@@ -48,7 +62,8 @@ impl Proposals {
 
     /// Like [`Self::add`], but skips a change that is already pending. Workers repeat their reports until the job store
     /// shows them, and a result can be large.
-    pub(super) fn add_report(&mut self, now: Instant, change: Change) {
+    pub(super) fn add_report(&mut self, now: Instant, change: impl Into<Proposal>) {
+        let change = change.into();
         if !self.pending.values().any(|each| each.request.is_none() && each.change == change) {
             self.add(now, change, None);
         }
@@ -60,7 +75,7 @@ impl Proposals {
     }
 
     /// Returns the proposals that are due to be sent to the leader.
-    pub(super) fn take_due(&mut self, now: Instant) -> Vec<(Origin, Change)> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<(Origin, Proposal)> {
         let mut numbers = core::mem::take(&mut self.unsent);
         if now.since(self.checked_at) >= REPEAT_AFTER / 2 {
             self.checked_at = now;

@@ -1,11 +1,12 @@
 //! The node's Raft group: proposals go to its leader, and committed entries are applied to the jobs.
 
+use super::proposals::Proposal;
 use super::{CORE, Node, RequestOutcome};
 use crate::crash_point::CrashPoint;
 use crate::job::JobState;
 use crate::leader::Leader;
 use crate::message::{Cx, Message};
-use crate::state_machine::{ApplyResult, Change, Entry, JobStore, Origin};
+use crate::state_machine::{ApplyResult, Change, Entry, JobStore, OperationEntry, Origin};
 use consensus::Effect;
 use machine::{Context, Instant, NodeId, Now, Seed};
 
@@ -15,11 +16,16 @@ impl Node {
         let Some(leader) = self.raft.leader() else { return false };
         let due = self.proposals.take_due(cx.now());
         let has_own = leader == self.me.node && !due.is_empty();
-        for (origin, change) in due {
-            if leader == self.me.node {
-                self.propose(cx.clocks(), origin, change);
-            } else {
-                cx.send_to_node(leader, CORE, Message::Propose { origin, change });
+        for (origin, proposal) in due {
+            match proposal {
+                Proposal::Change(change) if has_own => self.propose(cx.clocks(), origin, change),
+                Proposal::Operation(json) if has_own => self.append_operation(cx.clocks(), origin, &json),
+                Proposal::Change(change) => {
+                    cx.send_to_node(leader, CORE, Message::Propose { origin, change });
+                }
+                Proposal::Operation(json) => {
+                    cx.send_to_node(leader, CORE, Message::ProposeOperation { origin, json });
+                }
             }
         }
         has_own
@@ -33,10 +39,22 @@ impl Node {
         if let Some(leader) = self.leader.as_mut().filter(|_| is_stopping) {
             leader.on_stopping(origin.node, origin.boot_id);
         }
+        if !self.is_too_late(&change) {
+            self.append_once(now.at, origin, || {
+                Entry { origin, at_ms: now.wall.millis(), change }.to_bytes()
+            });
+        }
+    }
+
+    /// Like [`Self::propose`], for an operation as JSON.
+    pub(super) fn append_operation(&mut self, now: Now, origin: Origin, json: &[u8]) {
+        self.append_once(now.at, origin, || OperationEntry::encode(origin, now.wall.millis(), json));
+    }
+
+    fn append_once(&mut self, now: Instant, origin: Origin, entry: impl FnOnce() -> Vec<u8>) {
         let is_in_log = self.leader.as_ref().is_some_and(|leader| leader.proposed.contains(&origin));
-        if !is_in_log && !self.storage.is_full && !self.is_too_late(&change) {
-            let entry = Entry { origin, at_ms: now.wall.millis(), change };
-            let is_taken = self.raft.propose(now.at, entry.to_bytes()).is_ok();
+        if !is_in_log && !self.storage.is_full {
+            let is_taken = self.raft.propose(now, entry()).is_ok();
             if let Some(leader) = self.leader.as_mut().filter(|_| is_taken) {
                 leader.proposed.insert(origin);
             }
@@ -92,7 +110,7 @@ impl Node {
             }
             Effect::ReadReady { id } => {
                 if let Some(read) = self.reads.remove(&id) {
-                    self.outcomes.push((read.request, RequestOutcome::Readable(read.job, read.kind)));
+                    self.outcomes.push((read.request, read.outcome));
                 }
             }
             Effect::Restore { index, bytes } => match JobStore::from_snapshot(index, &bytes) {
@@ -140,30 +158,51 @@ impl Node {
 
     fn apply(&mut self, index: u64, bytes: &[u8]) {
         self.is_changed = true;
-        let entry = match Entry::from_bytes(bytes) {
-            Ok(entry) => entry,
+        let applied = match OperationEntry::decode(bytes) {
+            Some(entry) => {
+                entry.map(|entry| self.apply_operation(index, entry)).map_err(|why| why.to_string())
+            }
+            None => Entry::from_bytes(bytes)
+                .map(|entry| self.apply_change(index, &entry))
+                .map_err(|why| why.to_string()),
+        };
+        let (origin, outcome) = match applied {
+            Ok(applied) => applied,
             Err(why) => return (self.config.hooks.fail)(&format!("entry {index} cannot be read: {why}")),
         };
-        let result = self.store.apply(index, &entry);
-        if matches!(entry.change, Change::Ended { .. }) && self.is_leader() {
-            self.on_job_result(&result);
-        }
         if let Some(leader) = &mut self.leader {
-            leader.proposed.remove(&entry.origin);
+            leader.proposed.remove(&origin);
         }
-        let Some(request) = self.proposals.on_applied(entry.origin) else { return };
-        let outcome = if matches!(entry.change, Change::Submitted { .. }) {
+        let Some(request) = self.proposals.on_applied(origin) else { return };
+        if let RequestOutcome::Submitted(result) = &outcome {
             self.crash_at(CrashPoint::BeforeAcknowledging);
             self.exit_after_flush(CrashPoint::AfterAcknowledging);
             self.acknowledged += 1;
             if let ApplyResult::Changed(id) = result {
                 self.log(&format!("Received payload: {id}"));
             }
-            RequestOutcome::Submitted(result)
-        } else {
-            RequestOutcome::Changed(result)
-        };
+        }
         self.outcomes.push((request, outcome));
+    }
+
+    fn apply_change(&mut self, index: u64, entry: &Entry) -> (Origin, RequestOutcome) {
+        let result = self.store.apply(index, entry);
+        if matches!(entry.change, Change::Ended { .. }) && self.is_leader() {
+            self.on_job_result(&result);
+        }
+        match entry.change {
+            Change::Submitted { .. } => (entry.origin, RequestOutcome::Submitted(result)),
+            _ => (entry.origin, RequestOutcome::Changed(result)),
+        }
+    }
+
+    fn apply_operation(&mut self, index: u64, entry: OperationEntry) -> (Origin, RequestOutcome) {
+        let origin = entry.origin;
+        let reply = self.store.apply_operation(index, entry);
+        match reply.submitted {
+            Some(result) => (origin, RequestOutcome::Submitted(result)),
+            None => (origin, RequestOutcome::Replied(reply)),
+        }
     }
 
     fn on_job_result(&mut self, result: &ApplyResult) {

@@ -2,9 +2,9 @@
 //! includes everything committed before the request. A request that cannot be served is rejected with a reason.
 
 use super::Node;
-use super::proposals::PENDING_MAX;
+use super::proposals::{PENDING_MAX, Proposal};
 use crate::job::{JobId, JobState};
-use crate::state_machine::{ApplyResult, Change};
+use crate::state_machine::{ApplyResult, Change, OPERATION_BYTES_MAX, Operation, Reply};
 use consensus::ReadId;
 use core::time::Duration;
 use machine::Instant;
@@ -33,6 +33,10 @@ pub(crate) enum RequestOutcome {
     Changed(ApplyResult),
     /// The job can be read from this node's copy now.
     Readable(JobId, ReadKind),
+    /// This node's copy includes everything that was committed before the request.
+    CaughtUp,
+    /// The request's operation was applied, or is too large.
+    Replied(Reply),
     /// There is no majority, or it was too slow.
     Unavailable(String),
 }
@@ -40,16 +44,36 @@ pub(crate) enum RequestOutcome {
 /// Reads that are waiting for this node's copy to catch up.
 pub(super) type PendingReads = BTreeMap<ReadId, PendingRead>;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PendingRead {
     pub(super) request: RequestId,
-    pub(super) job: JobId,
-    pub(super) kind: ReadKind,
+    pub(super) outcome: RequestOutcome,
     since: Instant,
 }
 
 impl Node {
     pub(crate) fn request_change(&mut self, now: Instant, request: RequestId, change: Change) {
+        self.request_proposal(now, request, change.into());
+    }
+
+    /// Proposes an operation whose reply goes to a client.
+    pub(crate) fn request_operation(&mut self, now: Instant, request: RequestId, operation: &Operation) {
+        let json = operation.to_json();
+        if json.len() > OPERATION_BYTES_MAX {
+            let why =
+                format!("the change takes {} bytes; at most {OPERATION_BYTES_MAX} are allowed", json.len());
+            return self.outcomes.push((request, RequestOutcome::Replied(Reply::error(413, why))));
+        }
+        self.request_proposal(now, request, Proposal::Operation(json));
+    }
+
+    /// Proposes an operation of this node, unless an equal one is pending. The proposal can time out, so the caller
+    /// must repeat it until the store shows its effect.
+    pub(crate) fn propose_operation(&mut self, now: Instant, operation: &Operation) {
+        self.proposals.add_report(now, Proposal::Operation(operation.to_json()));
+    }
+
+    fn request_proposal(&mut self, now: Instant, request: RequestId, change: Proposal) {
         let is_full = self.proposals.pending.len() >= PENDING_MAX;
         let full = || "too many requests are waiting for a majority of nodes: retry later".to_owned();
         match is_full.then(full).or_else(|| self.minority_reason(now)) {
@@ -64,11 +88,22 @@ impl Node {
         // retry that this node has not applied yet.
         if self.store.job(job).is_some_and(|job| job.state == JobState::Finished) {
             self.outcomes.push((request, RequestOutcome::Readable(job, kind)));
-        } else if let Some(why) = self.minority_reason(now) {
+        } else {
+            self.start_read(now, request, RequestOutcome::Readable(job, kind));
+        }
+    }
+
+    /// Starts a linearizable read of the whole store, whose outcome is [`RequestOutcome::CaughtUp`].
+    pub(crate) fn request_barrier(&mut self, now: Instant, request: RequestId) {
+        self.start_read(now, request, RequestOutcome::CaughtUp);
+    }
+
+    fn start_read(&mut self, now: Instant, request: RequestId, outcome: RequestOutcome) {
+        if let Some(why) = self.minority_reason(now) {
             self.outcomes.push((request, RequestOutcome::Unavailable(why)));
         } else {
             let id = self.raft.read_index(now);
-            self.reads.insert(id, PendingRead { request, job, kind, since: now });
+            self.reads.insert(id, PendingRead { request, outcome, since: now });
         }
     }
 

@@ -47,6 +47,7 @@ impl Node {
     pub(crate) fn metrics(&self, into: &mut Metrics) {
         let jobs = self.store.counts();
         into.gauge("scheduler_jobs{state=\"waiting\"}", "jobs by state", jobs.waiting as i64);
+        into.gauge("scheduler_jobs{state=\"blocked\"}", "jobs by state", self.store.blocked_count() as i64);
         into.gauge("scheduler_jobs{state=\"held\"}", "jobs by state", jobs.with_workers as i64);
         into.gauge("scheduler_jobs{state=\"ended\"}", "jobs by state", jobs.ended as i64);
         into.gauge(

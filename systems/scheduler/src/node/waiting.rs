@@ -33,6 +33,22 @@ impl WaitingReasons<'_> {
         if node.raft.leader().is_none() {
             return Some("waits for the nodes to elect a leader".into());
         }
+        let store = &node.store;
+        if let Some(array) = job.element().and_then(|(array, _)| store.array(array))
+            && (store.job(job.id).is_none() || store.is_blocked(job))
+        {
+            let limit = if array.is_at_limit() { ", which is at its limit of parallel jobs" } else { "" };
+            return Some(format!("waits for its turn in its array{limit}"));
+        }
+        if let Some(why) = store.open_prerequisites(job) {
+            return Some(why);
+        }
+        if let Some(array) = store.array(job.id) {
+            // An array waits only while none of its elements has a worker.
+            let elements = || array.unfinished().filter_map(|id| store.job(id));
+            let is_waiting = elements().all(|each| each.state == JobState::Accepted);
+            return self.of(elements().find(|each| is_waiting && !store.is_blocked(each))?);
+        }
         let left_ms = job.not_before_ms.saturating_sub(node.wall_ms);
         if left_ms > 0 {
             return Some(format!("waits {} s before the next attempt", left_ms.div_ceil(1000)));

@@ -27,8 +27,7 @@ pub struct Origin {
     pub number: u64,
 }
 
-/// A change to the jobs. Changes are stored in logs, so a new variant must be added at the end of this enum and must be
-/// no larger than `Ended`. Otherwise older logs could no longer be read.
+/// A change to the jobs. This enum is released and stored in logs, so it cannot gain variants.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Submitted {

@@ -1,25 +1,18 @@
 //! The store of all jobs. It indexes them by queue order, by end time, and by the order in which they were accepted.
 
+use super::arrays::Array;
+use super::dependencies::Graph;
 use super::queue::{Fitting, Queue};
+use super::retention::Retention;
+use super::topics::Topics;
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, Rejection, UNFINISHED_MAX};
-use crate::job::{Job, JobId, JobSpec, Size};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::job::{Job, JobId, JobSpec, JobState, Size};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The maximum number of ended jobs. The oldest are removed.
-const ENDED_MAX: usize = 50_000;
-
-/// The approximate maximum size of all jobs, in bytes. The oldest ended jobs are removed to stay within it.
-const BYTES_MAX: usize = 512 << 20;
-
-/// Nodes reject new jobs while unfinished jobs use at least this many bytes. This leaves the rest of `BYTES_MAX` for
-/// results. This limit is enforced by the API and not by the state machine, because the state machine must still accept
-/// every job when it replays a log that was written without this limit.
-pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
-
 /// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. This limit is
-/// separate from `BYTES_MAX`, so that jobs that fail repeatedly do not displace results.
+/// separate from the limits in `retention`, so that jobs that fail repeatedly do not displace results.
 const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// All jobs. [`apply`](Self::apply) is the only way to change them.
@@ -29,16 +22,24 @@ pub struct JobStore {
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
     waiting: Queue,
     with_workers: BTreeSet<JobId>,
-    /// Ended jobs, oldest end first.
-    ended: BTreeSet<(u64, JobId)>,
-    /// All jobs, by the index of the entry that accepted them.
-    accepted: BTreeMap<u64, JobId>,
+    /// The number of waiting jobs that are not in the queue.
+    blocked: usize,
+    pub(super) graph: Graph,
+    pub(super) retention: Retention,
+    pub(crate) topics: Topics,
+    /// The jobs that [`settle`](Self::settle) has to examine. The list is empty between entries.
+    pub(super) unsettled: VecDeque<JobId>,
+    /// All jobs except the elements of arrays, by the index of the entry that accepted them.
+    accepted: BTreeSet<(u64, JobId)>,
+    /// The jobs of `accepted` that have a name, by that name.
+    named: BTreeSet<(String, u64, JobId)>,
     applied: u64,
     now_ms: u64,
-    bytes: usize,
     unfinished_bytes: usize,
+    /// The approximate size of the unfinished arrays once all their elements are stored.
+    pub(super) planned_bytes: usize,
     /// The jobs that have output from earlier attempts, by the index of the entry that accepted them.
-    with_earlier_output: BTreeMap<u64, JobId>,
+    with_earlier_output: BTreeSet<(u64, JobId)>,
     earlier_output_bytes: usize,
     late: u64,
     /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this list, because
@@ -56,16 +57,21 @@ pub struct Counts {
 }
 
 impl JobStore {
-    /// Rebuilds the store from a snapshot that was taken after the entry at `applied`.
-    pub(super) fn restore(applied: u64, now_ms: u64, jobs: impl IntoIterator<Item = Job>) -> Self {
-        let mut store = Self { applied, now_ms, ..Self::default() };
+    /// Adds the jobs of a snapshot that was taken after the entry at `applied`. The topics must already be restored.
+    pub(super) fn restore(&mut self, applied: u64, now_ms: u64, jobs: impl IntoIterator<Item = Job>) {
+        self.applied = applied;
+        self.now_ms = now_ms;
+        let mut unlinked = Vec::new();
         for job in jobs {
             let latest = job.history.iter().map(|event| event.at_ms).max();
-            store.now_ms = store.now_ms.max(latest.unwrap_or_default());
-            store.late += job.late_results().count() as u64;
-            store.insert(job);
+            self.now_ms = self.now_ms.max(latest.unwrap_or_default());
+            self.late += job.late_results().count() as u64;
+            let job = self.insert(job);
+            unlinked.extend((job.state != JobState::Finished).then_some(job));
         }
-        store
+        unlinked.iter().for_each(|job| self.link(job));
+        let arrays = self.topics.arrays.all().map(|(id, _)| *id);
+        self.topics.arrays.expired = arrays.filter(|id| !self.jobs.contains_key(id)).collect();
     }
 
     #[must_use]
@@ -73,9 +79,37 @@ impl JobStore {
         self.jobs.get(&id).map(Arc::as_ref)
     }
 
-    /// Returns all jobs, newest first.
+    /// Returns all stored jobs, including the elements of arrays.
+    pub(crate) fn all_jobs(&self) -> impl Iterator<Item = &Job> {
+        self.jobs.values().map(Arc::as_ref)
+    }
+
+    /// Returns all jobs, newest first. An array appears as one job.
     pub fn newest(&self) -> impl Iterator<Item = &Job> {
-        self.accepted.values().rev().filter_map(|id| self.job(*id))
+        self.newest_from(None)
+    }
+
+    /// Like [`newest`](Self::newest), but starts at the job with this `accepted_index` and ID.
+    pub(crate) fn newest_from(&self, from: Option<(u64, JobId)>) -> impl Iterator<Item = &Job> {
+        self.accepted.range(..=from.unwrap_or((u64::MAX, JobId(0)))).rev().filter_map(|(_, id)| self.job(*id))
+    }
+
+    /// Returns the number of jobs in [`newest`](Self::newest).
+    pub(crate) fn listed_count(&self) -> usize {
+        self.accepted.len()
+    }
+
+    /// Returns the newest job with this name, or else with this name and an extension, because `submit` names a job
+    /// after its file.
+    pub(super) fn newest_named(&self, name: &str) -> Option<JobId> {
+        let start = |suffix: char| (format!("{name}{suffix}"), 0, JobId(0));
+        let exact = self.named.range(..start('\0')).next_back().filter(|(known, ..)| known == name);
+        // Visit only the newest job of each name that starts with `name.`. The character after `.` is `/`.
+        let newest_before = |end| self.named.range(start('.')..end).next_back();
+        let files = core::iter::successors(newest_before(start('/')), |(known, ..)| {
+            newest_before((known.clone(), 0, JobId(0)))
+        });
+        exact.or_else(|| files.max_by_key(|(_, index, _)| *index)).map(|(.., id)| *id)
     }
 
     /// Returns the jobs that are waiting for a worker, in order of acceptance.
@@ -100,7 +134,25 @@ impl JobStore {
 
     #[must_use]
     pub fn counts(&self) -> Counts {
-        Counts { waiting: self.waiting.len(), with_workers: self.with_workers.len(), ended: self.ended.len() }
+        Counts {
+            waiting: self.waiting.len(),
+            with_workers: self.with_workers.len(),
+            ended: self.jobs.len() - self.unfinished_count(),
+        }
+    }
+
+    /// Returns the number of jobs that wait for other jobs: dependents, and arrays.
+    pub(crate) fn blocked_count(&self) -> usize {
+        self.blocked
+    }
+
+    pub(super) fn unfinished_count(&self) -> usize {
+        self.waiting.len() + self.with_workers.len() + self.blocked
+    }
+
+    /// Whether a waiting job must stay out of the queue.
+    pub(crate) fn is_blocked(&self, job: &Job) -> bool {
+        self.graph.is_blocked(job.id) || self.topics.arrays.holds(job)
     }
 
     /// Returns the total number of jobs.
@@ -125,11 +177,6 @@ impl JobStore {
         self.now_ms
     }
 
-    /// Returns the earliest end time of any stored job, in Unix milliseconds.
-    pub(crate) fn oldest_end_ms(&self) -> Option<u64> {
-        self.ended.first().map(|(at, _)| *at)
-    }
-
     /// Returns a node's position in the shutdown order, or `None` if it is not shutting down or has restarted since.
     pub(crate) fn stopping_position(&self, node: u16, boot_id: u64) -> Option<usize> {
         self.stopping.iter().position(|known| *known == (node, boot_id))
@@ -137,7 +184,7 @@ impl JobStore {
 
     /// Approximate bytes of all jobs.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.unfinished_bytes + self.retention.bytes()
     }
 
     /// Returns the approximate bytes of unfinished jobs.
@@ -147,32 +194,35 @@ impl JobStore {
 
     /// Applies the entry at `index`. Entries must be applied in order, and only once.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> ApplyResult {
-        debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
-        self.applied = index;
-        self.now_ms = self.now_ms.max(entry.at_ms);
-        let at = AppliedEntry { index, at_ms: self.now_ms };
+        let at = self.begin_entry(index, entry.at_ms);
         let result = match &entry.change {
             Change::Submitted { key, spec } => self.submit(at, key, spec),
+            Change::Assigned { id, .. } if self.job(*id).is_some_and(|job| self.is_blocked(job)) => {
+                ApplyResult::Stale
+            }
             Change::Assigned { id, attempt, worker, boot_id, why } => {
-                self.change(*id, |job| job.assign(at, *attempt, (*worker, *boot_id), why))
+                self.change(at, *id, |job| job.assign(at, *attempt, (*worker, *boot_id), why))
             }
             Change::Started { id, attempt, worker, pid } => {
-                self.change(*id, |job| job.start(at, (*attempt, *worker), *pid))
+                self.change(at, *id, |job| job.start(at, (*attempt, *worker), *pid))
             }
             Change::Ended { id, attempt, worker, result } => {
-                self.change(*id, |job| job.end(at, (*attempt, *worker), result))
+                let shortened = self.fit_result(*id, result);
+                self.change(at, *id, |job| {
+                    job.end(at, (*attempt, *worker), shortened.as_ref().unwrap_or(result))
+                })
             }
             Change::WorkerLost { id, attempt, why } => {
-                self.change(*id, |job| job.lose_worker(at, *attempt, why))
+                self.change(at, *id, |job| job.lose_worker(at, *attempt, why))
             }
-            Change::Cancelled { id } => self.change(*id, |job| job.cancel(at)),
-            Change::Retried { id, attempt } => self.change(*id, |job| job.retry(at, *attempt)),
+            Change::Cancelled { id } => self.cancel(at, *id),
+            Change::Retried { id, attempt } => self.retry(at, *id, *attempt),
             Change::Purged { before_ms } => {
                 self.purge(*before_ms);
                 ApplyResult::Purged
             }
             Change::Returned { id, attempt, worker } => {
-                self.change(*id, |job| job.give_back(at, (*attempt, *worker)))
+                self.change(at, *id, |job| job.give_back(at, (*attempt, *worker)))
             }
             Change::Stopping { node, boot_id } => {
                 self.add_stopping(*node, *boot_id);
@@ -180,9 +230,21 @@ impl JobStore {
             }
         };
         self.late += u64::from(matches!(result, ApplyResult::LateResult(_)));
-        self.purge(0);
-        self.limit_earlier_output();
+        self.finish_entry(at);
         result
+    }
+
+    pub(super) fn begin_entry(&mut self, index: u64, at_ms: u64) -> AppliedEntry {
+        debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
+        self.applied = index;
+        self.now_ms = self.now_ms.max(at_ms);
+        AppliedEntry { index, at_ms: self.now_ms }
+    }
+
+    pub(super) fn finish_entry(&mut self, at: AppliedEntry) {
+        self.settle(at);
+        self.purge(0);
+        self.limit_earlier_output(at);
     }
 
     fn add_stopping(&mut self, node: u16, boot_id: u64) {
@@ -200,80 +262,134 @@ impl JobStore {
                 false => ApplyResult::Rejected(Rejection::KeyInUse),
             };
         }
-        if self.waiting.len() + self.with_workers.len() >= UNFINISHED_MAX {
+        if self.unfinished_count() >= UNFINISHED_MAX {
             return ApplyResult::Rejected(Rejection::Full);
         }
-        self.insert(Job::accept(at, id, key, spec));
+        self.accept(at, Job::accept(at, id, key, spec));
         ApplyResult::Changed(id)
     }
 
-    /// Modifies one job and updates the indexes.
-    fn change(&mut self, id: JobId, change: impl FnOnce(&mut Job) -> ApplyResult) -> ApplyResult {
-        let Some(mut job) = self.remove(id) else { return ApplyResult::Rejected(Rejection::NotFound) };
-        let result = change(&mut job);
-        self.insert(job);
+    /// Stores a new job. Its prerequisites and its run must already be stored.
+    pub(super) fn accept(&mut self, at: AppliedEntry, job: Job) {
+        let id = job.id;
+        if self.topics.arrays.expired.contains(&id) {
+            // The key of an expired array is being reused.
+            self.sweep_array(id, usize::MAX);
+        }
+        self.topics.arrays.add(&job);
+        let job = self.insert(job);
+        self.link(&job);
+        self.on_job_accepted(at, id);
+    }
+
+    /// Modifies one job, updates the indexes, and runs the hooks.
+    pub(super) fn change(
+        &mut self,
+        at: AppliedEntry,
+        id: JobId,
+        change: impl FnOnce(&mut Job) -> ApplyResult,
+    ) -> ApplyResult {
+        let Some(mut job) = self.jobs.remove(&id) else { return ApplyResult::Rejected(Rejection::NotFound) };
+        let before = job.state;
+        self.unindex(&job);
+        let result = change(Arc::make_mut(&mut job));
+        if job.state.is_with_worker() != before.is_with_worker() {
+            self.update_element_spec(Arc::make_mut(&mut job));
+        }
+        self.index(&job);
+        self.jobs.insert(id, Arc::clone(&job));
+        self.unsettled.extend(job.element().filter(|_| job.state != before).map(|(array, _)| array));
+        if job.state.is_final() != before.is_final() {
+            self.update_dependents(&job, before);
+            if before.is_final() { self.on_job_retried(at, id) } else { self.on_job_ended(at, id) }
+        }
         result
     }
 
-    fn remove(&mut self, id: JobId) -> Option<Job> {
-        let job = self.jobs.remove(&id)?;
-        self.bytes -= job.approximate_bytes();
-        self.accepted.remove(&job.accepted_index);
-        self.earlier_output_bytes -= job.earlier_output_bytes();
-        self.with_earlier_output.remove(&job.accepted_index);
-        if !job.state.is_final() {
-            self.unfinished_bytes -= job.approximate_bytes();
-        }
-        if job.state.is_final() {
-            self.ended.remove(&(job.ended_ms, id));
-        } else if job.state.is_with_worker() {
-            self.with_workers.remove(&id);
-        } else {
-            self.waiting.remove(&job);
-        }
-        Some(Arc::unwrap_or_clone(job))
+    /// Makes a change that decides which indexes these jobs belong in, without modifying the jobs.
+    pub(super) fn reindex<T>(&mut self, ids: &[JobId], change: impl FnOnce(&mut Self) -> T) {
+        let jobs: Vec<Arc<Job>> = ids.iter().filter_map(|id| self.jobs.get(id).cloned()).collect();
+        jobs.iter().for_each(|job| self.unindex(job));
+        change(self);
+        jobs.iter().for_each(|job| self.index(job));
     }
 
-    fn insert(&mut self, job: Job) {
-        self.bytes += job.approximate_bytes();
-        self.accepted.insert(job.accepted_index, job.id);
+    fn insert(&mut self, job: Job) -> Arc<Job> {
+        if job.element().is_none() {
+            self.accepted.insert((job.accepted_index, job.id));
+            self.named.extend(name_key(&job));
+        }
+        self.index(&job);
+        let job = Arc::new(job);
+        self.jobs.insert(job.id, Arc::clone(&job));
+        job
+    }
+
+    /// Removes an ended job.
+    pub(super) fn remove(&mut self, id: JobId) {
+        let Some(job) = self.jobs.remove(&id) else { return };
+        self.accepted.remove(&(job.accepted_index, id));
+        if let Some(key) = name_key(&job) {
+            self.named.remove(&key);
+        }
+        self.unindex(&job);
+        self.unlink(&job);
+        self.on_job_removed(&job);
+    }
+
+    /// Adds a job to the indexes that depend on its state.
+    fn index(&mut self, job: &Job) {
         if let bytes @ 1.. = job.earlier_output_bytes() {
             self.earlier_output_bytes += bytes;
-            self.with_earlier_output.insert(job.accepted_index, job.id);
+            self.with_earlier_output.insert((job.accepted_index, job.id));
         }
-        if !job.state.is_final() {
-            self.unfinished_bytes += job.approximate_bytes();
-        }
+        self.topics.arrays.count(job, true);
         if job.state.is_final() {
-            self.ended.insert((job.ended_ms, job.id));
-        } else if job.state.is_with_worker() {
+            return self.index_ended(job, true);
+        }
+        self.unfinished_bytes += job.approximate_bytes();
+        if job.state.is_with_worker() {
             self.with_workers.insert(job.id);
+        } else if self.is_blocked(job) {
+            self.blocked += 1;
+            self.planned_bytes += self.array(job.id).map_or(0, Array::planned_bytes);
         } else {
-            self.waiting.insert(&job);
+            self.waiting.insert(job);
         }
-        self.jobs.insert(job.id, Arc::new(job));
     }
 
-    fn limit_earlier_output(&mut self) {
+    fn unindex(&mut self, job: &Job) {
+        self.earlier_output_bytes -= job.earlier_output_bytes();
+        self.with_earlier_output.remove(&(job.accepted_index, job.id));
+        self.topics.arrays.count(job, false);
+        if job.state.is_final() {
+            return self.index_ended(job, false);
+        }
+        self.unfinished_bytes -= job.approximate_bytes();
+        if job.state.is_with_worker() {
+            self.with_workers.remove(&job.id);
+        } else if self.is_blocked(job) {
+            self.blocked -= 1;
+            self.planned_bytes -= self.array(job.id).map_or(0, Array::planned_bytes);
+        } else {
+            self.waiting.remove(job);
+        }
+    }
+
+    fn limit_earlier_output(&mut self, at: AppliedEntry) {
         while self.earlier_output_bytes > EARLIER_OUTPUT_BYTES_MAX
-            && let Some((_, &oldest)) = self.with_earlier_output.first_key_value()
-            && let Some(mut job) = self.remove(oldest)
+            && let Some(&(_, oldest)) = self.with_earlier_output.first()
         {
-            job.drop_earlier_output();
-            self.insert(job);
+            self.change(at, oldest, |job| {
+                job.drop_earlier_output();
+                ApplyResult::Changed(oldest)
+            });
         }
     }
+}
 
-    /// Removes the jobs that ended before `before_ms`, and further ended jobs until the store is within its limits.
-    fn purge(&mut self, before_ms: u64) {
-        while let Some(&(ended_ms, id)) = self.ended.first() {
-            let is_too_much = self.ended.len() > ENDED_MAX || self.bytes > BYTES_MAX;
-            if ended_ms >= before_ms && !is_too_much {
-                return;
-            }
-            self.remove(id);
-        }
-    }
+fn name_key(job: &Job) -> Option<(String, u64, JobId)> {
+    Some((job.spec.option("name")?.to_owned(), job.accepted_index, job.id))
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ impl Job {
     /// Returns the wait before the next attempt, measured from the job's last event. The result is a duration and not a
     /// time, so that each node can measure the wait on its own clock.
     pub(crate) fn back_off(&self) -> Duration {
-        let last = self.history.iter().rfind(|event| event.what != "late");
+        let last = self.last_transition();
         Duration::from_millis(self.not_before_ms.saturating_sub(last.map_or(0, |event| event.at_ms)))
     }
 
@@ -136,14 +136,19 @@ impl Job {
         if self.spec.at_most_once && self.may_have_started() {
             return ApplyResult::Rejected(Rejection::StartedOnce);
         }
+        self.reopen(at, "a user requested a retry")
+    }
+
+    /// Makes an ended job wait for another attempt.
+    pub(super) fn reopen(&mut self, at: AppliedEntry, why: &str) -> ApplyResult {
         self.state = JobState::Accepted;
         self.workers_lost = 0;
         self.ended_ms = 0;
         if let (Some(result), Some(worker)) = (self.result.take(), self.worker) {
-            self.store_output((attempt, worker), &result);
+            self.store_output((self.attempt, worker), &result);
         }
         self.not_before_ms = at.at_ms;
-        self.log(at, "accepted", "a user requested a retry");
+        self.log(at, "accepted", why);
         ApplyResult::Changed(self.id)
     }
 }

@@ -3,6 +3,8 @@
 
 use super::JobStore;
 use super::entry::{from_bytes, to_bytes};
+use super::operation::TAG;
+use super::topics::Part;
 use crate::job::Job;
 use machine::message::ParseError;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ const CLOCK: u8 = b'T';
 #[derive(Debug)]
 pub(crate) struct SnapshotParts {
     now_ms: Option<u64>,
+    topics: IntoIter<Part>,
     jobs: Option<IntoIter<Arc<Job>>>,
 }
 
@@ -30,6 +33,15 @@ impl Iterator for SnapshotParts {
     fn next(&mut self) -> Option<Vec<u8>> {
         if let Some(now_ms) = self.now_ms.take() {
             return Some([&[CLOCK][..], &now_ms.to_le_bytes()].concat());
+        }
+        if self.topics.len() > 0 {
+            let mut bytes = TAG.to_vec();
+            while bytes.len() < PART_BYTES
+                && let Some(part) = self.topics.next()
+            {
+                serde_json::to_writer(&mut bytes, &part).expect("a part can be represented as JSON");
+            }
+            return Some(bytes);
         }
         let (mut jobs, mut bytes) = (Vec::new(), 0);
         for job in self.jobs.as_mut()? {
@@ -48,7 +60,11 @@ impl JobStore {
     /// Starts a snapshot that is serialized part by part.
     pub(crate) fn snapshot_parts(&self) -> SnapshotParts {
         let jobs: Vec<_> = self.jobs.values().cloned().collect();
-        SnapshotParts { now_ms: Some(self.now_ms()), jobs: Some(jobs.into_iter()) }
+        SnapshotParts {
+            now_ms: Some(self.now_ms()),
+            topics: self.topic_parts().into_iter(),
+            jobs: Some(jobs.into_iter()),
+        }
     }
 
     /// Serializes all jobs into one buffer, in which each part has an 8-byte length prefix.
@@ -85,13 +101,21 @@ impl JobStore {
     ) -> Result<Self, ParseError> {
         let mut jobs = Vec::new();
         let mut now_ms = 0;
+        let mut store = Self::default();
         for part in parts {
+            if let Some(json) = part.strip_prefix(TAG) {
+                for part in serde_json::Deserializer::from_slice(json).into_iter() {
+                    store.restore_part(part.map_err(|_| ParseError::Archive)?);
+                }
+                continue;
+            }
             match part.strip_prefix(&[CLOCK]).and_then(|rest| rest.try_into().ok()) {
                 Some(clock) => now_ms = u64::from_le_bytes(clock),
                 None => jobs.append(&mut from_bytes::<Vec<Job>>(part)?),
             }
         }
-        Ok(Self::restore(applied, now_ms, jobs))
+        store.restore(applied, now_ms, jobs);
+        Ok(store)
     }
 }
 
@@ -119,7 +143,7 @@ mod tests {
             store.apply(index, &Entry { origin, at_ms: 1, change });
         }
         let parts: Vec<Vec<u8>> = parts.expect("the snapshot should have started").collect();
-        assert_eq!(parts.len(), 4);
+        assert_eq!(parts.len(), 5);
         let found = JobStore::from_snapshot_parts(5, parts.iter().map(Vec::as_slice))
             .expect("the snapshot should be valid");
         assert_eq!(found.count(), keys.len());

@@ -9,9 +9,9 @@ pub(crate) const CANCELLED: &str = "it was cancelled";
 
 /// The entry that is being applied.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AppliedEntry {
-    pub(super) index: u64,
-    pub(super) at_ms: u64,
+pub(crate) struct AppliedEntry {
+    pub(crate) index: u64,
+    pub(crate) at_ms: u64,
 }
 
 /// The number of an attempt, and its worker.
@@ -114,6 +114,10 @@ impl Job {
     pub(super) fn cancel(&mut self, at: AppliedEntry) -> ApplyResult {
         match self.state {
             JobState::Accepted | JobState::Assigned | JobState::Running => {
+                self.finish(at, JobState::Cancelled, "a user requested it")
+            }
+            // Unlike a skipped job, a cancelled job is not revived when its prerequisite is retried.
+            JobState::Cancelled if self.skip_cause().is_some() => {
                 self.finish(at, JobState::Cancelled, "a user requested it")
             }
             JobState::Cancelled => ApplyResult::AlreadyDone(self.id),

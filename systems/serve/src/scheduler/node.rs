@@ -24,6 +24,9 @@ use wire::cluster_auth::Key;
 /// membership changes.
 const VERSION: u16 = 4;
 
+/// The version of the stored data. Version 2 adds log entries and snapshot parts that hold JSON.
+const DATA_VERSION: u32 = 2;
+
 #[derive(Args)]
 pub(super) struct NodeOptions {
     #[command(flatten)]
@@ -151,6 +154,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
     plan.data = Some(data.clone());
+    plan.log_version = DATA_VERSION;
     plan.supervisor = Some(supervisor);
     plan.cluster = Some(Neighbours {
         at: link,

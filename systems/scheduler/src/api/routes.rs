@@ -1,0 +1,193 @@
+//! The JSON routes of topics. A topic lists its routes in a table, and handles each with a plain function.
+//!
+//! A handler runs once this node has applied everything that was committed before the request, so its reads are
+//! linearizable. It either replies, or proposes operations whose reply goes to the client.
+
+use super::{Api, Endpoint, jobs};
+use crate::node::Node;
+use crate::state_machine::{Operation, Reply};
+use core::str::FromStr;
+use machine::{Context, Now};
+use serde_json::Value;
+use std::vec::IntoIter;
+use web::{BodyRule, Method, Query, Request, RequestId, Route};
+
+/// The routes of all topics.
+#[rustfmt::skip]
+const TABLES: &[&[TopicRoute]] = &[
+    super::listing::ROUTES,
+    super::runs::ROUTES,
+];
+
+/// The default limit on the size of a request's body, in bytes.
+const BODY_MAX: usize = 64 << 10;
+
+type Handler = fn(&Call, &mut Node) -> Result<Answer, Reply>;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TopicRoute {
+    method: Method<'static>,
+    path: &'static str,
+    handler: Handler,
+    pub(super) query: &'static [&'static str],
+    body_max: usize,
+    is_local: bool,
+}
+
+impl PartialEq for TopicRoute {
+    fn eq(&self, other: &Self) -> bool {
+        (self.method, self.path) == (other.method, other.path)
+    }
+}
+
+impl Eq for TopicRoute {}
+
+impl TopicRoute {
+    pub(super) const fn new(method: Method<'static>, path: &'static str, handler: Handler) -> Self {
+        Self { method, path, handler, query: &[], body_max: BODY_MAX, is_local: false }
+    }
+
+    /// Creates a route for which a read-only token is enough.
+    pub(super) const fn get(path: &'static str, handler: Handler) -> Self {
+        Self::new(Method::Get, path, handler)
+    }
+
+    pub(super) const fn post(path: &'static str, handler: Handler) -> Self {
+        Self::new(Method::Post, path, handler)
+    }
+
+    /// Lists the query parameters. A request with any other parameter is refused.
+    pub(super) const fn query(self, query: &'static [&'static str]) -> Self {
+        Self { query, ..self }
+    }
+
+    pub(super) const fn body_max(self, body_max: usize) -> Self {
+        Self { body_max, ..self }
+    }
+
+    /// Runs the handler immediately, on a copy of the state that may be out of date.
+    pub(super) const fn local(self) -> Self {
+        Self { is_local: true, ..self }
+    }
+}
+
+pub(super) fn all() -> impl Iterator<Item = Route<Endpoint>> {
+    TABLES.iter().copied().flatten().map(|each| {
+        let route = Route::new(each.method, each.path, Endpoint::Topic(each));
+        if each.method == Method::Get {
+            route.read_only()
+        } else {
+            route.body(BodyRule::Whole(each.body_max))
+        }
+    })
+}
+
+/// A request, as its handler receives it.
+pub(crate) struct Call {
+    parameters: Vec<(&'static str, String)>,
+    query: String,
+    pub(crate) body: Vec<u8>,
+    /// The value of the `Idempotency-Key` header.
+    pub(crate) key: Option<String>,
+    /// The time at which the handler runs.
+    pub(crate) now: Now,
+}
+
+impl Call {
+    /// Returns a parameter of the path, or an empty string if the route has none with that name.
+    pub(crate) fn parameter(&self, name: &str) -> &str {
+        self.parameters.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value)
+    }
+
+    pub(crate) fn query(&self) -> Query<'_> {
+        Query::new(&self.query)
+    }
+
+    /// Parses a numeric parameter of the query.
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Reply> {
+        self.query().parse(name).map_err(|wrong| Reply::error(400, format!("{name}={wrong} is not a number")))
+    }
+}
+
+pub(crate) enum Answer {
+    Reply(Reply),
+    /// Proposes each operation once the one before it has succeeded. The client gets the last reply.
+    Propose(Vec<Operation>),
+}
+
+impl Answer {
+    pub(crate) fn ok(body: Value) -> Self {
+        Self::Reply(Reply::ok(body))
+    }
+}
+
+/// A request that is waiting for the Raft group. The node's request timeout bounds each wait.
+pub(super) enum PendingCall {
+    Reading(Handler, Call),
+    /// An operation has been proposed, and these operations follow it.
+    Proposing(IntoIter<Operation>),
+}
+
+impl Api {
+    pub(super) fn on_topic_request(
+        &mut self,
+        route: &TopicRoute,
+        request: &Request<'_, Endpoint>,
+        node: &mut Node,
+        cx: &mut impl Context,
+    ) {
+        let key = match jobs::idempotency_key(request) {
+            Ok(key) => key,
+            Err(why) => return self.server.refuse(request.id, 400, &why, cx),
+        };
+        let call = Call {
+            parameters: request.parameters.iter().map(|(name, value)| (name, value.into_owned())).collect(),
+            query: request.head.query().unwrap_or_default().to_owned(),
+            body: request.body.to_vec(),
+            key,
+            now: cx.clocks(),
+        };
+        self.calls.insert(request.id, PendingCall::Reading(route.handler, call));
+        if route.is_local {
+            self.run_handler(request.id, node, cx);
+        } else {
+            node.request_barrier(cx.now(), request.id);
+        }
+    }
+
+    pub(super) fn run_handler(&mut self, request: RequestId, node: &mut Node, cx: &mut impl Context) {
+        let Some(PendingCall::Reading(handler, call)) = self.calls.remove(&request) else { return };
+        match handler(&Call { now: cx.clocks(), ..call }, node) {
+            Ok(Answer::Reply(reply)) | Err(reply) => self.send_reply(request, &reply, cx),
+            Ok(Answer::Propose(operations)) => {
+                self.calls.insert(request, PendingCall::Proposing(operations.into_iter()));
+                self.on_reply(request, &Reply::ok(Value::Null), node, cx);
+            }
+        }
+    }
+
+    /// Proposes a request's next operation, or responds if there is none.
+    pub(super) fn on_reply(
+        &mut self,
+        request: RequestId,
+        reply: &Reply,
+        node: &mut Node,
+        cx: &mut impl Context,
+    ) {
+        if !reply.is_error()
+            && let Some(PendingCall::Proposing(rest)) = self.calls.get_mut(&request)
+            && let Some(next) = rest.next()
+        {
+            return node.request_operation(cx.now(), request, &next);
+        }
+        self.send_reply(request, reply, cx);
+    }
+
+    pub(super) fn send_reply(&mut self, request: RequestId, reply: &Reply, cx: &mut impl Context) {
+        self.calls.remove(&request);
+        match reply.is_error() {
+            true => self.server.refuse(request, reply.status, reply.sentence(), cx),
+            false => self.server.respond_json(request, reply.status, &reply.body, cx),
+        }
+    }
+}

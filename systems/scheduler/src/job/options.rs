@@ -1,0 +1,93 @@
+//! The options of a job for which [`JobSpec`] has no field, because its layout is released and stored.
+//!
+//! They are stored as one JSON object in the [`option`](JobSpec::option) named `options`. A job that uses none of them
+//! has no such entry, and pays nothing for them.
+
+use super::{Indexes, JobSpec};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+pub(super) const OPTIONS: &str = "options";
+
+/// The maximum number of direct prerequisites of a job.
+const PREREQUISITES_MAX: usize = 10_000;
+
+/// The fields have the names that they have in a submission. A new field must have an empty default.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(default)]
+pub(crate) struct JobOptions {
+    /// The jobs that must succeed first, as the user named them.
+    pub(crate) after: Vec<String>,
+    /// The jobs that must end first, with any outcome.
+    pub(crate) after_any: Vec<String>,
+    /// Makes the job an array, which runs the program once for each index.
+    pub(crate) array: Option<Indexes>,
+
+    /// The ID of the uploaded set of input files.
+    pub(crate) inputs: Option<String>,
+    /// The paths that are kept when the program has ended.
+    pub(crate) outputs: Vec<String>,
+    /// Whether the program's complete output is kept as files.
+    pub(crate) keep_output: bool,
+
+    /// The names of the secrets that the program receives.
+    pub(crate) secrets: Vec<String>,
+    /// The labels that the job's worker must have.
+    pub(crate) labels: BTreeMap<String, String>,
+    /// The working directory.
+    pub(crate) directory: Option<String>,
+    /// The time between SIGTERM and SIGKILL, in seconds.
+    pub(crate) grace_s: Option<f64>,
+    /// Whether the declared CPU and memory are reserved without being enforced.
+    pub(crate) soft_limits: bool,
+    /// The webhook that is notified of a failure.
+    pub(crate) notify: Option<String>,
+}
+
+impl JobOptions {
+    /// Returns a message for the submitter if an option is invalid.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        if self.after.len() + self.after_any.len() > PREREQUISITES_MAX {
+            return Err(format!("a job can depend on at most {PREREQUISITES_MAX} jobs"));
+        }
+        Ok(())
+    }
+
+    /// Returns the name of each prerequisite, and whether any outcome satisfies it.
+    pub(crate) fn prerequisites(&self) -> impl Iterator<Item = (&str, bool)> {
+        let after = self.after.iter().map(|name| (name.as_str(), false));
+        after.chain(self.after_any.iter().map(|name| (name.as_str(), true)))
+    }
+}
+
+impl JobSpec {
+    /// Parses the job's options.
+    pub(crate) fn options(&self) -> JobOptions {
+        self.option(OPTIONS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+
+    /// Replaces the job's options. Defaults are omitted, so that a stored job still equals its resubmission after a
+    /// release has added an option.
+    pub(crate) fn set_options(&mut self, options: &JobOptions) {
+        self.remove_option(OPTIONS);
+        if *options != JobOptions::default() {
+            let defaults = serde_json::json!(JobOptions::default());
+            let mut json = serde_json::json!(options);
+            if let Value::Object(fields) = &mut json {
+                fields.retain(|name, value| defaults[name] != *value);
+            }
+            self.set_option(OPTIONS, json.to_string());
+        }
+    }
+
+    /// Sets a value for [`option`](Self::option) to read.
+    pub(crate) fn set_option(&mut self, name: &str, value: String) {
+        self.remove_option(name);
+        self.env.push((format!("={name}"), value));
+    }
+
+    pub(super) fn remove_option(&mut self, name: &str) {
+        self.env.retain(|(known, _)| known.strip_prefix('=') != Some(name));
+    }
+}

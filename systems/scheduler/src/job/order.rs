@@ -1,0 +1,62 @@
+//! Sorts named jobs by their dependencies, and finds cycles among them.
+
+use super::JobSpec;
+use std::collections::BTreeMap;
+
+/// The maximum number of jobs that the message about a cycle names.
+const CYCLE_NAMES_MAX: usize = 20;
+
+/// Returns the positions of the jobs, ordered so that each job follows its prerequisites.
+///
+/// # Errors
+/// Returns a message that names a duplicate job, an unknown prerequisite, or the jobs of a cycle.
+pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, String> {
+    let mut positions = BTreeMap::new();
+    for (position, (name, _)) in jobs.iter().enumerate() {
+        if positions.insert(*name, position).is_some() {
+            return Err(format!("there are two jobs named {name:?}"));
+        }
+    }
+    let mut prerequisites = vec![Vec::new(); jobs.len()];
+    let mut dependents = vec![Vec::new(); jobs.len()];
+    for (position, (name, spec)) in jobs.iter().enumerate() {
+        for (needed, _) in spec.options().prerequisites() {
+            let unknown = || format!("the job {name:?} runs after {needed:?}, but there is no such job");
+            let needed = *positions.get(needed).ok_or_else(unknown)?;
+            prerequisites[position].push(needed);
+            dependents[needed].push(position);
+        }
+    }
+    // This is Kahn's algorithm, with the result as its queue.
+    let mut unmet: Vec<usize> = prerequisites.iter().map(Vec::len).collect();
+    let mut order: Vec<usize> = (0..jobs.len()).filter(|job| unmet[*job] == 0).collect();
+    let mut visited = 0;
+    while let Some(&job) = order.get(visited) {
+        visited += 1;
+        for &dependent in &dependents[job] {
+            unmet[dependent] -= 1;
+            if unmet[dependent] == 0 {
+                order.push(dependent);
+            }
+        }
+    }
+    let Some(stuck) = unmet.iter().position(|count| *count > 0) else { return Ok(order) };
+    let cycle = find_cycle(stuck, &prerequisites, &unmet);
+    let mut names: Vec<&str> = cycle.iter().take(CYCLE_NAMES_MAX).map(|job| jobs[*job].0).collect();
+    names.extend((cycle.len() > CYCLE_NAMES_MAX).then_some("..."));
+    Err(format!("the dependencies form a cycle: {} after {}", names.join(" after "), names[0]))
+}
+
+/// Follows unmet prerequisites from `job` until one repeats, and returns the jobs of that cycle.
+fn find_cycle(mut job: usize, prerequisites: &[Vec<usize>], unmet: &[usize]) -> Vec<usize> {
+    let mut path = Vec::new();
+    let mut step_of = vec![None; unmet.len()];
+    loop {
+        if let Some(step) = step_of[job].replace(path.len()) {
+            return path.split_off(step);
+        }
+        path.push(job);
+        let next = prerequisites[job].iter().find(|each| unmet[**each] > 0);
+        job = *next.expect("an unsorted job has an unsorted prerequisite");
+    }
+}

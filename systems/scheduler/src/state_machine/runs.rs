@@ -1,0 +1,221 @@
+//! Runs. A run is a set of jobs with dependencies among them, which are accepted together and removed together.
+
+use super::{AppliedEntry, ApplyResult, JobStore, Rejection, Reply};
+use crate::job::{Job, JobId, JobSpec, JobState, Prerequisite, dependency_order};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The maximum number of jobs in a run. An array counts as one job.
+pub(crate) const RUN_JOBS_MAX: usize = 10_000;
+
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RunState {
+    Running,
+    /// Every job succeeded.
+    Finished,
+    /// A job is failed, dead or lost.
+    Failed,
+    /// A job was cancelled, and none failed.
+    Cancelled,
+}
+
+impl RunState {
+    pub(crate) const ALL: [Self; 4] = [Self::Running, Self::Finished, Self::Failed, Self::Cancelled];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Finished => "finished",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize, Clone, Debug)]
+pub(crate) struct Run {
+    pub(crate) id: JobId,
+    pub(crate) name: String,
+    pub(crate) state: RunState,
+    /// The jobs, each after its prerequisites.
+    pub(crate) jobs: Arc<[JobId]>,
+    /// The index of the log entry that started the run.
+    pub(crate) started_index: u64,
+    pub(crate) started_ms: u64,
+    pub(crate) ended_ms: Option<u64>,
+    unfinished: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Runs {
+    by_id: BTreeMap<JobId, Arc<Run>>,
+    by_start: BTreeSet<(u64, JobId)>,
+}
+
+impl Runs {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.by_id.values()
+    }
+
+    pub(super) fn insert(&mut self, run: Arc<Run>) {
+        self.by_start.insert((run.started_index, run.id));
+        self.by_id.insert(run.id, run);
+    }
+
+    pub(super) fn remove(&mut self, id: JobId) {
+        if let Some(run) = self.by_id.remove(&id) {
+            self.by_start.remove(&(run.started_index, id));
+        }
+    }
+}
+
+impl JobStore {
+    pub(crate) fn run(&self, id: JobId) -> Option<&Run> {
+        self.topics.runs.by_id.get(&id).map(Arc::as_ref)
+    }
+
+    pub(crate) fn run_count(&self) -> usize {
+        self.topics.runs.by_id.len()
+    }
+
+    pub(crate) fn is_run_active(&self, id: JobId) -> bool {
+        self.run(id).is_some_and(|run| run.state == RunState::Running)
+    }
+
+    /// Returns the runs, newest first. `from` is the `started_index` and the ID of the first run to return.
+    pub(crate) fn newest_runs(&self, from: Option<(u64, JobId)>) -> impl Iterator<Item = &Run> {
+        let older = self.topics.runs.by_start.range(..=from.unwrap_or((u64::MAX, JobId(0))));
+        older.rev().filter_map(|(_, id)| self.run(*id))
+    }
+
+    /// Returns the jobs of a run, each after its prerequisites.
+    pub(crate) fn jobs_of<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a Job> {
+        run.jobs.iter().filter_map(|id| self.job(*id))
+    }
+
+    /// Starts a run of named jobs, whose prerequisites are names from the same list. If a run with this key is stored,
+    /// returns its ID instead. After an error, no job has been accepted.
+    pub(crate) fn start_run(
+        &mut self,
+        at: AppliedEntry,
+        key: &str,
+        name: &str,
+        mut templates: Vec<(String, JobSpec)>,
+    ) -> Result<JobId, Reply> {
+        // An HTTP header cannot contain a line break, so no job has this key.
+        let id = JobId::from_key(&format!("run\n{key}"));
+        if let Some(run) = self.run(id) {
+            return if run.name == name { Ok(id) } else { Err(Rejection::KeyInUse.into()) };
+        }
+        if !(1..=RUN_JOBS_MAX).contains(&templates.len()) {
+            return Err(Reply::error(400, format!("a run must have 1 to {RUN_JOBS_MAX} jobs")));
+        }
+        self.check_room(templates.iter().map(|(_, spec)| spec))?;
+        let named: Vec<_> = templates.iter().map(|(name, spec)| (name.as_str(), spec)).collect();
+        let order = dependency_order(&named).map_err(|why| Reply::error(400, why))?;
+        let key_of = |name: &str| format!("{id}/{name}");
+        let id_of = |name: &str| JobId::from_key(&key_of(name));
+        let jobs: Arc<[JobId]> = order.iter().map(|position| id_of(named[*position].0)).collect();
+        let unused: BTreeSet<_> = jobs.iter().filter(|job| self.job(**job).is_none()).collect();
+        if unused.len() < jobs.len() {
+            return Err(Rejection::KeyInUse.into());
+        }
+        self.topics.runs.insert(Arc::new(Run {
+            id,
+            name: name.to_owned(),
+            state: RunState::Running,
+            unfinished: jobs.len(),
+            jobs,
+            started_index: at.index,
+            started_ms: at.at_ms,
+            ended_ms: None,
+        }));
+        for position in order {
+            let (name, spec) = &mut templates[position];
+            let resolve = |(name, is_any)| Prerequisite { id: id_of(name), is_any };
+            let options = spec.options();
+            spec.set_prerequisites(options.prerequisites().map(resolve).collect());
+            spec.set_run(id);
+            if spec.option("name").is_none() {
+                spec.set_option("name", name.clone());
+            }
+            self.accept(at, Job::accept(at, id_of(name), &key_of(name), spec));
+        }
+        Ok(id)
+    }
+
+    /// Cancels all unfinished jobs of a run, including those that would run after any outcome.
+    pub(crate) fn cancel_run(&mut self, at: AppliedEntry, id: JobId) -> Reply {
+        let Some(run) = self.run(id) else { return Reply::no_such_run() };
+        if matches!(run.state, RunState::Finished | RunState::Failed) {
+            return Reply::error(409, format!("the run has ended: it is {}", run.state.name()));
+        }
+        let unfinished = self.jobs_of(run).filter(|job| !job.state.is_final());
+        for job in unfinished.map(|job| job.id).collect::<Vec<_>>() {
+            self.change(at, job, |job| job.finish(at, JobState::Cancelled, "its run was cancelled"));
+        }
+        self.run_reply(id)
+    }
+
+    /// Retries the jobs of a run that ended without success. Jobs that succeeded do not run again.
+    pub(super) fn retry_run(&mut self, at: AppliedEntry, id: JobId) -> Reply {
+        let Some(run) = self.run(id) else { return Reply::no_such_run() };
+        let unsuccessful =
+            self.jobs_of(run).filter(|job| job.state.is_final() && job.state != JobState::Finished);
+        let attempts: Vec<_> = unsuccessful.map(|job| (job.id, job.attempt)).collect();
+        if attempts.is_empty() {
+            return Reply::error(409, format!("the run is {} and has no job to retry", run.state.name()));
+        }
+        let mut has_retried = false;
+        for (job, attempt) in attempts {
+            has_retried |= self.retry(at, job, attempt) == ApplyResult::Changed(job);
+        }
+        if has_retried { self.run_reply(id) } else { Rejection::StartedOnce.into() }
+    }
+
+    fn run_reply(&self, id: JobId) -> Reply {
+        Reply::ok(json!({"id": id.to_string(), "state": self.run(id).map(|run| run.state.name())}))
+    }
+
+    fn run_of_mut(&mut self, job: JobId) -> Option<&mut Run> {
+        let id = self.job(job)?.run()?;
+        self.topics.runs.by_id.get_mut(&id).map(Arc::make_mut)
+    }
+
+    /// Records that a job has ended. Returns the job's run if that has ended too.
+    pub(super) fn count_ended_in_run(&mut self, at: AppliedEntry, job: JobId) -> Option<JobId> {
+        let run = self.run_of_mut(job)?;
+        run.unfinished -= 1;
+        let run = (run.unfinished == 0).then(|| run.clone())?;
+        let state = self.jobs_of(&run).fold(RunState::Finished, |state, job| match job.state {
+            JobState::Failed | JobState::Dead | JobState::Lost => RunState::Failed,
+            JobState::Cancelled if state == RunState::Finished => RunState::Cancelled,
+            _ => state,
+        });
+        let id = run.id;
+        self.replace_run(Run { state, ended_ms: Some(at.at_ms), ..run });
+        Some(id)
+    }
+
+    pub(super) fn count_retried_in_run(&mut self, job: JobId) {
+        let Some(run) = self.run_of_mut(job) else { return };
+        run.unfinished += 1;
+        if run.state != RunState::Running {
+            let run = Run { state: RunState::Running, ended_ms: None, ..run.clone() };
+            self.replace_run(run);
+        }
+    }
+
+    /// Stores a run with a new state, on which the retention of its jobs depends.
+    fn replace_run(&mut self, run: Run) {
+        self.reindex(&Arc::clone(&run.jobs), |store| store.topics.runs.insert(Arc::new(run)));
+    }
+}
+
+impl Reply {
+    pub(crate) fn no_such_run() -> Self {
+        Self::error(404, "there is no such run, or it ended so long ago that it was removed")
+    }
+}

@@ -1,0 +1,94 @@
+//! Connects the topics to the log, to snapshots, and to the life cycle of jobs. A topic is a feature with replicated
+//! state of its own.
+//!
+//! Operations and snapshot parts are stored as JSON. Their variants and fields must therefore keep their names, and a
+//! new field needs a default. Applying an operation must be deterministic.
+
+use super::arrays::{Array, Arrays};
+use super::operation::RecentOrigins;
+use super::runs::{Run, Runs};
+use super::{AppliedEntry, JobStore, Reply};
+use crate::job::{Job, JobId, JobSpec};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The replicated state of each topic.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Topics {
+    pub(super) origins: RecentOrigins,
+    pub(super) runs: Runs,
+    pub(super) arrays: Arrays,
+}
+
+/// A change for which the released [`Change`](super::Change) has no variant.
+#[derive(Serialize, Deserialize, Clone, Debug)]
+pub(crate) enum Operation {
+    /// Submits an array, or a job with prerequisites.
+    Submit {
+        key: String,
+        spec: Box<JobSpec>,
+    },
+    CancelRun(JobId),
+    RetryRun(JobId),
+}
+
+/// A part of a snapshot. It is serialized in one step, so a large state should be split into several parts.
+#[derive(Serialize, Deserialize, Debug)]
+pub(super) enum Part {
+    Origins(RecentOrigins),
+    Run(Arc<Run>),
+    Array(JobId, Arc<Array>),
+}
+
+impl JobStore {
+    pub(super) fn dispatch(&mut self, at: AppliedEntry, operation: Operation) -> Reply {
+        match operation {
+            Operation::Submit { key, spec } => self.submit_related(at, &key, *spec).into(),
+            Operation::CancelRun(id) => self.cancel_run(at, id),
+            Operation::RetryRun(id) => self.retry_run(at, id),
+        }
+    }
+
+    pub(super) fn topic_parts(&self) -> Vec<Part> {
+        let mut parts = vec![Part::Origins(self.topics.origins.clone())];
+        parts.extend(self.topics.runs.all().cloned().map(Part::Run));
+        parts.extend(self.topics.arrays.all().map(|(id, array)| Part::Array(*id, Arc::clone(array))));
+        parts
+    }
+
+    /// Restores one part. Parts arrive in the order of [`Self::topic_parts`], before any job is restored.
+    pub(super) fn restore_part(&mut self, part: Part) {
+        match part {
+            Part::Origins(origins) => self.topics.origins = origins,
+            Part::Run(run) => self.topics.runs.insert(run),
+            Part::Array(id, array) => self.topics.arrays.insert(id, array),
+        }
+    }
+
+    /// Runs after a new job has been stored. Like the other hooks, it does not run when a snapshot is restored.
+    pub(super) fn on_job_accepted(&mut self, _: AppliedEntry, id: JobId) {
+        self.unsettled.push_back(id);
+    }
+
+    /// Runs after a job has reached a final state.
+    pub(super) fn on_job_ended(&mut self, at: AppliedEntry, id: JobId) {
+        self.close_array(at, id);
+        if let Some(run) = self.count_ended_in_run(at, id) {
+            self.on_run_ended(at, run);
+        }
+    }
+
+    /// Runs after a job has left a final state.
+    pub(super) fn on_job_retried(&mut self, at: AppliedEntry, id: JobId) {
+        self.reopen_array(at, id);
+        self.count_retried_in_run(id);
+    }
+
+    /// Runs after an ended job has been removed.
+    pub(super) fn on_job_removed(&mut self, job: &Job) {
+        self.topics.arrays.expire(job.id);
+    }
+
+    /// Runs after the last job of a run has ended. A run that is retried ends again.
+    fn on_run_ended(&mut self, _at: AppliedEntry, _run: JobId) {}
+}
