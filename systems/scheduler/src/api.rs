@@ -1,11 +1,14 @@
 //! A node's REST API, web page, log and metrics.
 
+mod definition_file;
+mod definitions;
 mod jobs;
 mod listing;
 mod output;
 mod parameters;
 mod routes;
 mod runs;
+mod schedules;
 pub(crate) mod submission;
 mod views;
 
@@ -13,9 +16,10 @@ use crate::config::Config;
 use crate::job::JobId;
 use crate::node::Node;
 use crate::page::{self, LogPage};
+use crate::state_machine::Reply;
 use core::time::Duration;
-use machine::{Address, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Ticket};
-use routes::{PendingCall, TopicRoute};
+use machine::{Address, BlockingWork, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Ticket};
+use routes::{Answer, PendingCall, TopicRoute};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use web::{
@@ -33,6 +37,10 @@ const UPDATE_EVERY: Duration = Duration::from_millis(250);
 const UPDATES: u16 = 1;
 
 const METRICS: Ticket = Ticket(1);
+
+/// The ticket of the work that handlers pass to the thread pool, and the limit above which requests get status 503.
+pub(crate) const COMPUTATION: Ticket = Ticket(2);
+const COMPUTATIONS_MAX: usize = 32;
 
 const STOPPED: &str = "I am simulating a crash, please do not bother me";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -62,6 +70,7 @@ pub(crate) struct Api {
     pub(crate) server: HttpServer<Endpoint>,
     log_page: LogPage,
     calls: BTreeMap<RequestId, PendingCall>,
+    computations: BlockingWork<RequestId, Result<Answer, Reply>>,
     /// The source port of each client connection, for log lines.
     ports: BTreeMap<ConnId, u16>,
     /// The jobs whose result has been sent to a client. They are remembered so that each job's delivery is logged only once.
@@ -118,6 +127,7 @@ impl Api {
             server,
             log_page: LogPage::default(),
             calls: BTreeMap::new(),
+            computations: BlockingWork::new().ticket(COMPUTATION).pending_max(COMPUTATIONS_MAX),
             ports: BTreeMap::new(),
             results_sent: BTreeSet::new(),
             updated_at: None,

@@ -55,6 +55,10 @@ pub enum Message {
         first: u64,
         lines: Vec<String>,
     },
+    /// The sender's wall clock in Unix milliseconds. It accompanies each heartbeat.
+    Clock {
+        wall_ms: u64,
+    },
 }
 
 /// A node's periodic report of its liveness and activity.

@@ -5,6 +5,7 @@
 //! It handles the Raft group's effects in order, and only then lets the leader and the worker act.
 
 pub(crate) mod bulk;
+mod clock;
 mod crash;
 mod logs;
 mod membership;
@@ -13,6 +14,7 @@ mod proposals;
 mod raft;
 mod requests;
 mod roles;
+mod schedules;
 mod shutdown;
 mod status;
 mod storage;
@@ -39,6 +41,7 @@ use machine::{
 use peer_messages::Peer;
 use proposals::Proposals;
 use requests::PendingReads;
+use schedules::ScheduleTimer;
 use shutdown::Shutdown;
 use std::collections::BTreeMap;
 use storage::Storage;
@@ -91,6 +94,7 @@ pub struct Node {
     /// The outcomes of requests that have not been responded to yet.
     pub(crate) outcomes: Vec<(RequestId, RequestOutcome)>,
     leader: Option<Leader>,
+    schedule_timer: ScheduleTimer,
     worker: Option<Worker>,
     resources: Resources,
     load_sensor: LoadSensor,
@@ -139,6 +143,7 @@ impl Node {
             reads: PendingReads::default(),
             outcomes: Vec::new(),
             leader: None,
+            schedule_timer: ScheduleTimer::default(),
             worker: is_worker.then(|| Worker::new(number, boot_id, config.work_dir.clone())),
             resources: Resources::idle(config.resources.0, config.resources.1),
             load_sensor: LoadSensor::default(),
@@ -222,7 +227,11 @@ impl Node {
         self.complete_shutdown(cx);
         self.wall_ms = cx.clocks().wall.millis();
         let tick_every = if self.is_idle() { IDLE_TICK_EVERY } else { TICK_EVERY };
-        cx.set_timer_at(TICK, self.ticked_at + tick_every);
+        let tick_at = self.ticked_at + tick_every;
+        cx.set_timer_at(
+            TICK,
+            self.schedule_timer.due_at.take().map_or(tick_at, |due_at| due_at.min(tick_at)),
+        );
         cx.set_timer_at(RAFT, self.is_active().then(|| self.raft.next_wake()));
     }
 

@@ -1,13 +1,13 @@
 //! The scheduler's `Service` implementation, which only routes events to the components that handle them.
 
-use crate::api::Api;
+use crate::api::{Api, COMPUTATION};
 use crate::config::{Config, Settings};
 use crate::message::{ArchivedMessage, Cx, Message};
 use crate::node::{ADVANCE, CORE, Node, RAFT, TICK};
 use core::marker::PhantomData;
 use machine::{
     Blob, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
-    Listening, Metrics, NodeId, Opened, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 
 /// One core of a node. Only the first core does any work, because the replicated log is sequential.
@@ -168,6 +168,15 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
         if let (Listening::Failed(why), Some(node)) = (event, &self.node) {
             (node.config.hooks.fail)(&why);
         }
+    }
+
+    fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Cx) {
+        let Some(node) = &mut self.node else { return };
+        match ticket {
+            COMPUTATION => self.api.on_computed(result, node, cx),
+            other => unreachable!("unknown work {other:?}"),
+        }
+        self.finish_event(cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Cx) {

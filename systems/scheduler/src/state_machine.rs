@@ -17,6 +17,7 @@
 
 mod apply_result;
 mod arrays;
+mod definitions;
 mod dependencies;
 mod entry;
 mod job_store;
@@ -30,12 +31,13 @@ mod topics;
 mod transitions;
 
 pub use apply_result::{ApplyResult, Rejection};
+pub(crate) use definitions::{DefinitionChange, DefinitionFile, JobDefinition, Schedule};
 pub use entry::{Change, Entry, Origin};
 pub use job_store::{Counts, JobStore};
 pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry, Reply};
 pub(crate) use retention::UNFINISHED_BYTES_MAX;
 pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
-pub(crate) use runs::{Run, RunState};
+pub(crate) use runs::{RUN_JOBS_MAX, Run, RunState};
 pub(crate) use snapshot::SnapshotParts;
 pub(crate) use topics::Operation;
 pub(crate) use transitions::{AppliedEntry, CANCELLED};

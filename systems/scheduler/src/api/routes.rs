@@ -7,7 +7,7 @@ use super::{Api, Endpoint, jobs};
 use crate::node::Node;
 use crate::state_machine::{Operation, Reply};
 use core::str::FromStr;
-use machine::{Context, Now};
+use machine::{Context, Now, Parcel};
 use serde_json::Value;
 use std::vec::IntoIter;
 use web::{BodyRule, Method, Query, Request, RequestId, Route};
@@ -17,6 +17,8 @@ use web::{BodyRule, Method, Query, Request, RequestId, Route};
 const TABLES: &[&[TopicRoute]] = &[
     super::listing::ROUTES,
     super::runs::ROUTES,
+    super::definitions::ROUTES,
+    super::schedules::ROUTES,
 ];
 
 /// The default limit on the size of a request's body, in bytes.
@@ -113,9 +115,17 @@ pub(crate) enum Answer {
     Reply(Reply),
     /// Proposes each operation once the one before it has succeeded. The client gets the last reply.
     Propose(Vec<Operation>),
+    /// Like `Propose`, but the client gets this reply if all operations succeed.
+    ProposeThenReply(Vec<Operation>, Reply),
+    /// Computes the answer on the thread pool, so that a large request does not delay heartbeats.
+    Compute(Box<dyn FnOnce() -> Result<Answer, Reply> + Send>),
 }
 
 impl Answer {
+    pub(crate) fn compute(work: impl FnOnce() -> Result<Self, Reply> + Send + 'static) -> Self {
+        Self::Compute(Box::new(work))
+    }
+
     pub(crate) fn ok(body: Value) -> Self {
         Self::Reply(Reply::ok(body))
     }
@@ -124,8 +134,8 @@ impl Answer {
 /// A request that is waiting for the Raft group. The node's request timeout bounds each wait.
 pub(super) enum PendingCall {
     Reading(Handler, Call),
-    /// An operation has been proposed, and these operations follow it.
-    Proposing(IntoIter<Operation>),
+    /// An operation has been proposed, and these operations follow it. The reply, if any, replaces the last one.
+    Proposing(IntoIter<Operation>, Option<Reply>),
 }
 
 impl Api {
@@ -157,13 +167,34 @@ impl Api {
 
     pub(super) fn run_handler(&mut self, request: RequestId, node: &mut Node, cx: &mut impl Context) {
         let Some(PendingCall::Reading(handler, call)) = self.calls.remove(&request) else { return };
-        match handler(&Call { now: cx.clocks(), ..call }, node) {
-            Ok(Answer::Reply(reply)) | Err(reply) => self.send_reply(request, &reply, cx),
-            Ok(Answer::Propose(operations)) => {
-                self.calls.insert(request, PendingCall::Proposing(operations.into_iter()));
-                self.on_reply(request, &Reply::ok(Value::Null), node, cx);
-            }
-        }
+        let answer = handler(&Call { now: cx.clocks(), ..call }, node);
+        self.on_answer(request, answer, node, cx);
+    }
+
+    pub(crate) fn on_computed(&mut self, result: Parcel, node: &mut Node, cx: &mut impl Context) {
+        let (request, answer) = match self.computations.on_work_done(result) {
+            (request, _) if node.is_stopped => (request, Err(Reply::error(418, super::STOPPED))),
+            (request, Ok(answer)) => (request, answer),
+            (request, Err(error)) => (request, Err(Reply::error(503, error.to_string()))),
+        };
+        self.on_answer(request, answer, node, cx);
+    }
+
+    fn on_answer(
+        &mut self,
+        request: RequestId,
+        answer: Result<Answer, Reply>,
+        node: &mut Node,
+        cx: &mut impl Context,
+    ) {
+        let (operations, reply) = match answer {
+            Ok(Answer::Compute(work)) => return self.computations.run(request, work, cx),
+            Ok(Answer::Reply(reply)) | Err(reply) => return self.send_reply(request, &reply, cx),
+            Ok(Answer::Propose(operations)) => (operations, None),
+            Ok(Answer::ProposeThenReply(operations, reply)) => (operations, Some(reply)),
+        };
+        self.calls.insert(request, PendingCall::Proposing(operations.into_iter(), reply));
+        self.on_reply(request, &Reply::ok(Value::Null), node, cx);
     }
 
     /// Proposes a request's next operation, or responds if there is none.
@@ -175,10 +206,14 @@ impl Api {
         cx: &mut impl Context,
     ) {
         if !reply.is_error()
-            && let Some(PendingCall::Proposing(rest)) = self.calls.get_mut(&request)
-            && let Some(next) = rest.next()
+            && let Some(PendingCall::Proposing(rest, last_reply)) = self.calls.get_mut(&request)
         {
-            return node.request_operation(cx.now(), request, &next);
+            if let Some(next) = rest.next() {
+                return node.request_operation(cx.now(), request, &next);
+            }
+            if let Some(reply) = last_reply.take() {
+                return self.send_reply(request, &reply, cx);
+            }
         }
         self.send_reply(request, reply, cx);
     }

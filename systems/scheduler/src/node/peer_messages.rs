@@ -16,6 +16,8 @@ use machine::{Blob, Instant, LinkEvent, NodeId};
 pub(super) struct Peer {
     /// The last heartbeat and its arrival time.
     pub(super) heartbeat: Option<(Instant, Heartbeat)>,
+    /// The arrival time of the last reading of the peer's wall clock, and that reading in Unix milliseconds.
+    pub(super) clock: Option<(Instant, u64)>,
     /// Whether there is a connection in at least one direction.
     pub(super) is_connected: bool,
     /// Whether there is an outgoing connection. After a restart, the outgoing connection may be established a second
@@ -65,6 +67,11 @@ impl Node {
             ArchivedMessage::Heartbeat(heartbeat) => {
                 let heartbeat = rkyv::deserialize::<_, rkyv::rancor::Error>(heartbeat);
                 self.on_heartbeat(from, heartbeat.expect("deserializing a heartbeat cannot fail"), cx);
+            }
+            ArchivedMessage::Clock { wall_ms } => {
+                if let Some(peer) = self.peers.get_mut(&from.0) {
+                    peer.clock = Some((cx.now(), wall_ms.to_native()));
+                }
             }
             ArchivedMessage::HeartbeatAck { boot_id, number } => {
                 if let Some(worker) = self.worker.as_mut().filter(|_| *boot_id == self.boot_id) {
@@ -124,8 +131,10 @@ impl Node {
             }
         }
         let message = Message::Heartbeat(heartbeat.clone());
+        let clock = Message::Clock { wall_ms: cx.clocks().wall.millis() };
         for node in self.peers.keys() {
             cx.send_to_node(NodeId(*node), CORE, &message);
+            cx.send_to_node(NodeId(*node), CORE, &clock);
         }
         self.notify_leader(cx.now(), self.me.node, heartbeat);
     }

@@ -40,15 +40,15 @@ impl Node {
             leader.on_stopping(origin.node, origin.boot_id);
         }
         if !self.is_too_late(&change) {
-            self.append_once(now.at, origin, || {
-                Entry { origin, at_ms: now.wall.millis(), change }.to_bytes()
-            });
+            let at_ms = self.cluster_time_ms(now);
+            self.append_once(now.at, origin, || Entry { origin, at_ms, change }.to_bytes());
         }
     }
 
     /// Like [`Self::propose`], for an operation as JSON.
     pub(super) fn append_operation(&mut self, now: Now, origin: Origin, json: &[u8]) {
-        self.append_once(now.at, origin, || OperationEntry::encode(origin, now.wall.millis(), json));
+        let at_ms = self.cluster_time_ms(now);
+        self.append_once(now.at, origin, || OperationEntry::encode(origin, at_ms, json));
     }
 
     fn append_once(&mut self, now: Instant, origin: Origin, entry: impl FnOnce() -> Vec<u8>) {

@@ -42,6 +42,7 @@ impl Node {
                 self.proposals.add_report(cx.now(), change);
             }
         }
+        self.advance_schedules(cx.clocks());
         let has_transferred = self.advance_shutdown(cx.now());
         self.send_proposals(cx) || has_transferred
     }

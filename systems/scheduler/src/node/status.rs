@@ -45,6 +45,7 @@ impl Node {
     }
 
     pub(crate) fn metrics(&self, into: &mut Metrics) {
+        self.schedule_metrics(into);
         let jobs = self.store.counts();
         into.gauge("scheduler_jobs{state=\"waiting\"}", "jobs by state", jobs.waiting as i64);
         into.gauge("scheduler_jobs{state=\"blocked\"}", "jobs by state", self.store.blocked_count() as i64);

@@ -12,7 +12,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub origin: Origin,
-    /// When the entry was proposed, in Unix milliseconds by the leader's clock.
+    /// When the entry was proposed, in Unix milliseconds by the cluster's clock.
     pub at_ms: u64,
     pub change: Change,
 }

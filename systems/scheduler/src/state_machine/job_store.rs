@@ -8,6 +8,7 @@ use super::topics::Topics;
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, Rejection, UNFINISHED_MAX};
 use crate::job::{Job, JobId, JobSpec, JobState, Size};
+use crate::schedule::REWIND_AFTER_MS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -63,8 +64,11 @@ impl JobStore {
         self.now_ms = now_ms;
         let mut unlinked = Vec::new();
         for job in jobs {
-            let latest = job.history.iter().map(|event| event.at_ms).max();
-            self.now_ms = self.now_ms.max(latest.unwrap_or_default());
+            // Snapshots of earlier releases lack the time.
+            if now_ms == 0 {
+                let latest = job.history.iter().map(|event| event.at_ms).max();
+                self.now_ms = self.now_ms.max(latest.unwrap_or_default());
+            }
             self.late += job.late_results().count() as u64;
             let job = self.insert(job);
             unlinked.extend((job.state != JobState::Finished).then_some(job));
@@ -172,7 +176,8 @@ impl JobStore {
         self.applied
     }
 
-    /// Returns the latest timestamp of any entry, in Unix milliseconds.
+    /// Returns the latest timestamp of any entry, in Unix milliseconds. It decreases only if the cluster's clock is set
+    /// back by more than [`REWIND_AFTER_MS`], so that a clock that was far ahead has no lasting effect.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -237,7 +242,9 @@ impl JobStore {
     pub(super) fn begin_entry(&mut self, index: u64, at_ms: u64) -> AppliedEntry {
         debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
-        self.now_ms = self.now_ms.max(at_ms);
+        if at_ms > self.now_ms || self.now_ms - at_ms > REWIND_AFTER_MS {
+            self.now_ms = at_ms;
+        }
         AppliedEntry { index, at_ms: self.now_ms }
     }
 

@@ -49,7 +49,7 @@ impl Operation {
 #[derive(Clone, Debug)]
 pub(crate) struct OperationEntry {
     pub(crate) origin: Origin,
-    /// When the entry was proposed, in Unix milliseconds by the leader's clock.
+    /// When the entry was proposed, in Unix milliseconds by the cluster's clock.
     pub(crate) at_ms: u64,
     pub(crate) operation: Operation,
 }

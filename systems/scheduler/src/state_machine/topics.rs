@@ -5,6 +5,7 @@
 //! new field needs a default. Applying an operation must be deterministic.
 
 use super::arrays::{Array, Arrays};
+use super::definitions::{DefinitionChange, Definitions, DefinitionsPart};
 use super::operation::RecentOrigins;
 use super::runs::{Run, Runs};
 use super::{AppliedEntry, JobStore, Reply};
@@ -18,6 +19,7 @@ pub(crate) struct Topics {
     pub(super) origins: RecentOrigins,
     pub(super) runs: Runs,
     pub(super) arrays: Arrays,
+    pub(super) definitions: Definitions,
 }
 
 /// A change for which the released [`Change`](super::Change) has no variant.
@@ -30,6 +32,7 @@ pub(crate) enum Operation {
     },
     CancelRun(JobId),
     RetryRun(JobId),
+    Definitions(DefinitionChange),
 }
 
 /// A part of a snapshot. It is serialized in one step, so a large state should be split into several parts.
@@ -38,6 +41,7 @@ pub(super) enum Part {
     Origins(RecentOrigins),
     Run(Arc<Run>),
     Array(JobId, Arc<Array>),
+    Definitions(DefinitionsPart),
 }
 
 impl JobStore {
@@ -46,6 +50,7 @@ impl JobStore {
             Operation::Submit { key, spec } => self.submit_related(at, &key, *spec).into(),
             Operation::CancelRun(id) => self.cancel_run(at, id),
             Operation::RetryRun(id) => self.retry_run(at, id),
+            Operation::Definitions(change) => self.change_definitions(at, change),
         }
     }
 
@@ -53,6 +58,7 @@ impl JobStore {
         let mut parts = vec![Part::Origins(self.topics.origins.clone())];
         parts.extend(self.topics.runs.all().cloned().map(Part::Run));
         parts.extend(self.topics.arrays.all().map(|(id, array)| Part::Array(*id, Arc::clone(array))));
+        parts.extend(self.topics.definitions.parts().into_iter().map(Part::Definitions));
         parts
     }
 
@@ -62,6 +68,7 @@ impl JobStore {
             Part::Origins(origins) => self.topics.origins = origins,
             Part::Run(run) => self.topics.runs.insert(run),
             Part::Array(id, array) => self.topics.arrays.insert(id, array),
+            Part::Definitions(part) => self.topics.definitions.restore(part),
         }
     }
 
@@ -90,5 +97,7 @@ impl JobStore {
     }
 
     /// Runs after the last job of a run has ended. A run that is retried ends again.
-    fn on_run_ended(&mut self, _at: AppliedEntry, _run: JobId) {}
+    fn on_run_ended(&mut self, _at: AppliedEntry, run: JobId) {
+        self.record_run_outcome(run);
+    }
 }

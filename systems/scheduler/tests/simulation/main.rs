@@ -5,4 +5,5 @@ mod crash_table;
 mod faulty_node;
 mod membership;
 mod random_faults;
+mod schedules;
 mod shutdown;

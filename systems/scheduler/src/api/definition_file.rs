@@ -1,0 +1,76 @@
+//! Parses and validates the JSON of a file of definitions. An error names the job or schedule that caused it.
+
+use super::submission;
+use crate::job::dependency_order;
+use crate::schedule::ScheduleSpec;
+use crate::state_machine::{DefinitionFile, JobDefinition, RUN_JOBS_MAX};
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The maximum length of the name of a file, job or schedule, in bytes.
+const NAME_MAX: usize = 100;
+
+/// The maximum number of jobs, and of schedules, in one file. Every node replaces a file in one step of its event loop.
+const DEFINITIONS_MAX: usize = 25_000;
+
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+struct FileJson {
+    jobs: BTreeMap<String, Value>,
+    schedules: BTreeMap<String, Value>,
+}
+
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    // A name that consists of dots could not be a segment of a URL.
+    if name.len() > NAME_MAX || name.trim_matches('.').is_empty() || !name.bytes().all(is_allowed) {
+        return Err(format!("a name must have 1 to {NAME_MAX} ASCII letters, digits, '_', '.' or '-'"));
+    }
+    Ok(())
+}
+
+pub(super) fn parse(json: &[u8]) -> Result<DefinitionFile, String> {
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return Err("definitions must be a JSON object with \"jobs\" and \"schedules\"".into());
+    }
+    let FileJson { jobs, schedules } =
+        serde_json::from_slice(json).map_err(|error| format!("invalid definitions: {error}"))?;
+    if jobs.len().max(schedules.len()) > DEFINITIONS_MAX {
+        return Err(format!(
+            "a file may have at most {DEFINITIONS_MAX} jobs, and as many schedules: split it"
+        ));
+    }
+    let mut file = DefinitionFile::default();
+    for (name, source) in jobs {
+        let job = parse_job(&name, source).map_err(|why| format!("job {name:?}: {why}"))?;
+        file.jobs.insert(name, Arc::new(job));
+    }
+    let specs: Vec<_> = file.jobs.iter().map(|(name, job)| (name.as_str(), &job.spec)).collect();
+    dependency_order(&specs)?;
+    for (name, source) in schedules {
+        let spec = parse_schedule(&name, source, &file).map_err(|why| format!("schedule {name:?}: {why}"))?;
+        file.schedules.insert(name, Arc::new(spec));
+    }
+    Ok(file)
+}
+
+fn parse_job(name: &str, source: Value) -> Result<JobDefinition, String> {
+    check_name(name)?;
+    Ok(JobDefinition::new(submission::parse_value(&source)?, source))
+}
+
+fn parse_schedule(name: &str, source: Value, file: &DefinitionFile) -> Result<ScheduleSpec, String> {
+    check_name(name)?;
+    let spec: ScheduleSpec = serde_json::from_value(source).map_err(|error| error.to_string())?;
+    spec.check()?;
+    if let Some(unknown) = spec.jobs.iter().flatten().find(|job| !file.jobs.contains_key(*job)) {
+        return Err(format!("there is no job {unknown:?} in this file"));
+    }
+    match spec.jobs.as_ref().map_or(file.jobs.len(), Vec::len) {
+        0 => Err("it has no jobs to run".into()),
+        1..=RUN_JOBS_MAX => Ok(spec),
+        count => Err(format!("it has {count} jobs, but a run may have at most {RUN_JOBS_MAX}")),
+    }
+}

@@ -1,0 +1,81 @@
+//! The routes that store, list and delete files of definitions.
+
+use super::definition_file::{check_name, parse};
+use super::routes::{Answer, Call, TopicRoute};
+use crate::node::Node;
+use crate::state_machine::{DefinitionChange, DefinitionFile, Operation, Reply};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use web::Method;
+
+/// The maximum size of a file as JSON, in bytes.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+const FILE: &str = "/api/v1/definitions/{file}";
+
+pub(super) const ROUTES: &[TopicRoute] = &[
+    TopicRoute::get("/api/v1/definitions", list),
+    TopicRoute::get(FILE, show),
+    TopicRoute::new(Method::Put, FILE, put).query(&["dry_run"]).body_max(FILE_BYTES_MAX),
+    TopicRoute::new(Method::Delete, FILE, delete).query(&["dry_run"]),
+];
+
+fn list(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
+    let files = node.store().definitions().files.iter().map(|(name, file)| {
+        let DefinitionFile { jobs, schedules, .. } = &*file.contents;
+        json!({"name": name, "jobs": jobs.len(), "schedules": schedules.len(), "applied_ms": file.applied_ms})
+    });
+    Ok(Answer::ok(json!({"definitions": files.collect::<Value>()})))
+}
+
+fn show(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
+    let file = existing(call, node)?;
+    Ok(Answer::compute(move || {
+        let jobs: BTreeMap<_, _> = file.jobs.iter().map(|(name, job)| (name, &job.source)).collect();
+        Ok(Answer::ok(json!({"jobs": jobs, "schedules": file.schedules})))
+    }))
+}
+
+fn put(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
+    let body = call.body.clone();
+    replace(call, node, move || parse(&body))
+}
+
+fn delete(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
+    existing(call, node)?;
+    replace(call, node, || Ok(DefinitionFile::default()))
+}
+
+fn existing(call: &Call, node: &Node) -> Result<Arc<DefinitionFile>, Reply> {
+    let name = call.parameter("file");
+    let file = node.store().definitions().files.get(name).map(|file| file.contents.clone());
+    file.ok_or_else(|| Reply::error(404, format!("no definitions are stored under the name {name:?}")))
+}
+
+/// Replaces a file by the result of `read`. A dry run, or a file without changes, writes nothing to the log.
+fn replace(
+    call: &Call,
+    node: &mut Node,
+    read: impl FnOnce() -> Result<DefinitionFile, String> + Send + 'static,
+) -> Result<Answer, Reply> {
+    let name = call.parameter("file").to_owned();
+    check_name(&name).map_err(|why| Reply::error(400, format!("file {name:?}: {why}")))?;
+    let is_dry_run = match call.query().get("dry_run").as_deref() {
+        None | Some("0" | "false") => false,
+        Some("" | "1" | "true") => true,
+        Some(other) => return Err(Reply::error(400, format!("dry_run={other} is neither true nor false"))),
+    };
+    let old = node.store().definitions().contents(&name);
+    let key = node.new_key();
+    Ok(Answer::compute(move || {
+        let new = read().map_err(|why| Reply::error(400, why))?;
+        let changes = old.changes(&new);
+        if is_dry_run || changes.is_empty() {
+            return Ok(Answer::ok(changes.into_json(&name, is_dry_run)));
+        }
+        let upload = DefinitionChange::upload(&key, &name, &new);
+        let operations = upload.into_iter().map(Operation::Definitions).collect();
+        Ok(Answer::ProposeThenReply(operations, Reply::ok(changes.into_json(&name, false))))
+    }))
+}

@@ -1,0 +1,39 @@
+//! The cluster's time, which is the median of the nodes' wall clocks.
+//!
+//! Schedules and the timestamps of log entries use this time. A wrong clock on a minority of the nodes therefore starts
+//! no run and expires no result, even if it is the leader's clock.
+
+use super::Node;
+use core::time::Duration;
+use machine::Now;
+
+/// A peer's clock reading is ignored after this long. Peers send one with each heartbeat.
+const READING_TTL: Duration = Duration::from_secs(3);
+
+/// A node uses its own clock if that is this close to the median, because the delays of messages blur the median.
+const TOLERANCE_MS: u64 = 500;
+
+impl Node {
+    /// Returns the cluster's time in Unix milliseconds, or `None` unless the clocks of a majority of voters are known.
+    pub(super) fn agreed_time_ms(&self, now: Now) -> Option<u64> {
+        let own_ms = now.wall.millis();
+        let members = self.config.members.iter().map(|member| member.node);
+        let peers = members.filter(|node| *node != self.me.node && self.is_voter(*node));
+        let readings = peers.clone().filter_map(|node| {
+            let (received_at, wall_ms) = self.peers.get(&node.0)?.clock?;
+            let age = now.at.since(received_at);
+            (age < READING_TTL).then(|| wall_ms.saturating_add(age.as_millis() as u64))
+        });
+        let mut readings: Vec<u64> = readings.chain([own_ms]).collect();
+        readings.sort_unstable();
+        // Of two middle readings, the earlier is the safer, because a late run can be caught up.
+        let median_ms = readings[(readings.len() - 1) / 2];
+        let time_ms = if own_ms.abs_diff(median_ms) <= TOLERANCE_MS { own_ms } else { median_ms };
+        (2 * readings.len() > peers.count() + 1).then_some(time_ms)
+    }
+
+    /// Returns the cluster's time in Unix milliseconds if it is known, and this node's time otherwise.
+    pub(crate) fn cluster_time_ms(&self, now: Now) -> u64 {
+        self.agreed_time_ms(now).unwrap_or(now.wall.millis())
+    }
+}

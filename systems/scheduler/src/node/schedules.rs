@@ -1,0 +1,71 @@
+//! The leader's timer for schedules. It proposes the steps that are due, one log entry at a time.
+
+use super::Node;
+use crate::state_machine::{DefinitionChange, Operation};
+use core::time::Duration;
+use machine::{Instant, Metrics, Now};
+use std::sync::Arc;
+
+/// Steps that have had no effect after this long are computed and proposed again.
+const REPEAT_AFTER: Duration = Duration::from_secs(5);
+
+/// The minimum interval between two searches for queued occurrences that can start.
+const QUEUES_EVERY: Duration = Duration::from_millis(100);
+
+/// The longest wait of the timer. The node's ticks notice a step of the wall clock much sooner.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct ScheduleTimer {
+    /// The first schedule of the last proposal, its version, and the time of the proposal.
+    proposed: Option<(Arc<str>, u64, Instant)>,
+    /// The store's applied index at the last search of the queues, and the time of that search.
+    queues_searched: Option<(u64, Instant)>,
+    /// When the next schedule is due.
+    pub(super) due_at: Option<Instant>,
+}
+
+impl Node {
+    pub(super) fn advance_schedules(&mut self, now: Now) {
+        self.schedule_timer.due_at = None;
+        let schedules = &self.store.definitions().schedules;
+        let Some(due_ms) = schedules.next_due_ms().filter(|_| self.is_leader() && self.is_active()) else {
+            return;
+        };
+        let Some(now_ms) = self.agreed_time_ms(now) else { return };
+        let timer = &mut self.schedule_timer;
+        timer.due_at =
+            (due_ms > now_ms).then(|| now.at + Duration::from_millis(due_ms - now_ms).min(WAIT_MAX));
+        if let Some((id, version, at)) = &timer.proposed
+            && schedules.get(id).is_some_and(|schedule| schedule.version == *version)
+            && now.at.since(*at) < REPEAT_AFTER
+        {
+            return;
+        }
+        let applied = self.store.applied();
+        let with_queues = (timer.proposed.is_some() && due_ms > now_ms)
+            || timer
+                .queues_searched
+                .is_none_or(|(index, at)| index != applied && now.at.since(at) >= QUEUES_EVERY);
+        if with_queues {
+            timer.queues_searched = Some((applied, now.at));
+        }
+        let steps = self.store.plan_steps(now_ms, with_queues);
+        timer.proposed = steps.first().map(|first| (first.id.clone(), first.version, now.at));
+        if !steps.is_empty() {
+            self.propose_operation(now.at, &Operation::Definitions(DefinitionChange::Steps(steps)));
+        }
+    }
+
+    pub(super) fn schedule_metrics(&self, into: &mut Metrics) {
+        let definitions = self.store.definitions();
+        let paused = definitions.schedules.paused_count();
+        let active = definitions.schedules.count() - paused;
+        into.gauge("scheduler_schedules{state=\"active\"}", "schedules by state", active as i64);
+        into.gauge("scheduler_schedules{state=\"paused\"}", "schedules by state", paused as i64);
+        let help = "occurrences of all schedules of the cluster, by outcome";
+        into.counter("scheduler_occurrences_total{outcome=\"started\"}", help, definitions.totals.started);
+        into.counter("scheduler_occurrences_total{outcome=\"skipped\"}", help, definitions.totals.skipped);
+        into.counter("scheduler_occurrences_total{outcome=\"missed\"}", help, definitions.totals.missed);
+    }
+}

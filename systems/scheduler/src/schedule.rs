@@ -1,0 +1,13 @@
+//! The calendar side of schedules: what a schedule is, when it occurs, and which occurrences are due.
+//!
+//! This module reads the time-zone database, which may differ between nodes. Only the leader therefore computes
+//! occurrences. It writes them into the log as a [`Step`], which every node applies without a calendar.
+
+mod position;
+mod spec;
+mod timetable;
+
+pub(crate) use position::{CATCH_UP_MAX, Occurrence, Occurrences, Position, REWIND_AFTER_MS, Step};
+pub(crate) use spec::{MissedPolicy, OverlapPolicy, ScheduleSpec};
+pub(crate) use timetable::Timetable;
+pub use timetable::check_schedule;

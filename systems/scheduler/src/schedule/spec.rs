@@ -1,0 +1,83 @@
+//! The definition of a schedule, as the API receives it and the log stores it.
+
+use super::timetable::{Timetable, check_schedule};
+use serde::{Deserialize, Serialize};
+
+/// The default for `missed_after_s`. Elections and restarts take less time, so they cause no missed occurrence.
+const MISSED_AFTER_S: u64 = 60;
+const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
+
+/// What happens to an occurrence while an earlier run of its schedule has not ended.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum OverlapPolicy {
+    #[default]
+    Skip,
+    Allow,
+    Queue,
+    Replace,
+}
+
+/// Which of the occurrences that the cluster could not start in time are started late.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum MissedPolicy {
+    #[default]
+    Latest,
+    Skip,
+    All,
+}
+
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[serde(default, deny_unknown_fields, expecting = "an object with \"cron\"")]
+pub(crate) struct ScheduleSpec {
+    pub(crate) cron: String,
+    pub(crate) timezone: String,
+    /// The jobs to run, apart from their prerequisites. `None` selects all jobs of the file.
+    pub(crate) jobs: Option<Vec<String>>,
+    /// Whether a run also includes the jobs that depend on `jobs`.
+    pub(crate) dependents: bool,
+    pub(crate) overlap: OverlapPolicy,
+    pub(crate) missed: MissedPolicy,
+    /// The `missed` policy applies to an occurrence that is at least this many seconds late.
+    pub(crate) missed_after_s: u64,
+    /// The webhook for missed runs, and for the jobs that have none of their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) notify: Option<String>,
+}
+
+impl Default for ScheduleSpec {
+    fn default() -> Self {
+        Self {
+            cron: String::new(),
+            timezone: "UTC".into(),
+            jobs: None,
+            dependents: false,
+            overlap: OverlapPolicy::default(),
+            missed: MissedPolicy::default(),
+            missed_after_s: MISSED_AFTER_S,
+            notify: None,
+        }
+    }
+}
+
+impl ScheduleSpec {
+    /// Validates all fields except the names of the jobs.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.cron.is_empty() {
+            return Err("it needs a \"cron\" expression, such as \"0 2 * * *\"".into());
+        }
+        if !(1..=MISSED_AFTER_MAX_S).contains(&self.missed_after_s) {
+            return Err(format!("\"missed_after_s\" has to be from 1 to {MISSED_AFTER_MAX_S}"));
+        }
+        check_schedule(&self.cron, &self.timezone)
+    }
+
+    pub(crate) fn timetable(&self) -> Result<Timetable, String> {
+        Timetable::parse(&self.cron, &self.timezone)
+    }
+
+    pub(crate) fn has_same_times(&self, other: &Self) -> bool {
+        self.cron == other.cron && self.timezone == other.timezone
+    }
+}

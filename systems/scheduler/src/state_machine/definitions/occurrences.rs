@@ -1,0 +1,238 @@
+//! Turns the occurrences of schedules, and the requests of users, into runs.
+//!
+//! One log entry both moves a schedule's position and starts its runs. The entry names the version of the schedule from
+//! which the leader computed it, and has no effect on any other version. Two leaders may therefore propose the same
+//! occurrence, and it still starts exactly one run.
+
+use super::history::{Event, EventKind};
+use super::schedules::Schedule;
+use crate::job::{JobId, JobSpec};
+use crate::schedule::{CATCH_UP_MAX, MissedPolicy, Occurrence, OverlapPolicy, Step};
+use crate::state_machine::transitions::AppliedEntry;
+use crate::state_machine::{JobStore, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::sync::Arc;
+
+/// The maximum number of queued occurrences, and of unfinished runs, of one schedule. Further occurrences are skipped.
+const BACKLOG_MAX: usize = CATCH_UP_MAX;
+
+/// A log entry ends after the step that brings it to this many calendar searches and jobs. This keeps nodes responsive
+/// when thousands of schedules are due at once.
+const ENTRY_COST_MAX: usize = 1000;
+
+const BY_USER: &str = "a user requested it";
+
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ScheduleStep {
+    pub(crate) id: Arc<str>,
+    pub(crate) version: u64,
+    step: Step,
+}
+
+impl JobStore {
+    /// Computes the steps for the leader's next entry. Looking at the queues takes time for each schedule that has one.
+    pub(crate) fn plan_steps(&self, now_ms: u64, with_queues: bool) -> Vec<ScheduleStep> {
+        let definitions = self.definitions();
+        let queued = with_queues.then(|| definitions.schedules.with_queue()).into_iter().flatten();
+        let released = queued.filter(|schedule| self.active_runs(schedule).next().is_none());
+        let mut steps = Vec::new();
+        let mut cost = 0;
+        for schedule in definitions.schedules.needing_step(now_ms).chain(released) {
+            let step = schedule.position.step(definitions.spec_of(schedule), now_ms);
+            cost += step.cost();
+            if let events @ 1.. = step.due.len() + step.missed.len() + schedule.queue.len().min(1) {
+                cost += events * definitions.jobs_of(schedule).len();
+            }
+            steps.push(ScheduleStep { id: schedule.id.clone(), version: schedule.version, step });
+            if cost >= ENTRY_COST_MAX {
+                break;
+            }
+        }
+        steps
+    }
+
+    pub(super) fn take_step(&mut self, at: AppliedEntry, ScheduleStep { id, version, step }: ScheduleStep) {
+        if self.definitions().schedules.get(&id).is_none_or(|schedule| schedule.version != version) {
+            return;
+        }
+        self.change_schedule(at, &id, |store, schedule| {
+            if step.position.due_ms < schedule.position.due_ms {
+                store.record(schedule, Event::new(EventKind::Rewound, at.at_ms, "the clock was set back"));
+            }
+            schedule.position = step.position;
+            for times in step.missed {
+                let why = "the cluster was unavailable at that time, or its clock jumped forward";
+                store.record(schedule, Event { what: EventKind::Missed, times, run: None, why: why.into() });
+            }
+            if store.active_runs(schedule).next().is_none()
+                && let Some(occurrence) = schedule.queue.pop_front()
+            {
+                store.start_occurrence(at, schedule, &occurrence, "the previous run has ended");
+            }
+            for occurrence in step.due {
+                store.apply_overlap_policy(at, schedule, occurrence, step.is_late);
+            }
+        });
+    }
+
+    fn apply_overlap_policy(
+        &mut self,
+        at: AppliedEntry,
+        schedule: &mut Schedule,
+        occurrence: Occurrence,
+        is_late: bool,
+    ) {
+        let spec = self.definitions().spec_of(schedule);
+        // The runs of a catch-up would otherwise skip or replace each other.
+        let must_queue = is_late && spec.missed == MissedPolicy::All && spec.overlap != OverlapPolicy::Allow;
+        let policy = if must_queue { OverlapPolicy::Queue } else { spec.overlap };
+        let active: Vec<JobId> = self.active_runs(schedule).collect();
+        let is_busy = !active.is_empty() || !schedule.queue.is_empty();
+        let skipped_because = match policy {
+            OverlapPolicy::Skip => is_busy.then_some("the previous run had not ended"),
+            OverlapPolicy::Allow => (active.len() >= BACKLOG_MAX).then_some("too many runs had not ended"),
+            OverlapPolicy::Queue if schedule.queue.len() >= BACKLOG_MAX => {
+                Some("the schedule's queue was full")
+            }
+            OverlapPolicy::Queue if is_busy => return schedule.queue.push_back(occurrence),
+            OverlapPolicy::Queue => None,
+            OverlapPolicy::Replace => {
+                for run in active {
+                    self.cancel_run(at, run);
+                }
+                None
+            }
+        };
+        match skipped_because {
+            Some(why) => self.record(schedule, Event::new(EventKind::Skipped, occurrence.at_ms, why)),
+            None => self.start_occurrence(
+                at,
+                schedule,
+                &occurrence,
+                if is_late { "it was overdue" } else { "it was due" },
+            ),
+        }
+    }
+
+    /// Starts the run of an occurrence, or reports the occurrence as missed if the store has no room for its jobs.
+    fn start_occurrence(
+        &mut self,
+        at: AppliedEntry,
+        schedule: &mut Schedule,
+        occurrence: &Occurrence,
+        why: &'static str,
+    ) {
+        let key = format!("{} {} {}", schedule.id, occurrence.at_ms, at.index);
+        if let Err(refusal) = self.start_scheduled_run(at, &key, schedule, occurrence, why) {
+            self.record(
+                schedule,
+                Event::new(EventKind::Missed, occurrence.at_ms, refusal.sentence().to_owned()),
+            );
+        }
+    }
+
+    fn start_scheduled_run(
+        &mut self,
+        at: AppliedEntry,
+        key: &str,
+        schedule: &mut Schedule,
+        occurrence: &Occurrence,
+        why: &'static str,
+    ) -> Result<JobId, Reply> {
+        let notify = self.definitions().spec_of(schedule).notify.as_ref();
+        let variables = [("SCHEDULE", &*schedule.id), ("SCHEDULED_TIME", &occurrence.time)];
+        let jobs = self.definitions().jobs_of(schedule).into_iter();
+        let jobs = jobs.map(|(name, spec)| (name.clone(), with_defaults(spec, variables, notify))).collect();
+        let count_before = self.count();
+        let run = self.start_run(at, key, &schedule.id, jobs)?;
+        // A request that repeats its key adds no jobs.
+        if self.count() != count_before {
+            schedule.runs = self.active_runs(schedule).take(BACKLOG_MAX).chain([run]).collect();
+            self.record(
+                schedule,
+                Event { run: Some(run), ..Event::new(EventKind::Started, occurrence.at_ms, why) },
+            );
+        }
+        Ok(run)
+    }
+
+    /// Starts a run even if the schedule is paused or has an unfinished run.
+    pub(super) fn run_schedule(&mut self, at: AppliedEntry, key: &str, id: &str, now: &Occurrence) -> Reply {
+        let run = self.change_schedule(at, id, |store, schedule| {
+            store.start_scheduled_run(at, key, schedule, now, BY_USER)
+        });
+        run.map_or_else(|| deleted(id), run_reply)
+    }
+
+    pub(super) fn run_jobs(&mut self, at: AppliedEntry, key: &str, file: &str, job: Option<String>) -> Reply {
+        let name = job.as_ref().map_or_else(|| file.to_owned(), |job| format!("{file}:{job}"));
+        let contents = self.definitions().contents(file);
+        let jobs = contents.select(job.as_ref().map(core::slice::from_ref), false);
+        if jobs.is_empty() {
+            return deleted(&name);
+        }
+        let jobs = jobs.into_iter().map(|(name, spec)| (name.clone(), spec.clone())).collect();
+        run_reply(self.start_run(at, key, &name, jobs))
+    }
+
+    pub(super) fn set_paused(&mut self, at: AppliedEntry, id: &str, is_paused: bool) -> Reply {
+        let reply = self.change_schedule(at, id, |store, schedule| {
+            if schedule.is_paused != is_paused {
+                schedule.is_paused = is_paused;
+                schedule.position.start_at(at.at_ms);
+                let what = if is_paused { EventKind::Paused } else { EventKind::Resumed };
+                store.record(schedule, Event::new(what, at.at_ms, BY_USER));
+            }
+            Reply::ok(json!({"id": id, "paused": is_paused}))
+        });
+        reply.unwrap_or_else(|| deleted(id))
+    }
+
+    /// Modifies a schedule, if it exists, and updates its version and the indexes.
+    fn change_schedule<T>(
+        &mut self,
+        at: AppliedEntry,
+        id: &str,
+        change: impl FnOnce(&mut Self, &mut Schedule) -> T,
+    ) -> Option<T> {
+        let mut schedule = self.topics.definitions.schedules.remove(id)?;
+        let result = change(self, &mut schedule);
+        schedule.version = at.index;
+        self.topics.definitions.schedules.insert(Arc::new(schedule));
+        Some(result)
+    }
+
+    fn active_runs(&self, schedule: &Schedule) -> impl Iterator<Item = JobId> {
+        schedule.runs.iter().copied().filter(|run| self.is_run_active(*run))
+    }
+
+    fn record(&mut self, schedule: &mut Schedule, event: Event) {
+        self.topics.definitions.totals.add(&event);
+        schedule.history.add(event);
+    }
+}
+
+/// Gives a job the variables and the webhook of its schedule, unless the job sets them itself.
+fn with_defaults(spec: &JobSpec, variables: [(&str, &str); 2], notify: Option<&String>) -> JobSpec {
+    let mut spec = spec.clone();
+    for (name, value) in variables {
+        if spec.env.iter().all(|(known, _)| known != name) {
+            spec.env.push((name.into(), value.into()));
+        }
+    }
+    if let Some(notify) = notify {
+        let mut options = spec.options();
+        options.notify.get_or_insert_with(|| notify.clone());
+        spec.set_options(&options);
+    }
+    spec
+}
+
+fn run_reply(run: Result<JobId, Reply>) -> Reply {
+    run.map_or_else(|refusal| refusal, |run| Reply::new(201, json!({"run": run.to_string()})))
+}
+
+fn deleted(name: &str) -> Reply {
+    Reply::error(404, format!("{name:?} has been deleted"))
+}

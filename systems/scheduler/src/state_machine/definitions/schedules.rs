@@ -1,0 +1,110 @@
+//! The states of all schedules. They are indexed by time, so that idle schedules cost the leader nothing.
+
+use super::history::History;
+use crate::job::JobId;
+use crate::schedule::{Occurrence, Position, REWIND_AFTER_MS};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Schedule {
+    /// The full name, `FILE:SCHEDULE`.
+    pub(crate) id: Arc<str>,
+    /// The index of the last log entry that changed the schedule.
+    pub(crate) version: u64,
+    pub(crate) is_paused: bool,
+    pub(crate) position: Position,
+    /// The occurrences that wait for earlier runs to end, oldest first.
+    pub(crate) queue: VecDeque<Occurrence>,
+    /// The newest run, and the runs that had not ended when it started.
+    pub(super) runs: Vec<JobId>,
+    /// The state in which the newest run ended. The schedule keeps it after the run itself has expired.
+    pub(crate) last_outcome: Option<String>,
+    pub(crate) history: History,
+}
+
+impl Schedule {
+    /// Returns the name of the file, and the schedule's name in that file.
+    pub(crate) fn names(&self) -> (&str, &str) {
+        self.id.split_once(':').expect("a full name contains a colon")
+    }
+}
+
+/// All schedules. The indexes omit the paused ones.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Schedules {
+    /// The states are shared with any snapshot in progress, and are copied on write.
+    by_id: BTreeMap<Arc<str>, Arc<Schedule>>,
+    by_due_time: BTreeSet<(u64, Arc<str>)>,
+    by_position: BTreeSet<(u64, Arc<str>)>,
+    with_queue: BTreeSet<Arc<str>>,
+}
+
+impl Schedules {
+    pub(crate) fn get(&self, id: &str) -> Option<&Arc<Schedule>> {
+        self.by_id.get(id)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(crate) fn paused_count(&self) -> usize {
+        self.by_id.len() - self.by_due_time.len()
+    }
+
+    pub(crate) fn by_name(&self) -> impl Iterator<Item = &Arc<Schedule>> {
+        self.by_id.values()
+    }
+
+    /// Returns the schedules in the order in which they are due, with the paused ones last.
+    pub(crate) fn soonest_first(&self) -> impl Iterator<Item = &Arc<Schedule>> {
+        let active = self.by_due_time.iter().map(|(_, id)| &self.by_id[id]);
+        active.chain(self.by_name().filter(|schedule| schedule.is_paused))
+    }
+
+    pub(crate) fn next_due_ms(&self) -> Option<u64> {
+        self.by_due_time.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// Returns the schedules that are far ahead of the clock, and then those that are due.
+    pub(super) fn needing_step(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Schedule>> {
+        let ahead =
+            self.by_position.iter().rev().take_while(move |(at_ms, _)| *at_ms > now_ms + REWIND_AFTER_MS);
+        let due = self.by_due_time.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms);
+        ahead.chain(due).map(|(_, id)| &self.by_id[id])
+    }
+
+    /// Returns the schedules whose next queued occurrence may be able to start.
+    pub(super) fn with_queue(&self) -> impl Iterator<Item = &Arc<Schedule>> {
+        self.with_queue.iter().map(|id| &self.by_id[id])
+    }
+
+    /// Records the end of a run, if it is the newest run of the schedule `id`.
+    pub(crate) fn on_run_ended(&mut self, id: &str, run: JobId, outcome: &str) {
+        if let Some(schedule) = self.by_id.get_mut(id).filter(|schedule| schedule.runs.last() == Some(&run)) {
+            Arc::make_mut(schedule).last_outcome = Some(outcome.into());
+        }
+    }
+
+    pub(super) fn insert(&mut self, schedule: Arc<Schedule>) {
+        let id = &schedule.id;
+        if !schedule.is_paused {
+            self.by_due_time.insert((schedule.position.due_ms, id.clone()));
+            self.by_position.insert((schedule.position.at_ms, id.clone()));
+            if !schedule.queue.is_empty() {
+                self.with_queue.insert(id.clone());
+            }
+        }
+        self.by_id.insert(id.clone(), schedule);
+    }
+
+    pub(super) fn remove(&mut self, id: &str) -> Option<Schedule> {
+        let schedule = self.by_id.remove(id)?;
+        self.by_due_time.remove(&(schedule.position.due_ms, schedule.id.clone()));
+        self.by_position.remove(&(schedule.position.at_ms, schedule.id.clone()));
+        self.with_queue.remove(id);
+        Some(Arc::unwrap_or_clone(schedule))
+    }
+}

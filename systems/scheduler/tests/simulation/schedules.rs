@@ -1,0 +1,7 @@
+//! Definitions and schedules on a simulated cluster, through the HTTP API.
+
+mod definitions;
+mod harness;
+mod oracle;
+mod policies;
+mod year;
