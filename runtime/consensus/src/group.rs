@@ -6,6 +6,7 @@
 mod leases;
 mod membership;
 pub(crate) mod reads;
+pub(crate) mod roster;
 mod snapshots;
 pub(crate) mod step;
 pub(crate) mod streamed_snapshots;

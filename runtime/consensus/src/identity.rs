@@ -28,9 +28,9 @@ pub(crate) struct Cluster {
     pub(crate) token: u64,
 }
 
-/// The short form of a [`Cluster`] that every message carries.
+/// The short form of a cluster's identity, which every message carries.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) struct ClusterId {
+pub struct ClusterId {
     founders_hash: u64,
     token: u64,
 }
@@ -50,7 +50,8 @@ impl Cluster {
 
 impl ClusterId {
     /// Whether both IDs name the same cluster. A token that is not known yet matches any token.
-    pub(crate) fn matches(self, other: Self) -> bool {
+    #[must_use]
+    pub fn matches(self, other: Self) -> bool {
         let is_same_token = self.token == other.token || self.token == 0 || other.token == 0;
         self.founders_hash == other.founders_hash && is_same_token
     }

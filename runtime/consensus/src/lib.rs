@@ -44,7 +44,7 @@
 //!
 //! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. If an operator
 //! configures the members, use [`Group::with_identity`] instead. Such a group refuses a changed node list and data from
-//! another cluster, and lets a node that has lost its disk rejoin.
+//! another cluster, and lets a node that has lost its disk rejoin. [`Group::set_roster`] lets it grow and shrink.
 //!
 //! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
 //! (see [`SnapshotPosition`]). [`Group::enable_leases`] lets the leader serve reads without contacting the other nodes.
@@ -65,9 +65,10 @@ mod replay;
 mod store;
 
 pub use config::Config;
+pub use group::roster::Admission;
 pub use group::streamed_snapshots::SnapshotPosition;
 pub use group::{Effect, Group, ProposalId, ReadId, Refused, Role};
-pub use identity::{IdentityError, Standing};
+pub use identity::{ClusterId, IdentityError, Standing};
 pub use members::{Change, Members};
 #[doc(hidden)]
 pub use message::ParseError as Fault;

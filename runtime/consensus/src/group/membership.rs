@@ -13,6 +13,7 @@
 //! can continue a replacement without any state from the previous leader.
 
 use crate::config::Config;
+use crate::group::roster::Admission;
 use crate::group::{Effect, Group, Role};
 use crate::identity::{Cluster, ClusterId, Identity, IdentityError, Standing};
 use crate::members::{ChangeKind, MemberChange, MemberId, member_id, node_id, raft_id};
@@ -27,8 +28,12 @@ const HELLO_EVERY_HEARTBEATS: u32 = 2;
 
 /// The state of a group that was made by [`Group::with_identity`].
 pub(crate) struct Membership {
-    /// The configured nodes, in ascending order.
+    /// The nodes that found the cluster, in ascending order.
     nodes: Vec<NodeId>,
+    /// The nodes that belong to the cluster now.
+    roster: BTreeMap<NodeId, Admission>,
+    /// Whether the roster has been set, which implies that the cluster exists.
+    has_roster: bool,
     identity: Identity,
     /// The short form of `identity.cluster`, cached because every message needs it.
     cluster_id: Option<ClusterId>,
@@ -114,7 +119,7 @@ impl Membership {
     /// belongs to a cluster yet.
     fn cluster_to_found(&self) -> Option<Cluster> {
         let (first, others) = self.nodes.split_first()?;
-        if self.cluster_id.is_some() || node_id(self.identity.member) != Some(*first) {
+        if self.cluster_id.is_some() || self.has_roster || node_id(self.identity.member) != Some(*first) {
             return None;
         }
         let mut founders = vec![self.identity.member];
@@ -134,7 +139,8 @@ impl Membership {
             |other: &Peer| self.is_foreign(other) && other.cluster.is_some_and(|id| id.matches(theirs));
         let peers: Vec<NodeId> =
             self.peers.iter().filter(|(_, other)| is_of_theirs(other)).map(|(node, _)| *node).collect();
-        (2 * peers.len() > peer.nodes.len()).then(|| match peer.nodes == self.nodes {
+        let size = if self.has_roster { self.roster.len().max(peer.nodes.len()) } else { peer.nodes.len() };
+        (2 * peers.len() > size).then(|| match peer.nodes == self.nodes {
             true => IdentityError::OtherCluster { peers },
             false => IdentityError::PeersHaveOtherMembers { members: peer.nodes.clone() },
         })
@@ -142,6 +148,12 @@ impl Membership {
 
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    pub(crate) fn set_roster(&mut self, roster: BTreeMap<NodeId, Admission>) {
+        self.peers.retain(|node, _| roster.contains_key(node));
+        self.roster = roster;
+        self.has_roster = true;
     }
 
     pub(crate) fn forget_peer(&mut self, node: NodeId) {
@@ -152,7 +164,7 @@ impl Membership {
 impl Group {
     /// Creates a group that stores its identity with its records and replaces lost disks automatically.
     ///
-    /// `nodes` lists all nodes in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
+    /// `nodes` lists the founders in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
     /// all of them run with empty disks. A node that starts with an empty disk later gets a new internal member ID, joins as a
     /// learner, and votes once it has caught up. If the replayed records come from a group made by [`new`](Self::new),
     /// `nodes` is stored as the cluster's node list.
@@ -165,10 +177,22 @@ impl Group {
     #[must_use]
     pub fn with_identity(me: NodeId, nodes: &[NodeId], config: Config, seed: Seed) -> Self {
         assert!(nodes.contains(&me), "the list of nodes must contain this node");
+        Self::with_founders(me, nodes, config, seed)
+    }
+
+    /// Like [`with_identity`](Self::with_identity), but `me` need not be among the founding `nodes`. Such a node joins
+    /// once it is in its own [roster](Self::set_roster) and in that of the leader.
+    ///
+    /// # Panics
+    /// Panics if `nodes` is empty, names a node twice, or contains node 65,535.
+    #[must_use]
+    pub fn with_founders(me: NodeId, nodes: &[NodeId], config: Config, seed: Seed) -> Self {
         let mut group = Self::new(me, nodes, &[], config, seed);
         let mut rng = seed.stream("identity");
         group.membership = Some(Membership {
             nodes: group.members().voters,
+            roster: nodes.iter().map(|node| (*node, Admission::Voter)).collect(),
+            has_roster: false,
             identity: Identity { member: member_id(me, &mut rng), cluster: None },
             cluster_id: None,
             token: rng.next_u64().max(1),
@@ -196,11 +220,12 @@ impl Group {
         let has_voter = || self.member_of(node).is_some_and(|member| self.is_voter(member));
         let Some(membership) = &self.membership else { return voter_or_joining(has_voter()) };
         let peer = membership.peers.get(&node);
-        if !membership.nodes.contains(&node) || peer.is_some_and(|peer| membership.is_foreign(peer)) {
+        if !membership.roster.contains_key(&node) || peer.is_some_and(|peer| membership.is_foreign(peer)) {
             return Standing::Foreign;
         }
         if membership.cluster_id.is_none() {
-            let has_cluster = membership.peers.values().any(|peer| peer.cluster.is_some());
+            let has_cluster =
+                membership.has_roster || membership.peers.values().any(|peer| peer.cluster.is_some());
             return if has_cluster { Standing::Joining } else { Standing::Founding };
         }
         voter_or_joining(match peer {
@@ -214,7 +239,7 @@ impl Group {
     /// [`new`](Self::new).
     pub fn greet(&mut self, node: NodeId) {
         if let Some(membership) =
-            self.membership.as_mut().filter(|it| node != self.me && it.nodes.contains(&node))
+            self.membership.as_mut().filter(|it| node != self.me && it.roster.contains_key(&node))
         {
             membership.outbox.insert(node, true);
         }
@@ -229,13 +254,16 @@ impl Group {
 
     /// Returns the cluster ID, or `None` if this node has no cluster yet. Outgoing messages carry this ID, and incoming
     /// messages must match it.
-    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
         self.membership.as_ref().map_or(Some(ClusterId::default()), |membership| membership.cluster_id)
     }
 
     pub(crate) fn on_hello(&mut self, from: NodeId, member: MemberId, hello: Hello) {
         let has_leader = self.leader().is_some();
-        let Some(membership) = self.membership.as_mut().filter(|it| it.nodes.contains(&from)) else { return };
+        let Some(membership) = self.membership.as_mut().filter(|it| it.roster.contains_key(&from)) else {
+            return;
+        };
         if hello.wants_reply {
             membership.outbox.entry(from).or_insert(false);
         }
@@ -281,13 +309,16 @@ impl Group {
 
     /// On the leader, proposes the next change that is needed to make `member` the voter of `node`.
     fn advance_replacement(&mut self, node: NodeId, member: MemberId) {
-        if self.role() != Role::Leader || self.is_voter(member) {
+        let admission = self.membership.as_ref().and_then(|it| it.roster.get(&node).copied());
+        if self.role() != Role::Leader || self.is_voter(member) || admission == Some(Admission::Leaving) {
             return;
         }
         let (kind, member) = match self.member_of(node) {
             None => (ChangeKind::AddLearner, member),
             Some(previous) if previous != member => (ChangeKind::Remove, previous),
-            Some(_) if self.has_caught_up(node, member) => (ChangeKind::AddVoter, member),
+            Some(_) if admission == Some(Admission::Voter) && self.has_caught_up(node, member) => {
+                (ChangeKind::AddVoter, member)
+            }
             Some(_) => return,
         };
         // A refused change is proposed again at the node's next `Hello`.
@@ -335,7 +366,7 @@ impl Group {
         membership.next_hello_at = self.time.now + self.config.heartbeat * HELLO_EVERY_HEARTBEATS;
         membership
             .outbox
-            .extend(membership.nodes.iter().filter(|node| **node != self.me).map(|node| (*node, true)));
+            .extend(membership.roster.keys().filter(|node| **node != self.me).map(|node| (*node, true)));
     }
 
     /// Returns the time of the next periodic `Hello` to all nodes, or `None` if this node is a voter and knows a

@@ -1,0 +1,45 @@
+//! Adds nodes to a group that has an identity, and removes nodes from it.
+//!
+//! The founding nodes identify the cluster for its whole life. The service decides which nodes belong to the cluster
+//! now, replicates that decision in its own entries, and passes it to the group as a roster. A new node then joins in the
+//! same way as a node that has lost its disk: see [`membership`](super::membership).
+
+use crate::group::{Group, Role};
+use crate::members::{ChangeKind, MemberChange};
+use machine::{Instant, NodeId};
+
+/// How far the leader lets a node of the [roster](Group::set_roster) into the group. A node is never demoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Admission {
+    /// The leader adds the node as a learner, and promotes it when it has caught up.
+    Voter,
+    /// The leader adds the node as a learner, but does not promote it.
+    Learner,
+    /// The leader neither adds nor promotes the node, so that it can be [removed](Group::remove_node).
+    Leaving,
+}
+
+impl Group {
+    /// Replaces the nodes that belong to the cluster, which initially are the founders. All other nodes are
+    /// [foreign](crate::Standing::Foreign). A roster implies that the cluster exists, so this node will not found one.
+    /// The roster is not stored. This method does nothing in a group made by [`new`](Self::new).
+    pub fn set_roster(&mut self, roster: impl IntoIterator<Item = (NodeId, Admission)>) {
+        if let Some(membership) = &mut self.membership {
+            membership.set_roster(roster.into_iter().collect());
+        }
+    }
+
+    /// On the leader, proposes the removal of another node, unless an earlier change is pending. Call it until it returns
+    /// true, which means that the node is not in the group and no change is pending. Keep the node in the roster as
+    /// [`Admission::Leaving`] until then, because the change may need its vote.
+    pub fn remove_node(&mut self, now: Instant, node: NodeId) -> bool {
+        self.catch_up(now);
+        if self.role() != Role::Leader || node == self.me {
+            return false;
+        }
+        let Some(member) = self.member_of(node) else { return !self.raft().raft.has_pending_conf() };
+        let _ = self.propose_change(MemberChange { kind: ChangeKind::Remove, member });
+        false
+    }
+}
