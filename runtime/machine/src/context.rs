@@ -247,6 +247,13 @@ pub trait Context {
         self.send_parts(Peer::Node(node, core), message.borrow(), None);
     }
 
+    /// Sets the address at which this core dials its link to another node, which need not be in the configuration. A
+    /// host name is resolved at each dial, and a link that is up stays up. `None` closes the link and stops dialling.
+    /// The call has no effect outside a cluster, or in the simulator, which links all nodes.
+    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
+        let _ = (node, address);
+    }
+
     /// Moves a value to a core of this node, in order with the messages to that core. `on_parcel` receives it.
     ///
     /// # Panics

@@ -60,7 +60,8 @@ pub(crate) struct Links {
 
 struct DialledLink {
     node: NodeId,
-    addresses: Vec<SocketAddr>,
+    /// `None` once the service has dropped the link.
+    target: Option<Target>,
     conn: Option<ConnId>,
     is_up: bool,
     /// Whether the next handshake includes a link number. The number is sometimes omitted, because nodes that run the
@@ -70,6 +71,37 @@ struct DialledLink {
     redial_at: Option<Instant>,
     /// The number of consecutive checks that found data in flight and no recent acknowledgement.
     silent_checks: u32,
+}
+
+impl DialledLink {
+    fn new(node: NodeId, target: Option<Target>) -> Self {
+        Self {
+            node,
+            target,
+            conn: None,
+            is_up: false,
+            is_numbered: true,
+            failures: 0,
+            redial_at: None,
+            silent_checks: 0,
+        }
+    }
+}
+
+/// The destination of a link.
+#[derive(Clone, PartialEq, Eq)]
+enum Target {
+    Addresses(Vec<SocketAddr>),
+    Name(Box<str>, u16),
+}
+
+impl Target {
+    fn describe(&self) -> String {
+        match self {
+            Self::Addresses(all) => all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or "),
+            Self::Name(host, port) => format!("{host}:{port}"),
+        }
+    }
 }
 
 enum Role {
@@ -96,16 +128,9 @@ impl Links {
         nodes.iter().for_each(|(node, at)| addresses.entry(*node).or_default().push(*at));
         let mut tls_support = MemberSupport::default();
         tls_support.set_members(addresses.keys().map(|node| node.0));
-        let dialled = addresses.into_iter().map(|(node, addresses)| DialledLink {
-            node,
-            addresses,
-            conn: None,
-            is_up: false,
-            is_numbered: true,
-            failures: 0,
-            redial_at: None,
-            silent_checks: 0,
-        });
+        let dialled = addresses
+            .into_iter()
+            .map(|(node, addresses)| DialledLink::new(node, Some(Target::Addresses(addresses))));
         Self {
             system,
             warn,

@@ -173,6 +173,10 @@ impl<M: Message> Context for CoreContext<M> {
         Some(self.connections.tls_stream(conn)?.session())
     }
 
+    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
+        self.set_link_address(node, address);
+    }
+
     fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
         self.upgrade_link(conn, role, input.bytes());
         input.consume(input.bytes().len());

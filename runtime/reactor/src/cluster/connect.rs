@@ -1,11 +1,11 @@
 //! Dialling, redialling and accepting links.
 
-use super::{Role, link_order};
+use super::{DialledLink, Role, Target, link_order};
 use crate::connections::Owner;
 use crate::context::{CoreContext, PendingEvent};
 use crate::timers::RuntimeTimer;
 use machine::address_race::AddressRace;
-use machine::{ConnId, DisconnectReason, LinkEvent, ListenerId, Listening, Message, NodeId, Opened};
+use machine::{Address, ConnId, DisconnectReason, LinkEvent, ListenerId, Listening, Message, NodeId, Opened};
 use socket2::{SockRef, TcpKeepalive};
 use std::time::Duration;
 
@@ -45,12 +45,46 @@ impl<M: Message> CoreContext<M> {
         true
     }
 
+    /// Adds, redirects or drops the link to a node. A dropped link keeps its entry, because roles refer to entries by index.
+    pub(crate) fn set_link_address(&mut self, node: NodeId, address: Option<Address>) {
+        if self.links.config.is_none() || node == self.shard.node {
+            return;
+        }
+        let target = address.and_then(|address| match address {
+            Address::Ip(at) => Some(Target::Addresses(vec![at])),
+            Address::Name(host, port) => Some(Target::Name(host, port)),
+            Address::Unix(_) => None,
+        });
+        let dialled = &mut self.links.dialled;
+        let index = dialled.iter().position(|link| link.node == node).unwrap_or_else(|| {
+            dialled.push(DialledLink::new(node, None));
+            dialled.len() - 1
+        });
+        let link = &mut dialled[index];
+        if link.target == target {
+            return;
+        }
+        link.target = target;
+        link.failures = 0;
+        match link.conn {
+            Some(id) if link.target.is_none() => self.disconnect(id, DisconnectReason::Unreachable),
+            None if self.links.listener.is_some() => self.dial_link(index),
+            Some(_) | None => {}
+        }
+        let members = self.links.dialled.iter().filter(|link| link.target.is_some());
+        self.links.tls_support.set_members(members.map(|link| link.node.0));
+    }
+
     fn dial_link(&mut self, index: usize) {
         let by = self.now.at + DIAL_MAX;
-        let id =
-            self.dial_any(Owner::Cluster, AddressRace::new(&self.links.dialled[index].addresses, None, by));
+        self.links.dialled[index].redial_at = None;
+        let id = match self.links.dialled[index].target.clone() {
+            Some(Target::Addresses(all)) => self.dial_any(Owner::Cluster, AddressRace::new(&all, None, by)),
+            Some(Target::Name(host, port)) => self.dial_name(Owner::Cluster, host, port, by),
+            None => return,
+        };
         let link = &mut self.links.dialled[index];
-        (link.conn, link.redial_at) = (Some(id), None);
+        link.conn = Some(id);
         let number = link.is_numbered.then(|| self.links.order.next(self.now.wall));
         let handshake = self.new_handshake(number);
         self.links.roles.insert(id, Role::Dialled(index, handshake));

@@ -2,7 +2,7 @@
 //! it knows the key before anything else is read. See [`wire::cluster_auth`] for the messages and why they are
 //! sufficient.
 
-use super::{Handshake, Role};
+use super::{Handshake, Role, Target};
 use crate::context::CoreContext;
 use crate::timers::RuntimeTimer;
 use machine::{ConnId, CoreId, DisconnectReason, Message, NodeId, Peer, TlsRole, User};
@@ -40,8 +40,7 @@ impl<M: Message> CoreContext<M> {
             Outcome::Done { value, used } => (Hello { system: ours.system, ..value }, used),
         };
         if NodeId(theirs.node) != node {
-            let addresses = self.links.dialled[index].addresses.iter().map(ToString::to_string);
-            let at = addresses.collect::<Vec<_>>().join(" or ");
+            let at = self.links.dialled[index].target.as_ref().map(Target::describe).unwrap_or_default();
             let sentence = format!(
                 "the node at {at} identifies itself as node {}: check the list of nodes",
                 theirs.node

@@ -15,7 +15,7 @@ use crate::timers::{RuntimeTimer, clock};
 use crate::tls::Purpose;
 use machine::address_race::AddressRace;
 use machine::id::Key;
-use machine::{Address, ConnId, Dial, DisconnectReason, Opened, Ticket, distinct_addresses};
+use machine::{Address, ConnId, Dial, DisconnectReason, Instant, Opened, Ticket, distinct_addresses};
 use socket2::SockAddr;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -101,6 +101,16 @@ impl<M> CoreContext<M> {
                     self.disconnect(id, DisconnectReason::Exhausted);
                 }
             }
+        }
+        id
+    }
+
+    /// Resolves a host name, and dials its addresses.
+    pub(crate) fn dial_name(&mut self, owner: Owner, host: Box<str>, port: u16, by: Instant) -> ConnId {
+        let id = self.insert(Connection::new(None, Kind::Socket, owner, State::Connecting));
+        self.runtime_timers.set(RuntimeTimer::Connection(id), by);
+        if self.start_lookup(Requester::Dial(id, None, by), host, port).is_err() {
+            self.disconnect(id, DisconnectReason::Exhausted);
         }
         id
     }
