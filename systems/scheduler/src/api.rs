@@ -4,6 +4,7 @@ mod definition_file;
 mod definitions;
 mod jobs;
 mod listing;
+mod nodes;
 mod output;
 mod parameters;
 mod routes;

@@ -1,40 +1,14 @@
 //! The configuration of a node. Apart from machine and process settings, it is the same on all nodes of a cluster.
 
 use crate::crash_point::CrashPoint;
+use crate::members::MemberList;
+pub(crate) use crate::members::member::port;
+pub use crate::members::member::{Member, NodeKind};
 use core::time::Duration;
 use machine::{Address, Command, NodeId};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use wire::cluster_auth::Key;
-
-/// The role that a node is configured for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeKind {
-    /// A node that can be the leader and can run jobs.
-    Server,
-    /// A node that votes and stores all jobs and every node's log lines, but runs no programs.
-    Log,
-}
-
-/// One node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// The node's ID.
-    pub node: NodeId,
-    /// The node's display name.
-    pub name: Box<str>,
-    /// The node's role.
-    pub kind: NodeKind,
-    /// The address at which the node serves its page and the JSON API.
-    pub http: Address,
-}
-
-/// Returns the port of an address. A node's Unix socket is named after the node's port; any other socket yields 0.
-pub(crate) fn port(address: &Address) -> u16 {
-    match address {
-        Address::Ip(at) => at.port(),
-        Address::Name(_, port) => *port,
-        Address::Unix(path) => path.rsplit('/').next().and_then(|name| name.parse().ok()).unwrap_or(0),
-    }
-}
 
 /// Functions that act on the node's own process. They can be replaced, because a simulated node has no process.
 #[derive(Clone, Copy, Debug)]
@@ -114,9 +88,10 @@ impl Config {
         self.members.iter().find(|member| member.node == node)
     }
 
-    /// Returns the name of the node with this ID, or `?` if there is none.
-    pub(crate) fn node_name(&self, node: u16) -> &str {
-        self.member(NodeId(node)).map_or("?", |member| &member.name)
+    /// Returns the name of the node with this ID, which may have been removed.
+    pub(crate) fn node_name(&self, node: u16) -> Cow<'_, str> {
+        self.member(NodeId(node))
+            .map_or_else(|| format!("node-{node}").into(), |member| Cow::from(&*member.name))
     }
 }
 
@@ -128,10 +103,28 @@ pub struct Settings {
     pub config: Config,
     /// The key that all nodes of the cluster share, if they have one.
     pub cluster_key: Option<Key>,
+    /// The path of the key's file, for instructions to the operator.
+    pub key_file: Option<Box<str>>,
+    /// The link address of each node in [`Config::members`]. Nodes that join later get the addresses from here.
+    pub links: BTreeMap<NodeId, Address>,
+    /// The address to listen on, if it differs from this node's [`Member::http`].
+    pub listen: Option<Address>,
+    /// For a node that has joined a running cluster, the list that it received. [`Config::members`] then has only this node.
+    pub joined: Option<MemberList>,
+    /// Called with a message when the node has been removed from its cluster. The node does nothing afterwards.
+    pub on_removed: fn(&str),
 }
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, cluster_key: None }
+        Self {
+            config,
+            cluster_key: None,
+            key_file: None,
+            links: BTreeMap::new(),
+            listen: None,
+            joined: None,
+            on_removed: |_| {},
+        }
     }
 }

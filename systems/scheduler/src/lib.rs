@@ -26,6 +26,7 @@ mod event_log;
 pub mod job;
 mod leader;
 mod lease;
+pub mod members;
 pub mod message;
 mod node;
 mod page;

@@ -27,6 +27,11 @@ pub enum Message {
         boot_id: u64,
         number: u64,
     },
+    /// The sender's member list and addresses.
+    Members {
+        cluster: Option<consensus::ClusterId>,
+        json: String,
+    },
     /// Follows a part of bulk data, with the total number of bytes that were sent.
     BulkMark(u64),
     /// Echoes a `BulkMark`.

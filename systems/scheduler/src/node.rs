@@ -7,11 +7,13 @@
 pub(crate) mod bulk;
 mod clock;
 mod crash;
+mod discovery;
 mod logs;
 mod membership;
 mod peer_messages;
 mod proposals;
 mod raft;
+mod reconfiguration;
 mod requests;
 mod roles;
 mod schedules;
@@ -33,6 +35,7 @@ use crate::state_machine::JobStore;
 use crate::worker::Worker;
 use consensus::Group;
 use core::time::Duration;
+use discovery::Discovery;
 use logs::Logs;
 use machine::{
     ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, NodeId, PipeKind, Rng,
@@ -40,6 +43,7 @@ use machine::{
 };
 use peer_messages::Peer;
 use proposals::Proposals;
+use reconfiguration::Reconfiguration;
 use requests::PendingReads;
 use schedules::ScheduleTimer;
 use shutdown::Shutdown;
@@ -99,6 +103,8 @@ pub struct Node {
     resources: Resources,
     load_sensor: LoadSensor,
     peers: BTreeMap<u16, Peer>,
+    discovery: Discovery,
+    reconfiguration: Reconfiguration,
     heartbeats: u64,
     /// The time of the last tick. Setting it to zero triggers a tick immediately.
     ticked_at: Instant,
@@ -123,17 +129,17 @@ impl Node {
     pub(crate) fn new(settings: &Settings, shard: ShardInfo, seed: Seed) -> Self {
         let config = &settings.config;
         let me = config.member(shard.node).expect("a node is a member of its cluster").clone();
-        let voters: Vec<NodeId> = config.members.iter().map(|member| member.node).collect();
+        let discovery = Discovery::new(settings);
+        let founders: Vec<NodeId> = discovery.list.founders.iter().copied().map(NodeId).collect();
         let raft = consensus::Config { is_reluctant: me.kind == NodeKind::Log, ..config.raft };
         let mut rng = seed.stream("node");
         let boot_id = rng.next_u64();
         let number = shard.node.0;
         let is_worker = me.kind == NodeKind::Server;
-        let others = voters.iter().filter(|node| **node != shard.node);
         Self {
             boot_id,
             rng,
-            raft: Group::with_identity(shard.node, &voters, raft, seed.derive("group", 0)),
+            raft: Group::with_founders(shard.node, &founders, raft, seed.derive("group", 0)),
             last_leader: None,
             leaderless_since: None,
             logged_joining_reason: None,
@@ -147,7 +153,9 @@ impl Node {
             worker: is_worker.then(|| Worker::new(number, boot_id, config.work_dir.clone())),
             resources: Resources::idle(config.resources.0, config.resources.1),
             load_sensor: LoadSensor::default(),
-            peers: others.map(|node| (node.0, Peer::default())).collect(),
+            peers: BTreeMap::new(),
+            discovery,
+            reconfiguration: Reconfiguration::default(),
             heartbeats: 0,
             ticked_at: Instant::ZERO,
             wall_ms: 0,
@@ -187,11 +195,13 @@ impl Node {
     }
 
     /// Starts the node once its data has been recovered.
-    pub(crate) fn start(&mut self, cx: &mut impl Context) {
+    pub(crate) fn start(&mut self, cx: &mut impl Cx) {
         self.restore_jobs();
         self.raft.on_start(cx.now());
         self.check_identity();
-        cx.listen(self.me.http.clone());
+        self.connect_members(cx);
+        self.follow_stored_members(cx);
+        cx.listen(self.settings.listen.as_ref().unwrap_or(&self.me.http).clone());
         if let Some(command) = &self.config.load_sensor {
             self.load_sensor.process = Some(cx.spawn(command.clone()));
         }
@@ -257,6 +267,7 @@ impl Node {
             && self.proposals.pending.is_empty()
             && self.reads.is_empty()
             && self.shutdown.is_none()
+            && !self.reconfiguration.is_recent(self.ticked_at)
             && self.worker.as_ref().is_none_or(|worker| worker.running() == 0)
             && self.raft.leader().is_some()
     }
@@ -266,11 +277,13 @@ impl Node {
         self.ticked_at = cx.now();
         if !self.is_stopped {
             if !self.storage.has_failed {
+                self.announce(cx);
                 self.send_heartbeat(cx);
                 self.repeat_bulk_marks(cx);
             }
             self.refuse_expired_requests(cx.now());
             self.log_standing(cx.now());
+            self.reconfigure(cx.now());
         }
     }
 

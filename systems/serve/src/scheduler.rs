@@ -63,8 +63,8 @@ enum Action {
     Cancel(commands::Job),
     /// Run a failed, dead or cancelled job again
     Retry(commands::Job),
-    /// List the nodes
-    Nodes(commands::Nodes),
+    /// List, add, remove or replace nodes
+    Nodes(Box<commands::nodes::Nodes>),
     /// Print the logs of all nodes, or the output of one job
     Logs(commands::Logs),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
@@ -138,7 +138,7 @@ pub fn main() -> ! {
         Action::Show(args) => commands::show(&args),
         Action::Cancel(args) => commands::change(&args, "cancel"),
         Action::Retry(args) => commands::change(&args, "retry"),
-        Action::Nodes(args) => commands::nodes(&args),
+        Action::Nodes(args) => commands::nodes::run(&args),
         Action::Logs(args) => commands::logs(&args),
         // `up` runs one process for the client page, and one child process each for the initial leader, the workers and the
         // event log.

@@ -90,10 +90,9 @@ impl<M> CoreContext<M> {
                     listen_unix(path).map_err(|error| format!("cannot listen on {path}: {error}"))?;
                 Ok((vec![Listener::unshared(id, Some(socket.into()))], vec![at]))
             }
-            Address::Name(host, port) => match self.listeners.addresses.resolve(&host, port) {
-                Some(at) => self.open_listeners(id, at.into()),
-                None => Err(format!("cannot listen on a host name ({host}:{port}): use an IP address")),
-            },
+            Address::Name(host, port) => {
+                Err(format!("cannot listen on a host name ({host}:{port}): use an IP address"))
+            }
         }
     }
 

@@ -33,8 +33,6 @@ pub struct ListenAddresses {
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
     /// This field is not in `RuntimeConfig`, because released programs may list all the fields of that struct.
     tls: Arc<OnceLock<Arc<dyn Provider>>>,
-    /// A host name at which a service may listen, and the IP address that it stands for.
-    own_name: Option<(Box<str>, std::net::IpAddr)>,
     encrypts_dials: bool,
 }
 
@@ -153,16 +151,6 @@ impl ListenAddresses {
             Address::Ip(_) | Address::Name(..) | Address::Unix(_) => return None,
         };
         Some(machine::Tls { server_name })
-    }
-
-    /// Lets the service listen at `ip` under the host name that it announces to clients.
-    #[doc(hidden)]
-    pub fn set_own_name(&mut self, host: &str, ip: std::net::IpAddr) {
-        self.own_name = Some((host.into(), ip));
-    }
-
-    pub(super) fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr> {
-        self.own_name.as_ref().filter(|(name, _)| **name == *host).map(|(_, ip)| SocketAddr::new(*ip, port))
     }
 
     pub(crate) fn tls(&self) -> Option<Arc<dyn Provider>> {

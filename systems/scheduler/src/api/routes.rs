@@ -16,6 +16,7 @@ use web::{BodyRule, Method, Query, Request, RequestId, Route};
 #[rustfmt::skip]
 const TABLES: &[&[TopicRoute]] = &[
     super::listing::ROUTES,
+    super::nodes::ROUTES,
     super::runs::ROUTES,
     super::definitions::ROUTES,
     super::schedules::ROUTES,

@@ -119,11 +119,11 @@ fn worker(number: Option<u16>, config: &Config) -> Value {
 
 /// Returns this node's view of all nodes.
 pub(super) fn nodes(node: &Node, now: Instant) -> Value {
-    let nodes: Vec<Value> = node.members(now).map(|status| member(&status, node)).collect();
-    json!({"nodes": nodes, "asked": node.me.name, "term": node.raft.term()})
+    let nodes: Vec<Value> = node.members(now).map(|status| member(&status, node, now)).collect();
+    json!({"nodes": nodes, "asked": node.me.name, "term": node.raft.term(), "version": node.member_list().version})
 }
 
-fn member(status: &MemberStatus<'_>, node: &Node) -> Value {
+fn member(status: &MemberStatus<'_>, node: &Node, now: Instant) -> Value {
     let role = match status.member.kind {
         _ if node.raft.leader() == Some(status.member.node) => "leader",
         NodeKind::Server => "worker",
@@ -137,6 +137,8 @@ fn member(status: &MemberStatus<'_>, node: &Node) -> Value {
         "address": status.member.http.to_string(),
         "role": role,
         "state": status.state,
+        "joined": node.member_list().joined().any(|id| id == status.member.node),
+        "waits": node.member_progress(status.member.node, now),
         "pid": heartbeat.map(|it| it.pid),
         "cpu": resources.map(|it| percent(it.cpu_used)),
         "memory": resources.map(|it| percent(it.memory_used)),

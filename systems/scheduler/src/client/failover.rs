@@ -2,6 +2,7 @@
 //! not respond or is unavailable. Resending is safe, because submissions carry a key and all other requests are
 //! idempotent.
 
+use crate::config::port;
 use core::time::Duration;
 use machine::{Address, Context, DisconnectReason, Instant};
 use std::collections::VecDeque;
@@ -129,6 +130,22 @@ impl<P> Failover<P> {
         }
     }
 
+    /// Replaces the nodes. A request in flight continues at the same position in the new list.
+    pub(super) fn set_nodes(&mut self, nodes: Vec<Address>) {
+        let preferred = self.nodes.get(self.preferred);
+        self.preferred = nodes.iter().position(|node| Some(node) == preferred).unwrap_or(0);
+        self.paused.iter_mut().for_each(|(_, exchange)| exchange.node = self.preferred);
+        self.nodes = nodes;
+    }
+
+    /// Whether a redirect may lead to one of the nodes. Only ports are compared, because a host has several names.
+    fn may_reach(&self, redirect: &[u8]) -> bool {
+        let body: serde_json::Value = serde_json::from_slice(redirect).unwrap_or_default();
+        let wanted =
+            body["address"].as_str().and_then(|address| address.rsplit(':').next()?.parse::<u16>().ok());
+        wanted.is_none_or(|wanted| self.nodes.iter().any(|node| port(node) == wanted))
+    }
+
     pub(super) fn len(&self) -> usize {
         self.http.len() + self.paused.len()
     }
@@ -207,8 +224,9 @@ impl<P> Failover<P> {
             return self.try_next(exchange, cx);
         }
         // A redirect means that another node has the job's output. The node that responded is healthy, so the preferred
-        // node does not change.
-        if status == 307 && exchange.request.only_node.is_none() {
+        // node does not change. The client gets the redirect if this page has tried all its nodes and does not know that one.
+        let is_unknown = || exchange.tried >= self.nodes.len() && !self.may_reach(&body);
+        if status == 307 && !is_unknown() && exchange.request.only_node.is_none() {
             let preferred = self.preferred;
             self.try_next(exchange, cx);
             self.preferred = preferred;
@@ -222,8 +240,8 @@ impl<P> Failover<P> {
     fn on_error(&mut self, mut exchange: Exchange<P>, error: &ClientError, cx: &mut impl Context) {
         if let ClientErrorKind::Connect(reason) | ClientErrorKind::Disconnected(reason) = error.kind()
             && *reason == DisconnectReason::Untrusted
+            && let Some(node) = self.nodes.get(exchange.node)
         {
-            let node = &self.nodes[exchange.node];
             exchange.refusal = Some(json_error(&format!(
                 "TLS with {node} failed; the log of `scheduler client` has the reason"
             )));

@@ -1,6 +1,7 @@
 //! Runs the nodes of a single-machine cluster as child processes and relays their output. A node that exits is
 //! restarted after a delay, so that users can see the other nodes continue without it.
 
+use crate::members::REMOVED;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, Command, ConnId, Context, Instant, PipeKind, Signal};
 use std::collections::BTreeMap;
@@ -31,6 +32,8 @@ struct Child {
     start_at: Instant,
     /// Whether the child has printed its READY line.
     is_ready: bool,
+    /// Whether the child's last line reported its removal from the cluster. Such a child is not restarted.
+    is_removed: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +54,7 @@ impl NodeSupervisor {
             process: None,
             start_at: Instant::ZERO,
             is_ready: false,
+            is_removed: false,
         };
         Self {
             children: nodes.iter().map(child).collect(),
@@ -62,12 +66,12 @@ impl NodeSupervisor {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.children.iter().all(|child| child.is_ready)
+        self.children.iter().all(|child| child.is_ready || child.is_removed)
     }
 
     pub(super) fn start_due(&mut self, cx: &mut impl Context) {
         for child in self.children.iter_mut().filter(|child| child.process.is_none()) {
-            if child.start_at <= cx.now() && !self.is_stopping {
+            if child.start_at <= cx.now() && !self.is_stopping && !child.is_removed {
                 child.process = Some(cx.spawn(child.spec.command.clone()));
             }
         }
@@ -76,7 +80,7 @@ impl NodeSupervisor {
     /// If a node has failed in a way that a restart would not fix, returns its exit status and a message. Returns
     /// `None` until all of the node's output has been read.
     pub(super) fn failure(&self) -> Option<(u8, String)> {
-        let (at, status) = self.failed?;
+        let (at, status) = self.failed.filter(|(at, _)| !self.children[*at].is_removed)?;
         let is_read = self.pipes.values().all(|(other, _)| *other != at);
         let name = &self.children[at].spec.name;
         is_read.then(|| (status, format!("{name} cannot be started; see its output above")))
@@ -122,6 +126,7 @@ impl NodeSupervisor {
             if kind == PipeKind::Output && line.starts_with("READY ") {
                 self.children[at].is_ready = true;
             } else {
+                self.children[at].is_removed = line.contains(REMOVED);
                 lines.push(line.to_owned());
             }
         }

@@ -1,6 +1,7 @@
 //! The client page's `Service` implementation, which routes events to the HTTP server, the HTTP client or the node
 //! supervisor. It polls the nodes while a page is open or a result is awaited.
 
+mod members;
 mod requests;
 
 use super::ClientPageConfig;
@@ -45,6 +46,7 @@ enum Purpose {
     Submit(Payload),
     /// A check for whether there is a leader.
     CheckHealth,
+    RefreshMembers,
 }
 
 /// The client page service. It runs entirely on the first core.
@@ -52,6 +54,7 @@ pub struct ClientPage {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
     failover: Failover<Purpose>,
+    known_nodes: members::KnownNodes,
     supervisor: NodeSupervisor,
     rng: Rng,
     /// The payload that has been created but not sent yet.
@@ -168,6 +171,7 @@ impl ClientPage {
                 }
                 self.on_polled(cx);
             }
+            Purpose::RefreshMembers => self.on_members(&body),
             Purpose::CheckHealth => {
                 self.is_checking_health = false;
                 if status == 200 && !self.is_ready {
@@ -218,6 +222,7 @@ impl ClientPage {
         cx.set_timer_at(TICK, cx.now() + TICK_EVERY);
         self.supervisor.start_due(cx);
         self.failover.tick(cx);
+        self.refresh_members(members::REFRESH_EVERY, cx);
         for payload in core::mem::take(&mut self.refused) {
             self.submit(payload, cx);
         }
@@ -260,6 +265,7 @@ impl Service for ClientPage {
         Self {
             server: http_server(config),
             failover: Failover::new(config.nodes.iter().map(|(_, at)| at.clone()).collect()),
+            known_nodes: members::KnownNodes::new(config.nodes.clone(), cx.now()),
             supervisor: NodeSupervisor::new(&config.local_nodes, config.restart_after),
             rng: cx.seed().stream("client"),
             payload: None,

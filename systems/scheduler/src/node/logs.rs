@@ -52,7 +52,7 @@ impl Node {
         }
         let known = self.logs.received.receive(from, boot_id, first, lines.len());
         for line in &lines[known..] {
-            self.logs.add_to_all(self.config.node_name(from), line);
+            self.logs.add_to_all(&self.config.node_name(from), line);
         }
         self.is_changed = true;
     }

@@ -14,12 +14,17 @@ impl Node {
 
     /// Whether `node` is being removed, or is not a member.
     pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
-        self.config.member(node).is_none()
+        self.member_list().is_leaving(node.0)
     }
 
-    /// Returns the members that are not being removed.
+    /// Returns the members that have joined and are not being removed.
     pub(crate) fn staying_members(&self) -> impl Iterator<Item = NodeId> {
-        self.config.members.iter().map(|member| member.node).filter(|node| !self.is_leaving(*node))
+        self.member_list().joined().filter(|node| !self.is_leaving(*node))
+    }
+
+    /// Whether a new node must copy more files before it may vote.
+    pub(super) fn lacks_files(&self, _node: NodeId) -> bool {
+        false
     }
 
     /// Whether the removal of a node must wait until its files have been copied to other nodes.
@@ -40,7 +45,7 @@ impl Node {
     /// Exits the process if the stored identity conflicts with this node's options or with the other nodes.
     pub(super) fn check_identity(&mut self) {
         let Some(error) = self.raft.identity_error().filter(|_| !self.storage.has_failed) else { return };
-        let nodes = self.config.members.iter().map(|member| member.node.0.to_string());
+        let nodes = self.member_list().founders.iter().map(u16::to_string);
         let nodes = nodes.collect::<Vec<_>>().join(", ");
         let advice = match error {
             IdentityError::OtherNode { stored } => format!(
@@ -48,8 +53,8 @@ impl Node {
                 self.me.node.0, stored.0
             ),
             IdentityError::OtherMembers { .. } | IdentityError::PeersHaveOtherMembers { .. } => format!(
-                ", but --cluster names {nodes}. The nodes of a cluster cannot change, only their addresses: restore the \
-                 previous IDs in --cluster, or start a new cluster with an empty --data directory on every node"
+                ", but --cluster names {nodes}. That option always names the nodes that founded the cluster: restore the \
+                 previous IDs, start new nodes with --join, and remove nodes with `scheduler nodes remove`"
             ),
             _ => {
                 ". Start this node with its own --data directory, or with an empty one to join their cluster"
@@ -69,12 +74,12 @@ impl Node {
                 let is_missing =
                     |node: &u16| !self.peers[node].is_alive(now) || !self.peers[node].is_reachable;
                 let missing = self.peers.keys().copied().filter(is_missing);
-                let missing: Vec<&str> = missing.map(|node| self.config.node_name(node)).collect();
+                let missing: Vec<_> = missing.map(|node| self.config.node_name(node)).collect();
                 let missing =
                     if missing.is_empty() { "the other nodes".to_owned() } else { missing.join(", ") };
                 Some(format!(
                     "{name} has no data and waits for {missing}: a new cluster forms when all of its nodes run with the same \
-                     --cluster"
+                     --cluster. To enter a running cluster, use --join instead"
                 ))
             }
             _ => Some(format!(

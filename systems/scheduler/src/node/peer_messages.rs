@@ -51,6 +51,11 @@ impl Node {
     ) {
         match message {
             _ if self.is_stopped || self.storage.has_failed => {}
+            ArchivedMessage::Members { cluster, json } => {
+                let cluster = rkyv::deserialize::<_, rkyv::rancor::Error>(cluster);
+                self.on_announcement(from, cluster.expect("deserializing an ID cannot fail"), json, cx);
+            }
+            _ if !self.peers.contains_key(&from.0) => {}
             // Raft must not make progress while it cannot write its records.
             ArchivedMessage::Raft(_) if self.storage.is_full => {}
             ArchivedMessage::Raft(message) => {
@@ -168,6 +173,7 @@ impl Node {
     /// Handles a link to another node coming up or going down.
     pub(crate) fn on_link(&mut self, now: Instant, node: NodeId, link: LinkEvent) {
         let is_up = matches!(link, LinkEvent::Up { .. });
+        self.discovery.on_link(node, is_up);
         self.is_changed = true;
         // Send a heartbeat immediately, so that a peer that lost one of its two connections learns that this node is
         // alive.

@@ -74,6 +74,7 @@ impl Node {
         let Change::Assigned { worker, boot_id, .. } = change else { return false };
         let is_stopping = |leader: &Leader| leader.is_stopping(*worker, *boot_id);
         self.leader.as_ref().is_some_and(is_stopping)
+            || self.is_leaving(NodeId(*worker))
             || self.store.stopping_position(*worker, *boot_id).is_some()
     }
 
@@ -91,6 +92,7 @@ impl Node {
         for effect in effects {
             self.handle_raft_effect(effect, cx);
         }
+        self.follow_stored_members(cx);
         had_any
     }
 

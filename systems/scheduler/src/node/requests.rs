@@ -132,7 +132,7 @@ impl Node {
             return Some(reason);
         }
         let alive = 1 + self.alive_voters(now).count();
-        let nodes = self.config.members.len();
+        let nodes = self.member_list().joined().count();
         Some(format!(
             "no leader for {} ms: {} can reach {alive} of {nodes} nodes, and a majority is {}",
             now.since(since).as_millis(),

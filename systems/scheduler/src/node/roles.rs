@@ -21,6 +21,7 @@ impl Node {
         if let Some(leader) = self.leader.as_mut().filter(|_| !is_full) {
             let me = self.me.node.0;
             let takes_jobs = |node: u16| match self.peers.get(&node) {
+                _ if self.discovery.list.is_leaving(node) => false,
                 Some(_) if self.raft.standing(NodeId(node)) != Standing::Voter => false,
                 Some(peer) => peer.is_reachable && peer.stopping_position(node, &self.store).is_none(),
                 None => node == me && self.shutdown.is_none(),

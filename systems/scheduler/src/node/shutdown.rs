@@ -120,7 +120,7 @@ impl Node {
         let worker = self.worker.as_ref();
         let has_programs = worker.is_some_and(|it| it.running() > 0 || !it.attempts().is_empty());
         let alive: Vec<(u16, &Peer)> = self.alive_voters(now).collect();
-        let majority = self.config.members.len() / 2 + 1;
+        let majority = self.member_list().joined().count() / 2 + 1;
         if has_programs {
             return false;
         }

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 pub(crate) struct MemberStatus<'a> {
     pub(crate) member: &'a Member,
-    /// One of `alive`, `stopping`, `dead`, `unknown` (it has never sent a heartbeat), `broken` (its disk failed),
+    /// One of `alive`, `stopping`, `leaving`, `dead`, `unknown` (it has never sent a heartbeat), `broken` (its disk failed),
     /// `joining` (it is not a voter yet) or `foreign` (it has another cluster's data or a different list of nodes).
     pub(crate) state: &'static str,
     /// The node's last heartbeat.
@@ -24,6 +24,7 @@ impl Node {
                 let state = match self.shutdown {
                     _ if self.storage.has_failed => "broken",
                     Some(_) => "stopping",
+                    None if self.is_leaving(member.node) => "leaving",
                     None if !self.is_voter(member.node) => "joining",
                     None => "alive",
                 };
@@ -34,6 +35,7 @@ impl Node {
             let is_stopping = |peer: &Peer| peer.stopping_position(member.node.0, &self.store).is_some();
             let state = match heartbeat {
                 _ if self.raft.standing(member.node) == Standing::Foreign => "foreign",
+                _ if peer.is_some_and(|peer| peer.is_alive(now)) && self.is_leaving(member.node) => "leaving",
                 _ if peer.is_some_and(|peer| peer.is_alive(now)) && !self.is_voter(member.node) => "joining",
                 _ if peer.is_some_and(|peer| peer.is_alive(now) && is_stopping(peer)) => "stopping",
                 _ if peer.is_some_and(|peer| peer.is_alive(now)) => "alive",

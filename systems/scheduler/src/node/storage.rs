@@ -134,13 +134,18 @@ impl Node {
     /// Handles a failed disk. The node stops sending heartbeats, so the leader will reassign its jobs. The node
     /// therefore kills the programs of those jobs.
     pub(super) fn on_disk_failed(&mut self, cx: &mut impl Context) {
+        self.halt(cx);
+        self.log("The disk failed: this node stops");
+    }
+
+    /// Ends all activity of this node for good.
+    pub(super) fn halt(&mut self, cx: &mut impl Context) {
         self.storage.has_failed = true;
         self.storage.snapshot = SnapshotStage::None;
         self.leader = None;
         if let Some(worker) = &mut self.worker {
             worker.crash(self.boot_id, cx);
         }
-        self.log("The disk failed: this node stops");
     }
 }
 

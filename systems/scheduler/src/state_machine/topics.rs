@@ -10,6 +10,7 @@ use super::operation::RecentOrigins;
 use super::runs::{Run, Runs};
 use super::{AppliedEntry, JobStore, Reply};
 use crate::job::{Job, JobId, JobSpec};
+use crate::members::MemberList;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topics {
     pub(super) origins: RecentOrigins,
+    pub(crate) members: MemberList,
     pub(super) runs: Runs,
     pub(super) arrays: Arrays,
     pub(super) definitions: Definitions,
@@ -30,6 +32,11 @@ pub(crate) enum Operation {
         key: String,
         spec: Box<JobSpec>,
     },
+    /// Replaces the member list. The client gets `reply` if the change takes effect.
+    Members {
+        list: MemberList,
+        reply: serde_json::Value,
+    },
     CancelRun(JobId),
     RetryRun(JobId),
     Definitions(DefinitionChange),
@@ -39,6 +46,7 @@ pub(crate) enum Operation {
 #[derive(Serialize, Deserialize, Debug)]
 pub(super) enum Part {
     Origins(RecentOrigins),
+    Members(MemberList),
     Run(Arc<Run>),
     Array(JobId, Arc<Array>),
     Definitions(DefinitionsPart),
@@ -48,6 +56,10 @@ impl JobStore {
     pub(super) fn dispatch(&mut self, at: AppliedEntry, operation: Operation) -> Reply {
         match operation {
             Operation::Submit { key, spec } => self.submit_related(at, &key, *spec).into(),
+            Operation::Members { list, reply } => match self.topics.members.apply(&list) {
+                true => Reply::ok(reply),
+                false => Reply::error(503, "the members were changed at the same time: repeat the request"),
+            },
             Operation::CancelRun(id) => self.cancel_run(at, id),
             Operation::RetryRun(id) => self.retry_run(at, id),
             Operation::Definitions(change) => self.change_definitions(at, change),
@@ -56,6 +68,7 @@ impl JobStore {
 
     pub(super) fn topic_parts(&self) -> Vec<Part> {
         let mut parts = vec![Part::Origins(self.topics.origins.clone())];
+        parts.push(Part::Members(self.topics.members.clone()));
         parts.extend(self.topics.runs.all().cloned().map(Part::Run));
         parts.extend(self.topics.arrays.all().map(|(id, array)| Part::Array(*id, Arc::clone(array))));
         parts.extend(self.topics.definitions.parts().into_iter().map(Part::Definitions));
@@ -66,6 +79,7 @@ impl JobStore {
     pub(super) fn restore_part(&mut self, part: Part) {
         match part {
             Part::Origins(origins) => self.topics.origins = origins,
+            Part::Members(list) => self.topics.members = list,
             Part::Run(run) => self.topics.runs.insert(run),
             Part::Array(id, array) => self.topics.arrays.insert(id, array),
             Part::Definitions(part) => self.topics.definitions.restore(part),

@@ -133,7 +133,7 @@ fn script(starts: Starts) -> impl FnMut(&Command, &mut Rng) -> ChildScript + 'st
 
 impl Cluster {
     pub(crate) fn new(seed: u64, faults: Faults, broken: BrokenGuarantees, defect: Defect) -> Self {
-        let config = FaultyConfig { config: config(), defect, lists: BTreeMap::new() };
+        let config = FaultyConfig::new(config(), defect);
         Self::with_config(seed, config, (NODES, NODES), faults, broken)
     }
 
@@ -325,7 +325,7 @@ impl Cluster {
 }
 
 /// Checks that the job was ended exactly once, by its last attempt.
-fn check_end(submission: &Submission, job: &Job) -> Result<(), String> {
+pub(crate) fn check_end(submission: &Submission, job: &Job) -> Result<(), String> {
     let wrong = |why: String| Err(format!("{}: {why}: {:#?}", submission.key, job.history));
     let is_final = |what: &&str| JobState::ALL.iter().any(|state| state.is_final() && state.name() == *what);
     let ends: Vec<&str> = job.history.iter().map(|event| event.what.as_str()).filter(is_final).collect();

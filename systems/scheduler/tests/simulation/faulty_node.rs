@@ -6,9 +6,10 @@ use machine::{
     Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use scheduler::job::JobId;
+use scheduler::members::MemberList;
 use scheduler::message::{ArchivedMessage, Cx, Message};
 use scheduler::state_machine::{Change, Origin};
-use scheduler::{Config, Member, Node, Scheduler};
+use scheduler::{Config, Member, Node, Scheduler, Settings};
 use std::collections::BTreeMap;
 
 /// The guarantee that the node breaks.
@@ -27,10 +28,18 @@ pub(crate) struct FaultyConfig {
     pub(crate) defect: Defect,
     /// Per-node member lists, which override the member list in `config`.
     pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
+    /// The lists that nodes received when they joined.
+    pub(crate) joined: BTreeMap<NodeId, MemberList>,
+}
+
+impl FaultyConfig {
+    pub(crate) fn new(config: Config, defect: Defect) -> Self {
+        Self { config, defect, lists: BTreeMap::new(), joined: BTreeMap::new() }
+    }
 }
 
 pub(crate) struct FaultyNode {
-    inner: Scheduler,
+    inner: Scheduler<Settings>,
     defect: Defect,
     /// The number of events that filled the snapshot's write buffer.
     pub(crate) snapshot_steps: usize,
@@ -69,7 +78,9 @@ impl Service for FaultyNode {
 
     fn start(config: &FaultyConfig, cx: &mut impl Cx) -> Self {
         let members = config.lists.get(&cx.shard().node).unwrap_or(&config.config.members).clone();
-        let inner = Scheduler::start(&Config { members, ..config.config.clone() }, cx);
+        let mut settings = Settings::from(Config { members, ..config.config.clone() });
+        settings.joined = config.joined.get(&cx.shard().node).cloned();
+        let inner = Scheduler::start(&settings, cx);
         Self { inner, defect: config.defect, snapshot_steps: 0 }
     }
 

@@ -5,5 +5,6 @@ mod crash_table;
 mod faulty_node;
 mod membership;
 mod random_faults;
+mod resizing;
 mod schedules;
 mod shutdown;

@@ -45,7 +45,7 @@ struct Operator {
 impl Operator {
     fn new(seed: u64) -> Self {
         let size = if seed.is_multiple_of(2) { 3 } else { 5 };
-        let mut config = FaultyConfig { config: config(), defect: Defect::None, lists: BTreeMap::new() };
+        let mut config = FaultyConfig::new(config(), Defect::None);
         // Use small values, so that learners need snapshots to catch up.
         (config.config.snapshot_every, config.config.raft.tail) = (20, 5);
         // A node whose options conflict with its stored data does nothing until the operator restarts it.

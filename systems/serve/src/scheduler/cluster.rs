@@ -5,11 +5,9 @@
 use crate::values;
 use machine::Address;
 use reactor::ExitError;
+use scheduler::members::LINK_OFFSET;
 use scheduler::{Member, NodeKind};
 use std::net::SocketAddr;
-
-/// The default distance from a node's HTTP port to its link port.
-const LINK_OFFSET: u16 = 10_000;
 
 /// One entry of `--cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,35 +18,54 @@ pub(super) struct ClusterNode {
     /// The host name in the entry, unless the entry has an IP address.
     pub(super) host: Option<Box<str>>,
     pub(super) link: SocketAddr,
-    /// Alternatives to `link`, one for each further IP address that the host name resolves to. The node may be listening on any
-    /// of them, because it resolves its own name and may get the addresses in a different order.
-    pub(super) other_links: Vec<SocketAddr>,
+    /// The error if the host name could not be resolved. The IP addresses are then unspecified.
+    pub(super) unresolved: Option<String>,
 }
 
-/// Reads one node.
-pub(super) fn parse_node(text: &str) -> Result<ClusterNode, String> {
-    let wrong = || {
-        format!(
-            "{text:?} is not a node such as 1=127.0.0.1:3002, 1=127.0.0.1:3002/13002 or 5=127.0.0.1:3003/log"
-        )
-    };
-    let (id, rest) = text.split_once('=').ok_or_else(wrong)?;
+/// A node as the operator writes it, before its host name is resolved.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) id: Option<u16>,
+    pub(super) kind: NodeKind,
+    pub(super) address: Address,
+    pub(super) link_port: Option<u16>,
+}
+
+fn not_a_node(text: &str) -> String {
+    format!("{text:?} is not a node such as 1=127.0.0.1:3002, 1=127.0.0.1:3002/13002 or 5=127.0.0.1:3003/log")
+}
+
+/// Reads a node whose ID is optional.
+pub(super) fn parse_entry(text: &str) -> Result<Entry, String> {
+    let wrong = || not_a_node(text);
+    let (id, rest) = text.split_once('=').map_or((None, text), |(id, rest)| (Some(id), rest));
+    let id = id.map(|id| id.trim().parse().ok().filter(|id| (1..u16::MAX).contains(id)).ok_or_else(wrong));
     let mut parts = rest.split('/');
-    let address = parts.next().ok_or_else(wrong)?;
-    let all = values::sockets(address).map_err(|why| format!("{}: {why}", wrong()))?;
-    let http = all[0];
-    let (mut kind, mut link) = (NodeKind::Server, None);
+    let address =
+        values::address(parts.next().unwrap_or_default()).map_err(|why| format!("{}: {why}", wrong()))?;
+    let mut entry = Entry { id: id.transpose()?, kind: NodeKind::Server, address, link_port: None };
     for part in parts {
         match part {
-            "log" => kind = NodeKind::Log,
-            port => link = Some(port.parse::<u16>().map_err(|_| wrong())?),
+            "log" => entry.kind = NodeKind::Log,
+            port => entry.link_port = Some(port.parse().map_err(|_| wrong())?),
         }
     }
-    let link = link.or_else(|| http.port().checked_add(LINK_OFFSET)).ok_or_else(wrong)?;
-    let id = id.trim().parse().ok().filter(|id| *id > 0 && *id < u16::MAX).ok_or_else(wrong)?;
-    let other_links = all[1..].iter().map(|at| SocketAddr::new(at.ip(), link)).collect();
-    let host = if let Address::Name(host, _) = values::address(address)? { Some(host) } else { None };
-    Ok(ClusterNode { id, kind, http, host, link: SocketAddr::new(http.ip(), link), other_links })
+    Ok(entry)
+}
+
+/// Reads one node of `--cluster`. Its host name need not resolve, because the node may have been removed long ago.
+pub(super) fn parse_node(text: &str) -> Result<ClusterNode, String> {
+    let wrong = || not_a_node(text);
+    let Entry { id, kind, address, link_port } = parse_entry(text)?;
+    let resolved = values::socket(&address.to_string());
+    let (host, port) = match address {
+        Address::Ip(at) => (None, at.port()),
+        Address::Name(host, port) => (Some(host), port),
+        Address::Unix(_) => return Err(wrong()),
+    };
+    let http = resolved.clone().unwrap_or_else(|_| SocketAddr::from(([0; 4], port)));
+    let link = SocketAddr::new(http.ip(), link_port.or(port.checked_add(LINK_OFFSET)).ok_or_else(wrong)?);
+    Ok(ClusterNode { id: id.ok_or_else(wrong)?, kind, http, host, link, unresolved: resolved.err() })
 }
 
 /// Returns the `HOST:PORT` of an address that may be written as a URL, and whether its scheme is `https`.
@@ -62,10 +79,7 @@ pub(super) fn split_url(text: &str) -> (String, bool) {
 impl ClusterNode {
     /// Returns the name that logs and pages show.
     pub(super) fn name(&self) -> String {
-        match self.kind {
-            NodeKind::Server => format!("node-{}", self.id),
-            NodeKind::Log => format!("log-{}", self.id),
-        }
+        self.kind.node_name(self.id)
     }
 
     /// Formats the node as an entry of `--cluster`.
@@ -74,9 +88,9 @@ impl ClusterNode {
         format!("{}={}/{}{log}", self.id, self.http, self.link.port())
     }
 
-    /// Returns every address that other nodes try when they connect to this node's link port.
-    pub(super) fn links(&self) -> impl Iterator<Item = (machine::NodeId, SocketAddr)> {
-        std::iter::once(&self.link).chain(&self.other_links).map(|at| (machine::NodeId(self.id), *at))
+    /// Returns the address at which other nodes dial this node's link port.
+    pub(super) fn link_address(&self) -> Address {
+        self.host.clone().map_or(self.link.into(), |host| Address::Name(host, self.link.port()))
     }
 
     /// Returns the member, which is announced to clients under `host` if one is given.

@@ -3,9 +3,10 @@
 
 mod follow;
 mod lists;
+pub(super) mod nodes;
 mod submit;
 
-pub(super) use lists::{List, Nodes, list, nodes};
+pub(super) use lists::{List, list};
 pub(super) use submit::{Submit, submit};
 
 use super::cluster::split_url;
@@ -35,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SILENT_POLLS: u32 = 20;
 
 /// Options for connecting to a cluster.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(super) struct Server {
     /// Address of a node or of the client page. For TLS, use https://HOST:PORT or any --tls option
     #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
@@ -84,6 +85,15 @@ pub(super) struct Logs {
 }
 
 impl Server {
+    pub(super) fn new(server: String, auth_file: Option<PathBuf>, dial: DialOptions) -> Self {
+        Self { server, auth_file, dial, credentials: OnceCell::new() }
+    }
+
+    /// Returns the same options for a node that the cluster has announced.
+    fn of_node(&self, announced: &str) -> Self {
+        Self { server: self.node_address(announced), ..self.clone() }
+    }
+
     /// Returns the certificates if connections use TLS. They are loaded for the first request.
     fn credentials(&self) -> Result<Option<&Credentials>, ExitError> {
         if self.credentials.get().is_none() && (self.dial.is_given() || split_url(&self.server).1) {
@@ -133,7 +143,7 @@ impl Server {
 
     /// Sends a request, follows one redirect, and parses the response as JSON. An error status becomes an error with the
     /// server's message.
-    fn json(&self, request: ClientRequest) -> Result<Value, ExitError> {
+    pub(super) fn json(&self, request: ClientRequest) -> Result<Value, ExitError> {
         let (mut at, _) = split_url(&self.server);
         let mut answer = self.ask(&at, request.clone())?;
         if answer.status() == 307 {

@@ -1,6 +1,8 @@
 //! `scheduler node` and `scheduler log`: the options and startup of one node.
 
 pub(super) mod isolation;
+mod join;
+pub(super) mod removal;
 
 use super::cluster::{self, ClusterNode};
 use super::{CLIENTS, Work, load_monitor};
@@ -14,6 +16,7 @@ use reactor::supervisor::Isolation;
 use reactor::{ExitError, Neighbours, ProcessSupervisor, default_cores, fatal};
 use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings};
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -31,12 +34,14 @@ const DATA_VERSION: u32 = 2;
 pub(super) struct NodeOptions {
     #[command(flatten)]
     pub(super) common: Common,
-    /// ID of this node in --cluster
+    /// ID of this node in --cluster. With --join, the cluster chooses the ID by default
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
-    pub(super) id: u16,
-    /// All nodes of the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
-    #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', required = true, value_name = "NODES", value_parser = cluster::parse_node)]
+    pub(super) id: Option<u16>,
+    /// The nodes that found the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
+    #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', value_name = "NODES", value_parser = cluster::parse_node)]
     pub(super) cluster: Vec<ClusterNode>,
+    #[command(flatten)]
+    join: join::JoinOptions,
     /// File with the secret key by which the nodes of a cluster authenticate each other
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
@@ -61,7 +66,39 @@ impl NodeOptions {
     /// The nodes of `scheduler up` share the first `--host-name`.
     fn announced_host<'a>(&'a self, node: &'a ClusterNode) -> Option<&'a str> {
         let shared = self.page_socket.as_ref().and(self.common.host_names.first());
-        node.host.as_ref().or(shared).filter(|_| self.work.tls.has_tls()).map(|host| &**host)
+        let needs_name = self.work.tls.has_tls() || self.cluster.is_empty() || node.unresolved.is_some();
+        node.host.as_ref().or(shared).filter(|_| needs_name).map(|host| &**host)
+    }
+
+    /// Returns this node's entry in `--cluster`, or `None` if the node is started with `--join`.
+    fn own_entry(&self, kind: NodeKind) -> Result<Option<&ClusterNode>, ExitError> {
+        let id = match (self.id, self.cluster.is_empty(), self.join.is_given()) {
+            (_, true, true) => return Ok(None),
+            (Some(id), false, false) => id,
+            _ => {
+                return Err(ExitError::misuse(
+                    "set either --id and --cluster for a new cluster, or --join for a running one",
+                ));
+            }
+        };
+        cluster::validate(&self.cluster)?;
+        self.join.warn_of_unused_options();
+        let Some(me) = self.cluster.iter().find(|node| node.id == id) else {
+            return Err(ExitError::misuse(format!("--cluster has no node {id}")));
+        };
+        if me.kind != kind {
+            let subcommand = if me.kind == NodeKind::Log { "log" } else { "node" };
+            return Err(ExitError::misuse(format!(
+                "node {id} of --cluster must be started with: scheduler {subcommand}"
+            )));
+        }
+        // At a restart, an unknown name may belong to a node that has been removed.
+        let is_new = !self.common.data.as_deref().is_some_and(join::has_data);
+        let mut needed = self.cluster.iter().filter(|node| is_new || node.id == id);
+        match needed.find_map(|node| node.unresolved.as_ref()) {
+            Some(why) => Err(ExitError::misuse(format!("--cluster: {why}"))),
+            None => Ok(Some(me)),
+        }
     }
 
     /// Refuses `--auth-file` without `--key-file`. Anyone who can pose as a node can run programs on all other nodes,
@@ -99,21 +136,12 @@ pub(super) fn line(line: &str) {
 pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    cluster::validate(&args.cluster)?;
-    let Some(me) = args.cluster.iter().find(|node| node.id == args.id) else {
-        return Err(ExitError::misuse(format!("--cluster has no node {}", args.id)));
-    };
-    if me.kind != kind {
-        let subcommand = if me.kind == NodeKind::Log { "log" } else { "node" };
-        return Err(ExitError::misuse(format!(
-            "node {} of --cluster must be started with: scheduler {subcommand}",
-            me.id
-        )));
-    }
+    let founder = args.own_entry(kind)?;
+    let (option, ip) = founder.map_or(("--listen", common.listen), |me| ("--cluster", me.http.ip()));
     let mut ports = Ports::new(common);
     let (guard, link_guard) = (args.work.guard(), Guard::Key(args.key_file.is_some()));
-    ports.check("--cluster", me.http.ip(), guard)?;
-    ports.check("--cluster", me.link.ip(), link_guard)?;
+    ports.check(option, ip, guard)?;
+    ports.check(option, ip, link_guard)?;
     args.refuse_open_links()?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
     let all_tokens = args.work.logins.tokens(&tokens)?;
@@ -121,35 +149,42 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
     };
+    removal::check(data)?;
     let mut tls = args.work.tls.config()?;
     args.links.add_to(&mut tls, key.as_ref())?;
+    let registration = join::registration(args, kind, data, key.as_ref())?;
+    let joined = registration.as_ref().map(|registration| registration.node(ip));
+    let me = founder.or(joined.as_ref()).expect("a node has either --cluster or --join");
+    let nodes = if founder.is_some() { &args.cluster[..] } else { joined.as_slice() };
     ports.secure(&args.work.tls, tls.clone(), Some(me.http.port()))?;
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
     let isolation =
         if kind == NodeKind::Log { Isolation::default() } else { isolation::of_node(args, data, &tls)? };
     let supervisor = ProcessSupervisor::fork_with_isolation(1, isolation)?;
-    let http = ports.bind("--cluster", "http", me.http, guard)?;
+    let http = ports.bind(option, "http", SocketAddr::new(ip, me.http.port()), guard)?;
     // The TLS port of `scheduler up` belongs to its client page.
     let tls = if args.page_socket.is_some() { None } else { ports.bind_tls_of_node(http, guard)? };
-    let link = ports.bind("--cluster", "link", me.link, link_guard)?;
+    let link = ports.bind(option, "link", SocketAddr::new(ip, me.link.port()), link_guard)?;
     if let Some(token) = &args.crash_token {
         let _ = CRASH_TOKEN.set(token.clone());
     }
     // Each job gets a subdirectory. A job may run as another user, who must be able to traverse this directory.
     let folder = TemporaryFolder::new("ringwise-jobs-", 0o711)?;
     let mut config =
-        Config { tokens, allow_other_users: common.insecure_open, ..config(args, folder.path())? };
-    let others = args.cluster.iter().filter(|node| node.id != me.id);
-    let mut addresses = ports.into_addresses();
+        Config { tokens, allow_other_users: common.insecure_open, ..config(args, nodes, folder.path())? };
+    let addresses = ports.into_addresses();
     if let Some(path) = &args.page_socket {
         addresses.reserve_unix(path, Some(0o600), http)?;
     }
     if let Some(host) = args.announced_host(me) {
-        addresses.set_own_name(host, http.ip());
         config.host_names.push(host.into());
     }
-    let mut plan = common.runtime("scheduler", settings(args, config, key.clone()), addresses);
+    let mut settings = settings(args, config, key.clone());
+    settings.listen = Some(http.into());
+    settings.links = nodes.iter().map(|node| (machine::NodeId(node.id), node.link_address())).collect();
+    settings.joined = registration.map(|registration| registration.members);
+    let mut plan = common.runtime("scheduler", settings, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
@@ -159,7 +194,8 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     plan.cluster = Some(Neighbours {
         at: link,
         version: VERSION,
-        nodes: others.flat_map(ClusterNode::links).collect(),
+        // The node adds a link for each current member.
+        nodes: Vec::new(),
         key,
     });
     plan.limits.buffers = 1024;
@@ -175,16 +211,18 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         .map(drop)
 }
 
-fn settings(_args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
+fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
     let mut settings = Settings::from(config);
     settings.cluster_key = key;
+    let key_file = args.key_file.as_ref().and_then(|path| std::path::absolute(path).ok());
+    settings.key_file = key_file.map(|path| path.to_string_lossy().into());
+    settings.on_removed = removal::exit;
     settings
 }
 
-fn config(args: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {
+fn config(args: &NodeOptions, nodes: &[ClusterNode], folder: &Path) -> Result<Config, ExitError> {
     let work = &args.work;
-    let mut config =
-        Config::new(args.cluster.iter().map(|node| node.member(args.announced_host(node))).collect());
+    let mut config = Config::new(nodes.iter().map(|node| node.member(args.announced_host(node))).collect());
     let servers = args.cluster.iter().filter(|node| node.kind == NodeKind::Server);
     config.first_leader = servers.map(|node| node.id).min().map(machine::NodeId);
     config.resources = resources(work, 1);

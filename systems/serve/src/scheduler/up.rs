@@ -19,6 +19,7 @@ use clap::Args;
 use node_access::NodeAccess;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
+use scheduler::members::LINK_OFFSET;
 use scheduler::{ClientPage, ClientPageConfig, NodeKind};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -174,6 +175,23 @@ impl DataDirectory {
         Ok(path)
     }
 
+    fn is_removed(&self, id: u16, kind: NodeKind) -> bool {
+        node::removal::is_removed(&self.dir.join(kind.node_name(id)))
+    }
+
+    /// Returns the nodes that have not been removed from the cluster.
+    fn remaining(&self, founders: &[ClusterNode]) -> Result<Vec<ClusterNode>, ExitError> {
+        let nodes: Vec<_> =
+            founders.iter().filter(|node| !self.is_removed(node.id, node.kind)).cloned().collect();
+        if nodes.is_empty() {
+            return Err(ExitError::misuse(format!(
+                "all nodes in {} have been removed from their cluster: run its page with `scheduler client --nodes`",
+                self.dir.display()
+            )));
+        }
+        Ok(nodes)
+    }
+
     /// Records the cluster's members at the first start-up. Later start-ups fail if the members differ, because a majority of
     /// the new members need not overlap with a majority of the old ones.
     fn check_members(&self, nodes: &[ClusterNode]) -> Result<(), ExitError> {
@@ -184,7 +202,7 @@ impl DataDirectory {
             Ok(found) if found.trim() == wanted => Ok(()),
             Ok(found) => Err(ExitError::unreadable(format!(
                 "{} holds the data of a cluster of {}, but this cluster has {wanted}: use another --data DIR, \
-                 or the same number of --workers",
+                 or the same number of --workers and `scheduler nodes add` or `remove`",
                 self.dir.display(),
                 found.trim()
             ))),
@@ -202,23 +220,19 @@ fn node_address(text: &str) -> Result<NodeAddress, String> {
 }
 
 /// Assigns IDs and ports to the initial leader, the workers and the event log.
-fn nodes(args: &Up, ports: &mut Ports) -> Result<Vec<ClusterNode>, ExitError> {
+fn nodes(args: &Up, ports: &mut Ports, directory: &DataDirectory) -> Result<Vec<ClusterNode>, ExitError> {
     let fixed = |port: Option<u16>, default: u16| port.or((!args.picks_ports()).then_some(default));
     let first = fixed(args.node_port, 3002);
     let workers = (0..args.workers).map(|worker| first.map(|first| first.saturating_add(2 + worker)));
     let wanted = std::iter::once(first).chain(workers).chain([fixed(args.log_port, 3003)]);
-    let http = wanted.map(|port| ports.fixed_or_free(port)).collect::<Result<Vec<_>, _>>()?;
+    let kind = |id| if id == args.workers + 2 { NodeKind::Log } else { NodeKind::Server };
+    // A removed node stays in `--cluster`, but another node may have taken its ports.
+    let mut assign =
+        |id, port: Option<u16>| ports.fixed_or_free(port.filter(|_| !directory.is_removed(id, kind(id))));
+    let http = (1..).zip(wanted).map(|(id, port)| assign(id, port)).collect::<Result<Vec<_>, _>>()?;
     let node = |(id, http): (u16, SocketAddr)| {
-        let kind = if id == args.workers + 2 { NodeKind::Log } else { NodeKind::Server };
-        let default = http.port().checked_add(10_000).filter(|_| !args.picks_ports());
-        ports.fixed_or_free(default).map(|link| ClusterNode {
-            id,
-            kind,
-            http,
-            host: None,
-            link,
-            other_links: Vec::new(),
-        })
+        let link = assign(id, http.port().checked_add(LINK_OFFSET).filter(|_| !args.picks_ports()))?;
+        Ok(ClusterNode { id, kind: kind(id), http, host: None, link, unresolved: None })
     };
     (1..).zip(http).map(node).collect()
 }
@@ -301,16 +315,17 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let client = bound.bind("--listen", "client", wanted, guard)?;
     let tls_field = tls_field(bound.bind_tls(client, guard)?);
     let access = NodeAccess::new(tls, bound.requires_tls(), !tokens.is_empty())?;
-    let all = nodes(args, &mut ports)?;
     let directory = DataDirectory::of(args)?;
-    directory.check_members(&all)?;
+    let founders = nodes(args, &mut ports, &directory)?;
+    directory.check_members(&founders)?;
+    let all = directory.remaining(&founders)?;
     let key = directory.key()?;
     let mut config = ClientPageConfig::new(
         client.into(),
         all.iter().map(|node| (node.name().into(), access.address(node))).collect(),
     );
     for node in &all {
-        let mut spec = node_spec(args, node, &all, &directory, &key)?;
+        let mut spec = node_spec(args, node, &founders, &directory, &key)?;
         spec.command.args.extend(access.arguments(node));
         config.local_nodes.push(spec);
     }
@@ -327,7 +342,9 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         std::process::id()
     );
     let _ = READY.set(line);
-    serve(common, config, all_tokens, bound.into_addresses(), Some(supervisor))
+    // The page has no certificates with which to dial nodes that require TLS.
+    let follows_members = !bound.requires_tls();
+    serve(common, config, all_tokens, follows_members, bound.into_addresses(), Some(supervisor))
 }
 
 pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
@@ -357,13 +374,14 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     if dials_tls {
         addresses.encrypt_dials();
     }
-    serve(common, config, all_tokens, addresses, None)
+    serve(common, config, all_tokens, true, addresses, None)
 }
 
 fn serve(
     common: &Common,
     mut config: ClientPageConfig,
     tokens: Tokens,
+    follows_members: bool,
     addresses: ListenAddresses,
     supervisor: Option<ProcessSupervisor>,
 ) -> Result<(), ExitError> {
@@ -386,5 +404,11 @@ fn serve(
     } else {
         plan.on_ready = Box::new(ready);
     }
-    reactor::run_with_setup::<ClientPage>(plan, move |page| page.set_tokens(tokens.clone())).map(drop)
+    let setup = move |page: &mut ClientPage| {
+        page.set_tokens(tokens.clone());
+        if !follows_members {
+            page.use_only_configured_nodes();
+        }
+    };
+    reactor::run_with_setup::<ClientPage>(plan, setup).map(drop)
 }

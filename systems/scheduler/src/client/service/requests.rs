@@ -5,6 +5,7 @@ use crate::api::{JOB_BYTES_MAX, http_config};
 use crate::client::ClientPageConfig;
 use crate::client::failover::OutgoingRequest;
 use crate::client::payload::Payload;
+use core::time::Duration;
 use machine::Context;
 use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Route, Tokens};
 
@@ -149,6 +150,10 @@ impl ClientPage {
             // Add a key, so that resending the request to any node cannot create a duplicate job.
             let key = format!("client-{:016x}{:016x}", self.rng.next_u64(), self.rng.next_u64());
             outgoing.fields.push(("idempotency-key".to_owned(), key.into_bytes()));
+        }
+        if outgoing.target.starts_with("/api/v1/nodes") {
+            // The members may be changing, and the request may remove the last node that this page knows.
+            self.refresh_members(Duration::ZERO, cx);
         }
         self.failover.send(outgoing, cx);
     }

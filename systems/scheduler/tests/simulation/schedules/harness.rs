@@ -33,7 +33,7 @@ pub(super) fn job(takes_ms: u64) -> Value {
 impl Harness {
     pub(super) fn new(seed: u64) -> Self {
         let config = Config { members: NODES.map(|node| member(node.0)).into(), ..config() };
-        let config = FaultyConfig { config, defect: Defect::None, lists: BTreeMap::new() };
+        let config = FaultyConfig::new(config, Defect::None);
         let simulation = Simulation::new(seed, Setup::new(config).nodes(3));
         let mut harness = Self { simulation, starts: Rc::default() };
         let starts = harness.starts.clone();

@@ -30,15 +30,6 @@ pub(in crate::scheduler) struct List {
     json: bool,
 }
 
-#[derive(Args)]
-pub(in crate::scheduler) struct Nodes {
-    #[command(flatten)]
-    server: Server,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
 /// A column's heading, JSON field and width. A negative width aligns the column to the right.
 type Column = (&'static str, &'static str, isize);
 
@@ -82,17 +73,15 @@ pub(in crate::scheduler) fn list(args: &List) -> Result<(), ExitError> {
     Ok(())
 }
 
-pub(in crate::scheduler) fn nodes(args: &Nodes) -> Result<(), ExitError> {
-    let all = args.server.get("/api/v1/nodes")?;
-    if args.json {
-        print(&format!("{all:#}\n"));
-        return Ok(());
+pub(super) fn print_nodes(all: &Value, as_json: bool) {
+    if as_json {
+        return print(&format!("{all:#}\n"));
     }
     print(&line(NODE_COLUMNS, |heading, _| heading.to_owned()));
     for node in all["nodes"].as_array().into_iter().flatten() {
         print(&line(NODE_COLUMNS, |_, field| cell(&node[field])));
+        print(&node["waits"].as_str().map(wrapped).unwrap_or_default());
     }
-    Ok(())
 }
 
 fn line(columns: &[Column], cell: impl Fn(&str, &str) -> String) -> String {

@@ -29,6 +29,8 @@ pub(in crate::scheduler) fn of_node(
         .map_err(|error| ExitError::unreadable(format!("{}: {error}", data.display())))?;
     let mut hidden = vec![tokens.clone(), data.to_owned()];
     hidden.extend(args.key_file.iter().chain(&work.logins.read_token_file).chain(&args.hide).cloned());
+    let dial = &args.join.dial;
+    hidden.extend(dial.tls_client_key.as_ref().or(dial.tls_client_cert.as_ref()).cloned());
     hidden.extend(private_keys::paths_to_hide(tls));
     Isolation::new(&hidden).and_then(Isolation::tried).map_err(|error| {
         ExitError::machine(user_namespaces::explained(format!(

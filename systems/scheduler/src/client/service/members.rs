@@ -1,0 +1,84 @@
+//! The nodes to which the client page sends requests. Once the cluster's members have changed, the page learns them from
+//! the nodes, so that it keeps working when all configured nodes have been replaced.
+
+use super::{ClientPage, Purpose};
+use crate::client::failover::OutgoingRequest;
+use crate::members::NodeAddress;
+use core::time::Duration;
+use machine::{Address, Context, Instant};
+use serde_json::Value;
+
+/// The interval between requests for the members. Nodes can join and leave without any request to this page.
+pub(super) const REFRESH_EVERY: Duration = Duration::from_secs(5);
+
+type NamedNode = (Box<str>, Address);
+
+#[derive(Debug)]
+pub(super) struct KnownNodes {
+    configured: Vec<NamedNode>,
+    /// The version of the last member list that was adopted.
+    version: u64,
+    asked_at: Instant,
+    is_asking: bool,
+    /// Whether the page can reach only the configured nodes.
+    is_fixed: bool,
+}
+
+impl KnownNodes {
+    pub(super) fn new(configured: Vec<NamedNode>, now: Instant) -> Self {
+        Self { configured, version: 0, asked_at: now, is_asking: false, is_fixed: false }
+    }
+
+    /// Returns whether the members should be requested now, and if so records the request.
+    fn begin_refresh(&mut self, now: Instant, every: Duration) -> bool {
+        let is_due = !self.is_fixed && !self.is_asking && now.since(self.asked_at) >= every;
+        if is_due {
+            self.asked_at = now;
+            self.is_asking = true;
+        }
+        is_due
+    }
+
+    /// Reads a response to `GET /api/v1/nodes`. If the members have changed, returns the nodes to use. The configured nodes
+    /// always remain, because they may be other addresses of members, but they come last unless they are listed.
+    fn update(&mut self, body: &[u8]) -> Option<Vec<NamedNode>> {
+        let listing: Value = serde_json::from_slice(body).ok()?;
+        self.version = listing["version"].as_u64().filter(|version| *version > self.version)?;
+        let mut nodes: Vec<NamedNode> = Vec::new();
+        for member in listing["nodes"].as_array()? {
+            let name = member["id"].as_str()?;
+            let announced = NodeAddress::from(member["address"].as_str()?.to_owned());
+            let configured = self.configured.iter().find(|(known, _)| **known == *name).cloned();
+            let is_usable = member["joined"] == true && announced.is_dialable();
+            nodes.extend(configured.or_else(|| is_usable.then(|| (name.into(), announced.0))));
+        }
+        for node in &self.configured {
+            if nodes.iter().all(|(_, address)| *address != node.1) {
+                nodes.push(node.clone());
+            }
+        }
+        Some(nodes)
+    }
+}
+
+impl ClientPage {
+    /// Keeps the page from dialling nodes that join later. Use this if the page lacks the certificates for them.
+    pub fn use_only_configured_nodes(&mut self) {
+        self.known_nodes.is_fixed = true;
+    }
+
+    /// Requests the members, unless they were requested within the last `every`.
+    pub(super) fn refresh_members(&mut self, every: Duration, cx: &mut impl Context) {
+        if !self.is_shutting_down && self.known_nodes.begin_refresh(cx.now(), every) {
+            self.send_with_token(OutgoingRequest::new("GET", Purpose::RefreshMembers, "/api/v1/nodes"), cx);
+        }
+    }
+
+    pub(super) fn on_members(&mut self, body: &[u8]) {
+        self.known_nodes.is_asking = false;
+        if let Some(nodes) = self.known_nodes.update(body) {
+            self.failover.set_nodes(nodes.iter().map(|(_, address)| address.clone()).collect());
+            self.config.nodes = nodes;
+        }
+    }
+}

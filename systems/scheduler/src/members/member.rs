@@ -1,0 +1,45 @@
+//! A member as the rest of the scheduler sees it.
+
+use machine::{Address, NodeId};
+
+/// The role that a node is configured for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeKind {
+    /// A node that can be the leader and can run jobs.
+    Server,
+    /// A node that votes and stores all jobs and every node's log lines, but runs no programs.
+    Log,
+}
+
+impl NodeKind {
+    /// Returns the usual name of a node of this kind, such as `node-2` or `log-5`.
+    #[must_use]
+    pub fn node_name(self, id: u16) -> String {
+        match self {
+            Self::Server => format!("node-{id}"),
+            Self::Log => format!("log-{id}"),
+        }
+    }
+}
+
+/// One node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The node's ID.
+    pub node: NodeId,
+    /// The node's display name.
+    pub name: Box<str>,
+    /// The node's role.
+    pub kind: NodeKind,
+    /// The address at which the node serves its page and the JSON API.
+    pub http: Address,
+}
+
+/// Returns the port of an address. A node's Unix socket is named after the node's port; any other socket yields 0.
+pub(crate) fn port(address: &Address) -> u16 {
+    match address {
+        Address::Ip(at) => at.port(),
+        Address::Name(_, port) => *port,
+        Address::Unix(path) => path.rsplit('/').next().and_then(|name| name.parse().ok()).unwrap_or(0),
+    }
+}

@@ -1,0 +1,198 @@
+//! Keeps this node's peers and links equal to the newest member list that it knows.
+//!
+//! The log alone cannot deliver the list. A node that was down may know none of the current members, and a removed node
+//! receives no more entries. Every node therefore also announces its list and its own address. Only committed lists are
+//! announced, so a receiver can adopt any newer list of its cluster.
+
+use super::{CORE, Node};
+use crate::config::Settings;
+use crate::members::{ListedNode, Location, MemberList, REMOVED};
+use crate::message::{Cx, Message};
+use consensus::ClusterId;
+use core::time::Duration;
+use machine::{Instant, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The minimum interval between repeated announcements. They are sent with heartbeats, so they cause no wakeups.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+
+/// How long a link to a removed node is kept, so that the node can learn of its removal.
+const FAREWELL: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Announcement {
+    list: MemberList,
+    /// The sender's own addresses.
+    location: Location,
+    has_leader: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Discovery {
+    /// The newest committed list, which may not be in this node's log yet.
+    pub(super) list: MemberList,
+    /// The addresses that members have announced for themselves.
+    announced: BTreeMap<u16, Location>,
+    /// The removed nodes to which this node has a link, each with the time at which the link is dropped.
+    removed: BTreeMap<u16, Instant>,
+    /// The nodes to which this node can send, including nodes that are not members.
+    links_up: BTreeSet<NodeId>,
+    announce_at: Instant,
+}
+
+impl Discovery {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let list = settings
+            .joined
+            .clone()
+            .unwrap_or_else(|| MemberList::of_founders(&settings.config.members, &settings.links));
+        Self {
+            list,
+            announced: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            links_up: BTreeSet::new(),
+            announce_at: Instant::ZERO,
+        }
+    }
+
+    pub(super) fn on_link(&mut self, node: NodeId, is_up: bool) {
+        if is_up {
+            self.links_up.insert(node);
+            self.announce_at = Instant::ZERO;
+        } else {
+            self.links_up.remove(&node);
+        }
+    }
+}
+
+impl Node {
+    /// Returns the newest list of members that this node knows.
+    pub(crate) fn member_list(&self) -> &MemberList {
+        &self.discovery.list
+    }
+
+    /// Returns the addresses of a member. This node's options take precedence over the member's announcement, and the
+    /// announcement takes precedence over the list.
+    pub(super) fn location_of(&self, node: &ListedNode) -> Location {
+        let configured = self.settings.config.member(NodeId(node.id));
+        let configured = configured.map(|member| Location::configured(member, &self.settings.links));
+        let location = configured.as_ref().or(self.discovery.announced.get(&node.id));
+        location.unwrap_or(&node.location).or_host_of(&node.location.http)
+    }
+
+    /// Adopts the list in the replicated state, if it is newer.
+    pub(super) fn follow_stored_members(&mut self, cx: &mut impl Cx) {
+        if !self.storage.has_failed && self.store.topics.members.version > self.discovery.list.version {
+            self.adopt_members(self.store.topics.members.clone(), cx);
+        }
+    }
+
+    fn adopt_members(&mut self, list: MemberList, cx: &mut impl Cx) {
+        let previous = core::mem::replace(&mut self.discovery.list, list);
+        if self.member_list().get(self.me.node.0).is_none() {
+            self.halt(cx);
+            self.log("Has been removed from the cluster");
+            return (self.settings.on_removed)(REMOVED);
+        }
+        self.on_members_changed(&previous, cx.now());
+        self.connect_members(cx);
+        self.discovery.announce_at = Instant::ZERO;
+        self.announce(cx);
+    }
+
+    /// Updates the configured members, the peers, the links and the Raft group's roster from the list.
+    pub(super) fn connect_members(&mut self, cx: &mut impl Cx) {
+        self.config.members.clear();
+        for node in &self.discovery.list.nodes {
+            let location = self.location_of(node);
+            self.config.members.push(node.to_member(&location));
+            if node.id != self.me.node.0 {
+                // A link can be up before its node is listed, if the runtime was configured with it.
+                self.peers.entry(node.id).or_default().is_reachable =
+                    self.discovery.links_up.contains(&NodeId(node.id));
+                if let Some(link) = location.link {
+                    cx.set_node_address(NodeId(node.id), Some(link.0));
+                }
+            }
+        }
+        let Discovery { list, announced, removed, .. } = &mut self.discovery;
+        for (id, _) in self.peers.extract_if(.., |id, _| list.get(*id).is_none()) {
+            announced.remove(&id);
+            removed.insert(id, cx.now() + FAREWELL);
+        }
+        self.update_roster();
+        self.is_changed = true;
+    }
+
+    /// Sends this node's announcement if it is due.
+    pub(super) fn announce(&mut self, cx: &mut impl Cx) {
+        let now = cx.now();
+        if now < self.discovery.announce_at {
+            return;
+        }
+        self.discovery.announce_at = now + ANNOUNCE_EVERY;
+        for (id, _) in self.discovery.removed.extract_if(.., |_, until| *until <= now) {
+            cx.set_node_address(NodeId(id), None);
+        }
+        let announcement = Announcement {
+            list: self.member_list().clone(),
+            location: Location::configured(&self.me, &self.settings.links),
+            has_leader: self.raft.leader().is_some(),
+        };
+        let json = serde_json::to_string(&announcement).expect("an announcement can be serialized");
+        let message = Message::Members { cluster: self.raft.cluster_id(), json };
+        for id in self.peers.keys().chain(self.discovery.removed.keys()) {
+            cx.send_to_node(NodeId(*id), CORE, &message);
+        }
+    }
+
+    pub(super) fn on_announcement(
+        &mut self,
+        from: NodeId,
+        cluster: Option<ClusterId>,
+        json: &str,
+        cx: &mut impl Cx,
+    ) {
+        let Ok(Announcement { list, location, has_leader }) = serde_json::from_str(json) else { return };
+        if list.founders != self.member_list().founders {
+            return;
+        }
+        let ours = self.raft.cluster_id();
+        if ours.zip(cluster).is_some_and(|(ours, theirs)| !ours.matches(theirs)) {
+            if has_leader {
+                self.refuse_second_cluster(from, &list, cx);
+            }
+            return;
+        }
+        // A node without data trusts only a working cluster, because a single node may be left over from an earlier one.
+        let is_trusted = cluster.is_some() && (ours.is_some() || has_leader);
+        if is_trusted && list.version > self.member_list().version {
+            self.adopt_members(list, cx);
+        }
+        if self.member_list().get(from.0).is_some() {
+            if self.discovery.announced.insert(from.0, location.clone()) != Some(location) {
+                self.connect_members(cx);
+            }
+        } else if from.0 <= self.member_list().last_id {
+            self.discovery.removed.insert(from.0, cx.now() + FAREWELL);
+            cx.set_node_address(from, location.link.map(|link| link.0));
+        }
+    }
+
+    /// Stops this node if it has founded a new cluster, although a working cluster still lists it. This happens when all
+    /// founders of a cluster that has grown restart with empty disks.
+    fn refuse_second_cluster(&mut self, from: NodeId, theirs: &MemberList, cx: &mut impl Cx) {
+        let ours = self.member_list();
+        let is_expected =
+            ours.version == 0 && ours.get(from.0).is_none() && theirs.get(self.me.node.0).is_some();
+        if let Some(sender) = theirs.get(from.0).filter(|_| is_expected) {
+            self.halt(cx);
+            (self.config.hooks.fail)(&format!(
+                "the data belongs to a different cluster from that of {}, which has a member at this address. To \
+                 become that member, start this node with an empty --data directory, and with --join {} instead of --cluster",
+                sender.name, sender.location.http.0
+            ));
+        }
+    }
+}

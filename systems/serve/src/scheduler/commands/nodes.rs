@@ -1,0 +1,195 @@
+//! `scheduler nodes` and its subcommands, which change the members of a cluster.
+
+use super::follow::note;
+use super::{POLL_INTERVAL, Server, lists};
+use crate::logs::print;
+use crate::scheduler::cluster::{Entry, parse_entry};
+use clap::{Args, Subcommand};
+use machine::Address;
+use reactor::ExitError;
+use scheduler::NodeKind;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+use web::client::{ClientRequest, percent_encode};
+
+/// How long requests are repeated while the cluster has no leader, or another change is being made.
+const RETRY_FOR: Duration = Duration::from_secs(15);
+
+const PATH: &str = "/api/v1/nodes";
+
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(in crate::scheduler) struct Nodes {
+    #[command(subcommand)]
+    change: Option<Change>,
+    #[command(flatten)]
+    server: Server,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Change {
+    /// Add a node, and print the command that starts it. For a node that is leaving, cancel the removal
+    Add(NewNode),
+    /// Remove a node when its jobs have ended and other nodes have its files
+    Remove {
+        /// Name, number or address of the node
+        node: String,
+        /// Return as soon as the removal has begun
+        #[arg(long)]
+        no_wait: bool,
+        #[command(flatten)]
+        server: Server,
+    },
+    /// Add a node, and remove another one when the new node has joined
+    Replace {
+        /// Name, number or address of the node to remove
+        node: String,
+        #[command(flatten)]
+        new: NewNode,
+    },
+}
+
+#[derive(Args)]
+struct NewNode {
+    /// The new node, as `[ID=]HOST:PORT[/LINK-PORT][/log]`
+    #[arg(value_parser = parse_entry)]
+    address: Entry,
+    /// Wait until the change is complete
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    server: Server,
+}
+
+pub(in crate::scheduler) fn run(args: &Nodes) -> Result<(), ExitError> {
+    match &args.change {
+        None => args.server.get(PATH).map(|all| lists::print_nodes(&all, args.json)),
+        Some(Change::Add(new)) => add(PATH, new),
+        Some(Change::Replace { node, new }) => add(&format!("{PATH}/{}/replace", percent_encode(node)), new),
+        Some(Change::Remove { node, no_wait, server }) => {
+            let reply =
+                change(server, &ClientRequest::post(format!("{PATH}/{}/remove", percent_encode(node))))?;
+            if *no_wait {
+                print(&format!("{} is leaving.\n", text(&reply["leaving"])));
+                return Ok(());
+            }
+            wait_for_removal(server, &reply)
+        }
+    }
+}
+
+/// Whether a request may succeed if it is repeated.
+pub(in crate::scheduler) fn is_transient(error: &ExitError) -> bool {
+    error.status > 2 || ["503", "418"].iter().any(|status| error.sentence.starts_with(status))
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn change(server: &Server, request: &ClientRequest) -> Result<Value, ExitError> {
+    let began = Instant::now();
+    loop {
+        match server.json(request.clone()) {
+            Err(error) if error.sentence.starts_with("503") && began.elapsed() < RETRY_FOR => {}
+            result => return result,
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn add(path: &str, NewNode { address: entry, wait, server }: &NewNode) -> Result<(), ExitError> {
+    let body = json!({
+        "address": entry.address.to_string(),
+        "link_port": entry.link_port,
+        "id": entry.id,
+        "log": entry.kind == NodeKind::Log,
+    });
+    let reply = change(server, &ClientRequest::post(path).body(body.to_string()))?;
+    let name = text(&reply["id"]);
+    print(&format!("{name} at {} is a member.\n", entry.address));
+    if reply["running"] != true {
+        print(&format!("Start it on its machine:\n    {}\n", start_command(entry, &reply, server)));
+    }
+    match (reply["leaving"].as_str(), *wait) {
+        (Some(_), true) => wait_for_removal(server, &reply)?,
+        (Some(old), false) => print(&format!("{old} leaves when {name} has joined.\n")),
+        (None, true) => {
+            let has_joined = |node: &Value| node["state"] == "alive" && node["waits"].is_null();
+            if !watch(server, &reply, name, has_joined)? {
+                return Err(ExitError {
+                    status: 1,
+                    sentence: format!("{name} was removed before it joined"),
+                });
+            }
+            print(&format!("{name} has joined.\n"));
+        }
+        (None, false) => {}
+    }
+    Ok(())
+}
+
+fn start_command(entry: &Entry, reply: &Value, server: &Server) -> String {
+    let name = text(&reply["id"]);
+    let role = if name.starts_with("log") { "log" } else { "node" };
+    let mut words = vec![format!("scheduler {role} --join {} --data {name}", server.server)];
+    words.push(match &entry.address {
+        Address::Ip(at) => format!("--listen {} --port {}", at.ip(), at.port()),
+        Address::Name(host, port) if &**host == "localhost" => format!("--advertise {host} --port {port}"),
+        Address::Name(host, port) => format!("--listen 0.0.0.0 --advertise {host} --port {port}"),
+        Address::Unix(_) => unreachable!("an entry has a TCP address"),
+    });
+    words.extend(entry.link_port.map(|port| format!("--link-port {port}")));
+    words.extend(reply["key_file"].as_str().map(|path| format!("--key-file {path}")));
+    words.extend(server.auth_file.as_ref().map(|path| format!("--auth-file {}", path.display())));
+    words.join(" ")
+}
+
+fn wait_for_removal(server: &Server, reply: &Value) -> Result<(), ExitError> {
+    let name = text(&reply["leaving"]);
+    if watch(server, reply, name, |node| node["waits"].is_null())? {
+        return Err(ExitError { status: 1, sentence: format!("the removal of {name} was cancelled") });
+    }
+    print(&format!("{name} was removed.\n"));
+    Ok(())
+}
+
+/// Reports the progress of a node until `is_done` holds for it or it is no longer listed. Returns whether it is listed.
+/// `reply` is the response to the change. If `server` fails, which it does when it is removed, the other members are asked.
+fn watch(
+    server: &Server,
+    reply: &Value,
+    name: &str,
+    is_done: impl Fn(&Value) -> bool,
+) -> Result<bool, ExitError> {
+    let members = reply["members"]["nodes"].as_array().into_iter().flatten();
+    let others: Vec<Server> = members.map(|node| server.of_node(text(&node["location"]["http"]))).collect();
+    let mut servers: Vec<&Server> = std::iter::once(server).chain(&others).collect();
+    let mut answered_at = Instant::now();
+    let mut reported = String::new();
+    loop {
+        match servers[0].get(PATH) {
+            Ok(all) if all["version"].as_u64() < reply["members"]["version"].as_u64() => {
+                servers.rotate_left(1)
+            }
+            Ok(all) => {
+                answered_at = Instant::now();
+                let node = all["nodes"].as_array().into_iter().flatten().find(|node| node["id"] == name);
+                let Some(node) = node else { return Ok(false) };
+                if is_done(node) {
+                    return Ok(true);
+                }
+                if let Some(why) = node["waits"].as_str().filter(|why| *why != reported) {
+                    note(&format!("{name} {why}"));
+                    why.clone_into(&mut reported);
+                }
+            }
+            Err(error) if answered_at.elapsed() >= RETRY_FOR => return Err(error),
+            Err(_) => servers.rotate_left(1),
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
