@@ -88,6 +88,16 @@ def test_contradictory_options_are_refused():
     check_refused(f"serve {store} --store-password-file /dev/null", "exactly one line")
 
 
+def test_a_worker_refuses_the_url_of_a_store():
+    check_refused(f"worker 1 redis://127.0.0.1:{claim()}", "connects to the --dispatch-port")
+
+
+def test_options_that_the_mode_ignores_cause_a_warning():
+    with Site() as site:
+        for mode, option in (("local", "--dispatch-port"), ("push", "--workers")):
+            wait_for_log(site.serve("--store", "memory", "-m", mode, "-w", 1, "-p", 0), f"{option} has no effect")
+
+
 def test_roles_run_separately_without_a_data_directory():
     with Site() as site:
         server = site.redis()
@@ -111,7 +121,7 @@ def test_roles_run_separately_without_a_data_directory():
 def test_credentials_work_and_stay_secret():
     with Site() as site:
         server = site.redis(maxmemory_policy="allkeys-lru")
-        rights = ["~{faas}:*", "&{faas}:*", "+@all", "-@dangerous", "+info"]
+        rights = ["~{faas}:*", "resetchannels", "&{faas}:*", "+@all", "-@dangerous", "+info"]
         server.ask("ACL", "SETUSER", "app", "on", f">{PASSWORD}", *rights)
         check_refused(f"serve -m push --store redis://{server.at}/99", "DB index is out of range")
         server.ask("CONFIG", "SET", "requirepass", "other")

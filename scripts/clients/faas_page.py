@@ -107,6 +107,10 @@ def test_the_page_finds_and_explains_tasks():
         assert browser.value("document.getElementById('failed').innerText") == "2", "a cancellation is not a failure"
         browser.value(f"document.getElementById('lookup-id').value = '{stuck.task_id}'; lookup.requestSubmit()")
         shows(browser, "#facts .warn", "gpu")
+        browser.value("location.hash = ''")
+        shows(browser, "#list", stuck.task_id[:8])
+        browser.value(f"document.getElementById('lookup-id').value = '{stuck.task_id[:8]}'; lookup.requestSubmit()")
+        assert stuck.task_id in browser.value("location.hash")
         assert not browser.wrong, browser.wrong
 
 

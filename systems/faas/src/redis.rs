@@ -197,7 +197,14 @@ impl Redis {
 
     pub(crate) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         let Some(link) = self.link(conn) else { return };
+        self.on_disconnect(link, reason, cx);
+    }
+
+    fn on_disconnect(&mut self, link: Link, reason: DisconnectReason, cx: &mut impl Context) {
         let failure = match reason {
+            DisconnectReason::TimedOut if !self.has_connected && self.url.is_tls() => {
+                Failure::Transient("does not respond; if it does not use TLS, use redis://".into())
+            }
             DisconnectReason::Closed | DisconnectReason::Reset
                 if !self.has_connected && !self.url.is_tls() =>
             {
@@ -213,7 +220,7 @@ impl Redis {
         let now = cx.now();
         let silent = self.sockets.iter().find(|(_, socket)| socket.deadline().is_some_and(|at| at <= now));
         if let Some((&link, _)) = silent {
-            self.on_failure(link, Failure::disconnected(DisconnectReason::TimedOut), cx);
+            self.on_disconnect(link, DisconnectReason::TimedOut, cx);
         }
         if self.next_step_at().is_some_and(|at| at <= now) {
             match core::mem::replace(&mut self.state, State::Connecting) {

@@ -37,6 +37,7 @@ class Service:
         line = self.process.stdout.readline()
         assert line.startswith("READY"), line
         self.url = "http://" + next(word[5:] for word in line.split() if word.startswith("http="))
+        self.dispatch = line.partition("dispatch=")[2].partition(" ")[0]
         self.port = int(self.url.rpartition(":")[2])
 
     def stop(self, how="terminate"):

@@ -99,3 +99,13 @@ def test_futures_can_be_awaited(ours):
             await delayed
 
     asyncio.run(use())
+
+
+def test_a_future_shows_its_task_id(ours):
+    future = ours.submit(abs, -1)
+    assert future.task_id in repr(future)
+
+
+def test_a_map_as_an_argument_is_refused_with_advice(ours):
+    with pytest.raises(ringwise.PicklingError, match=r"^argument 1 .* give it a name"):
+        ours.submit(sum, ours.map(abs, [1])).result(60)

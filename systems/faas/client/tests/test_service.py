@@ -80,3 +80,9 @@ def test_a_rejected_call_fails_only_its_own_future(start):
     assert futures[0].result(30) == 10 and futures[2].result(30) == 20
     with pytest.raises(ringwise.ServiceError, match="refuses the call"):
         futures[1].result(30)
+
+
+def test_the_dispatch_port_is_reported_as_the_wrong_port(start):
+    service = start("--store", "memory", "--mode", "push")
+    with pytest.raises(ringwise.NoServiceError, match="is not HTTP: use the --port"):
+        ringwise.Client(service.dispatch).submit(abs, 1)

@@ -123,7 +123,9 @@ impl Redis {
             Value::Error(error) => Err(Failure::from_error(error)),
             _ => {
                 let name = self.url.master_name.as_deref().unwrap_or_default();
-                Err(Failure::Transient(format!("knows no master named {name}")))
+                Err(Failure::Transient(format!(
+                    "knows no master named {name}; use redis+sentinel://HOST:PORT/MASTER_NAME"
+                )))
             }
         }
     }

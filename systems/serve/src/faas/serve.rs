@@ -258,6 +258,19 @@ impl Dispatcher {
         }))
     }
 
+    /// Warns about an option that the mode ignores. It is not an error, because existing configurations may set it.
+    fn warn_about_ignored_option(&self) {
+        let is_local = self.mode == Mode::Local;
+        let warning = if is_local && self.dispatch_port.is_some() {
+            "--dispatch-port has no effect in local mode: add --mode push to accept remote workers"
+        } else if !is_local && self.workers.is_some_and(|workers| workers > 0) {
+            "--workers has no effect in pull and push mode: start workers with `faas worker`"
+        } else {
+            return;
+        };
+        logs::say(logs::Level::Warn, warning);
+    }
+
     /// Returns the configuration of the local workers, which connect through Unix sockets in `folder`.
     fn local(&self, cores: usize, folder: &Path, data: Option<&Path>) -> Result<LocalWorkers, ExitError> {
         let path = folder.join("core");
@@ -367,6 +380,7 @@ fn run(cli: &Dispatcher, role: Role, port: Option<u16>) -> Result<(), ExitError>
     let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
     let mut shared_store = cli.store.shared()?;
     cli.check(role, shared_store.is_some())?;
+    cli.warn_about_ignored_option();
     let count = reactor::core_count(&common.cores());
     let data = cli.store.log_directory(common)?;
     // Fork before any thread is started. The supervisor owns the workers and stops them when this process exits.

@@ -176,8 +176,12 @@ fn address(text: &str) -> Result<Address, String> {
             Ok(Address::Unix(path.into()))
         };
     }
-    values::address(text.strip_prefix("tcp://").unwrap_or(text))
-        .map_err(|_| format!("{text:?} is neither tcp://HOST:PORT nor unix:PATH nor tls://HOST:PORT"))
+    values::address(text.strip_prefix("tcp://").unwrap_or(text)).map_err(|_| {
+        format!(
+            "{text:?} is neither tcp://HOST:PORT nor unix:PATH nor tls://HOST:PORT; \
+             a worker connects to the --dispatch-port of `faas serve` or `faas dispatcher`"
+        )
+    })
 }
 
 impl Worker {

@@ -103,6 +103,9 @@ class TaskFuture(_Future[T]):
         self.traceback_text = ""
         """The traceback on the worker, if the task failed."""
 
+    def __repr__(self) -> str:
+        return f"{super().__repr__()[:-1]} task_id={self.task_id}>"
+
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError("a future can be pickled only as an argument of a task: use its task_id or result() instead")
 

@@ -147,6 +147,9 @@ class _Interruption(NamedTuple):
 class _Results:
     """The iterator of a `map`. Unlike a generator, it can continue after it has raised NoServiceError."""
 
+    # Without a `__dict__`, a pickling error names the argument instead of the private attribute.
+    __slots__ = ("__weakref__", "_results")
+
     def __init__(self, results: Generator[Any, None, None]) -> None:
         self._results = results
 

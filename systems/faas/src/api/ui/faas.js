@@ -13,6 +13,8 @@ const LISTED_MAX = 3200;
 const REFRESH_MS = 2000;
 
 let listed = LISTED_FIRST;
+/** @type {string[]} */
+let listed_ids = [];
 
 const rate = kit.rates();
 const plot = kit.lines(find("plot"), {
@@ -51,6 +53,7 @@ async function refresh_tasks() {
   const { count, tasks } = await kit.ask("GET", address);
   if (address !== tasks_address()) return;
   tables.tasks.tell(tasks);
+  listed_ids = tasks.map((task) => task.task_id);
   const has_more = count > tasks.length;
   kit.say("tasks-count", `${has_more ? `The newest ${kit.whole(tasks.length)} of ` : ""}${counted(count, "task")}`);
   find("more").hidden = !has_more || listed >= LISTED_MAX;
@@ -64,7 +67,7 @@ async function refresh_summary() {
   for (const [id, count] of Object.entries({ queued, running, completed, failed })) kit.say(id, kit.whole(count));
   find("failures").classList.toggle("bad", failed > 0);
   const workers = `${counted(summary.workers, "worker")} with ${counted(summary.slots, "slot")}`;
-  kit.say("what", `${workers}, ${summary.mode} mode, version ${summary.version}`);
+  kit.say("what", `${workers}, version ${summary.version}`);
   kit.say("held", `Unfinished tasks use ${kit.bytes(summary.task_bytes)}, and results use ${kit.bytes(summary.result_bytes)}.`);
 }
 
@@ -126,7 +129,10 @@ for (const filter of FILTERS) {
 }
 find("lookup").addEventListener("submit", (event) => {
   event.preventDefault();
-  location.hash = link_to({ task: field("lookup-id").value.trim() });
+  // The list shows only the start of each ID, so a unique prefix is enough for a listed task.
+  const typed = field("lookup-id").value.trim();
+  const matches = listed_ids.filter((id) => id.startsWith(typed));
+  location.hash = link_to({ task: matches.length === 1 ? matches[0] : typed });
 });
 find("list").addEventListener("click", ({ target }) => {
   if (target instanceof HTMLTableCellElement) target.parentElement?.querySelector("a")?.click();

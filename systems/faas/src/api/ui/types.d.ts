@@ -5,7 +5,6 @@ export type Counts = Record<"queued" | "running" | "completed" | "failed" | "can
 
 export interface Summary {
   version: string;
-  mode: string;
   cores: number;
   tasks: Counts;
   workers: number;

@@ -88,7 +88,8 @@ impl StoreOptions {
         let is_argument =
             std::env::args_os().any(|arg| arg.to_string_lossy().split('=').next() == Some("--store"));
         if url.has_password() && is_argument {
-            let warning = "functions and other users can read the password in the command line: use --store-password-file";
+            let warning = "functions and other users can read the password in the command line: \
+                use --store-password-file, or put the URL in RINGWISE_STORE";
             logs::say(Level::Warn, warning);
         }
         // This is no error, because the Python client and workers read the same environment variables.
