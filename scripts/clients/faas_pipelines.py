@@ -159,6 +159,7 @@ def test_a_refused_batch_leaves_no_task() -> None:
 
 def test_invalid_fields_are_named() -> None:
     calls: Json = {"task_id": ["x", 7], "inputs": ["x", ["x"]], "group": ["", "g" * 256, 7], "group_index": [-1, 2**60]}
+    calls["inputs"].append([str(uuid.uuid4()), str(uuid.uuid4())] * 5)
     settings: Json = {
         "queue": ["", "a,b", 7],
         "concurrency": [0, 1.5, "2"],

@@ -217,7 +217,7 @@ def test_requests_that_would_stall_the_store_are_refused():
     with Site() as site:
         api = serve_api(site, site.redis())
         first = Call(api.register(abs))
-        wide = Call(first["function_id"], inputs=[first.id] * 200_001)
+        wide = Call(first["function_id"], inputs=[str(uuid.UUID(int=number)) for number in range(50_001)] * 4)
         assert api.post("/execute_functions", json={"tasks": [first, wide]}).status_code == 413
         assert api.post("/register_function", json={"name": "f" * 70_000, "payload": pickled(abs)}).status_code == 413
 

@@ -27,6 +27,7 @@ def test_tasks_outlive_the_process_that_submitted_them(ours, run_script, gate):
     assert list(group) == list(group.results(60)) == [1, 2, 4, 8, 16, 32, 64]
     assert group.futures[-1].result() == [64] and future.result(60) == "2"
     assert ours.future(future.task_id.upper()).done()
+    assert ours.submit("".join, [ours.future(future.task_id) for _ in range(6)]).result(60) == "222222"
 
 
 def test_unknown_ids_and_names_raise(ours, monkeypatch):

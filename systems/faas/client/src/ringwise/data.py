@@ -126,13 +126,15 @@ class _BytesPickler(_Pickler):
     def __init__(self, file: io.BytesIO) -> None:
         self.texts: list[bytes] = []
         self.inputs: dict[TaskFuture[Any], int] = {}
+        self.futures: dict[str | None, TaskFuture[Any]] = {}
         self.numbers: dict[int, int] = {}
         super().__init__(file)
 
     def persistent_id(self, value: Any) -> Any:
         """Returns a persistent ID for a large `bytes` object or a future, and None for anything else."""
         if type(value) is TaskFuture:
-            return INPUT_ID, self.inputs.setdefault(value, len(self.inputs))
+            first = self.futures.setdefault(value.task_id, value)  # A task can have several futures.
+            return INPUT_ID, self.inputs.setdefault(first, len(self.inputs))
         if type(value) is not bytes or len(value) < DATA_BYTES_MIN:
             return None
         if id(value) not in self.numbers:

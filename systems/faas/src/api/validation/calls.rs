@@ -27,6 +27,10 @@ const DATA_MAX: usize = 1000;
 /// The maximum number of inputs of one call.
 const INPUTS_MAX: usize = 1_000_000;
 
+/// How often a call may list the same input. Each occurrence is a copy of the result on its way to the worker, so a
+/// small request could otherwise exhaust the service's memory.
+const INPUT_REPEATS_MAX: usize = 4;
+
 /// The longest name of a group, in bytes.
 const GROUP_NAME_MAX: usize = 255;
 
@@ -117,6 +121,7 @@ impl<'b> ExecuteBody<'b> {
             && (-PRIORITY_MAX..=PRIORITY_MAX).contains(&options.priority)
             && data.len() <= DATA_MAX
             && inputs.len() <= INPUTS_MAX
+            && overused_input(&inputs).is_none()
             && index.max(size).max(chunksize) <= Some(GROUP_NUMBER_MAX)
             && group.as_ref().is_none_or(|group| is_group_name(&group.name));
         if !is_valid {
@@ -131,6 +136,13 @@ impl<'b> ExecuteBody<'b> {
         let execute = Execute { function, payload: self.payload, timeout_ms, options, data };
         Some(CallForm { execute, id, links: Links::new(inputs, group) })
     }
+}
+
+/// Returns an input that occurs more than `INPUT_REPEATS_MAX` times.
+fn overused_input(inputs: &[Uuid]) -> Option<Uuid> {
+    let mut sorted = inputs.to_vec();
+    sorted.sort_unstable();
+    sorted.chunk_by(Uuid::eq).find_map(|copies| copies.get(INPUT_REPEATS_MAX).copied())
 }
 
 fn is_group_name(name: &str) -> bool {
@@ -229,6 +241,10 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Cal
 fn links(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Arc<Links>> {
     let under = |name| [place, &[name]].concat();
     let inputs = has(fields, "inputs").then(|| errors.uuids(fields, &under("inputs"), INPUTS_MAX));
+    if let Some(id) = inputs.as_deref().and_then(overused_input) {
+        let message = format!("{id} occurs more than {INPUT_REPEATS_MAX} times: list it once, and reuse its index");
+        errors.add(&under("inputs"), &message, "value_error.inputs");
+    }
     let name = errors.optional_text(fields, &under("group"));
     if !name.is_none_or(is_group_name) {
         let message = format!("a group's name must have 1 to {GROUP_NAME_MAX} bytes");
