@@ -2,6 +2,7 @@
 
 import contextlib
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -116,6 +117,34 @@ def test_roles_run_separately_without_a_data_directory():
         for each in (api.program, dispatcher):
             each.process.terminate()
             assert each.process.wait(60) == 0
+
+
+def relayed_status(dispatcher, path, token, host="localhost"):
+    """Sends a request through the dispatch port, as a worker does for a task."""
+    head = f"GET {path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n\r\n"
+    with socket.create_connection(address(dispatcher.keys["dispatch"]), 60) as relay, relay.makefile("rb") as response:
+        relay.sendall(b"RWFW\x01\0\x01\0" + head.encode())
+        response.read(8)
+        return int(response.readline().split()[1])
+
+
+def test_each_port_of_a_dispatcher_serves_only_its_routes():
+    with Site() as site:
+        token, file = "t" * 32, site.folder / "tokens"
+        file.write_text(token)
+        file.chmod(0o600)
+        options = ["--store", f"redis://{site.redis().at}", "-m", "push", "-p", 0]
+        guarded = site.faas("dispatcher", *options, "--auth-file", file)
+        for path, status in {"/": 200, "/tasks": 405, "/functions": 405, "/groups/": 405}.items():
+            assert relayed_status(guarded, path, token) == status, path
+        assert relayed_status(guarded, "/", "wrong") == 401
+        monitored, monitor = site.faas("dispatcher", *options, "--metrics-port", 0), Faas()
+        assert relayed_status(monitored, "/", "") == 200 != relayed_status(monitored, "/", "", "other.example")
+        monitor.base = f"http://{monitored.keys['metrics']}"
+        wait_until_ready(monitor)
+        for path, status in {"/healthz": 200, "/": 404, "/tasks": 404, "/ui": 404}.items():
+            assert monitor.get(path).status_code == status, path
+        assert monitor.http.put(f"{monitor.base}/data/{'0' * 64}", data=b"data").status_code == 404
 
 
 def test_credentials_work_and_stay_secret():

@@ -3,6 +3,7 @@
 //! A request can arrive on any core. A request about a task is forwarded to the core that owns the task. A request
 //! about the whole service, such as the list of workers, is broadcast to all cores.
 
+mod access;
 mod broadcast_query;
 mod data;
 mod execute;
@@ -18,7 +19,7 @@ mod submissions;
 mod task_requests;
 pub mod validation;
 
-use crate::config::Config;
+use crate::config::{Config, Role};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message, OutputQuery, Requester, Response, TaskRequest, Verdict};
@@ -33,7 +34,7 @@ use many_results::{QuestionId, Questions};
 use responses::{DISK_FULL, refusal};
 use routes::Endpoint;
 pub(crate) use shared::SharedApi;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use web::{HttpEvent, HttpServer, Request, RequestId, ResponseBody};
 
@@ -54,6 +55,9 @@ pub(crate) struct Api {
     config: Arc<Config>,
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
+    role: Role,
+    /// The connections that came from the dispatch port. Some of them may have been closed.
+    relays: BTreeSet<ConnId>,
     /// With a shared store, this handles all requests.
     pub shared: Option<SharedApi>,
     waiters: Waiters,
@@ -77,9 +81,11 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(config: Arc<Config>, shared: Option<SharedApi>) -> Self {
+    pub(crate) fn new(config: Arc<Config>, role: Role, shared: Option<SharedApi>) -> Self {
         Self {
-            http: routes::http_server(&config),
+            http: routes::http_server(&config, role),
+role,
+relays: BTreeSet::new(),
             shared,
             waiters: Waiters::default(),
             followers: Waiters::default(),
@@ -136,6 +142,12 @@ impl Api {
         cx: &mut impl Cx,
     ) {
         while let Some(event) = self.http.on_bytes(conn, input, cx) {
+            if let HttpEvent::Request(request) = &event
+                && let Err(Response { status, body }) = self.check_route(request)
+            {
+                self.respond_here(request.id, status, body, cx);
+                continue;
+            }
             if let Some(shared) = &mut self.shared {
                 shared.on_http(event, &mut self.uploads, cx.now());
                 continue;

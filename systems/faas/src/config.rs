@@ -101,10 +101,16 @@ pub enum Role {
     Api,
     /// The service accepts only workers, and does not listen at [`Config::http`].
     Dispatcher,
+    /// The service accepts workers, and serves only metrics and health checks at [`Config::http`].
+    MonitoredDispatcher,
 }
 
 impl Role {
     pub(crate) fn has_api(self) -> bool {
+        matches!(self, Self::Both | Self::Api)
+    }
+
+    pub(crate) fn has_http(self) -> bool {
         self != Self::Dispatcher
     }
 

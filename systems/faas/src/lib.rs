@@ -46,6 +46,7 @@ mod restrictions;
 mod service;
 mod shared_store;
 mod tasks;
+mod task_routes;
 mod uuid;
 pub mod worker;
 mod worker_kinds;

@@ -59,7 +59,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
         Self {
             core: cx.core(),
             dispatcher,
-            api: Api::new(config.clone(), shared),
+            api: Api::new(config.clone(), settings.role, shared),
             config,
             worker_listener: None,
             timer_at: None,
@@ -75,7 +75,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
         self.dispatcher.store.on_ready(cx);
-        if self.settings.role.has_api() {
+        if self.settings.role.has_http() {
             cx.listen(self.config.http.clone());
         }
         let at = match &self.config.workers {
@@ -105,7 +105,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Cx) {
         if let Some(from) = self.dispatcher.release_relay(conn, input) {
-            self.api.http.on_open_from(conn, &from, cx);
+            self.api.on_relay_open(conn, &from, cx);
         }
         if self.api.http.owns(conn) {
             self.api.on_bytes(conn, input, &mut self.dispatcher, cx);

@@ -1,7 +1,7 @@
 //! The routes of the REST interface and of its pages.
 
 use super::responses;
-use crate::config::Config;
+use crate::config::{Config, Role};
 use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ const PAGES: &[Asset] = &[
     Asset::new("/ui/icon.svg", "image/svg+xml", include_bytes!("ui/icon.svg")),
 ];
 
-pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
+pub(super) fn http_server(config: &Config, role: Role) -> HttpServer<Endpoint> {
     let body = BodyRule::Whole(config.limits.body_max);
     let routes = [
         Route::get("/", Endpoint::Summary).read_only(),
@@ -71,8 +71,9 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::delete("/groups/{name}", Endpoint::ForgetGroup),
     ];
     let host_names = config.host_names.clone();
+    let assets = if role.has_api() { PAGES } else { &[] };
     let http =
-        HttpConfig { assets: PAGES, slash: Slash::Ignored, refusal, host_names, ..HttpConfig::default() };
+        HttpConfig { assets, slash: Slash::Ignored, refusal, host_names, ..HttpConfig::default() };
     let mut server = HttpServer::new(http, routes);
     let is_open = |to| to == Endpoint::Readiness;
     server.guard(config.tokens.clone(), is_open);

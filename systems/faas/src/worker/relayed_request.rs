@@ -1,8 +1,8 @@
 //! Checks and rewrites the HTTP requests that tasks send to the service.
 //!
-//! A task can submit tasks, and can use the tasks, groups and data whose names it knows. It cannot list anything. The
-//! worker writes a new head for each request, so the service sees no header that the worker has not chosen.
+//! The worker writes a new head for each request, so the service sees no header that the worker has not chosen.
 
+use crate::task_routes;
 use wire::http::{Framing, RequestHead, reason};
 
 /// A request that may be relayed.
@@ -18,9 +18,7 @@ pub(super) struct RelayedRequest {
 /// Returns the request to relay, or the response with which it is refused.
 pub(super) fn check(head: &RequestHead<'_>, token: &str) -> Result<RelayedRequest, Vec<u8>> {
     let (method, path) = (head.method.as_str(), head.path());
-    if !is_allowed(method, path) {
-        return Err(refusal(405, &format!("{method} {path} is not available within a task")));
-    }
+    task_routes::check(method, path).map_err(|why| refusal(405, &why))?;
     let body_length = match head.framing {
         Framing::None => 0,
         Framing::Length(length) => length,
@@ -33,18 +31,6 @@ pub(super) fn check(head: &RequestHead<'_>, token: &str) -> Result<RelayedReques
         body_length,
         is_wait: path == "/results" || head.query().is_some_and(|query| query.contains("wait=")),
     })
-}
-
-fn is_allowed(method: &str, path: &str) -> bool {
-    match (method, &path.split('/').skip(1).collect::<Vec<_>>()[..]) {
-        ("GET", [""])
-        | ("POST", ["register_function" | "execute_function" | "execute_functions" | "results"])
-        | ("POST", ["cancel"] | ["cancel", "queued"]) => true,
-        ("GET", ["status" | "result" | "output" | "data" | "groups", name])
-        | ("PUT" | "HEAD", ["data", name])
-        | ("DELETE", ["task" | "groups", name]) => !name.is_empty(),
-        _ => false,
-    }
 }
 
 pub(super) fn write_head(
@@ -72,21 +58,4 @@ pub(super) fn refusal(status: u16, sentence: &str) -> Vec<u8> {
     let body = serde_json::json!({ "detail": sentence }).to_string();
     let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
     format!("HTTP/1.1 {status} {}\r\n{fields}\r\n\r\n{body}", reason(status)).into_bytes()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tasks_cannot_list_anything() {
-        for path in ["/", "/status/1", "/groups/a%2Fb"] {
-            assert!(is_allowed("GET", path), "{path}");
-        }
-        for path in
-            ["/tasks", "/functions", "/workers", "/groups", "/groups/", "/groups//", "/metrics", "*", ""]
-        {
-            assert!(!is_allowed("GET", path), "{path}");
-        }
-    }
 }

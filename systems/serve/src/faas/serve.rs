@@ -36,12 +36,22 @@ pub struct Serve {
     #[arg(long, env = "RINGWISE_NO_DISPATCHER")]
     no_dispatcher: bool,
     #[command(flatten)]
-    dispatcher: Dispatcher,
+    options: ServiceOptions,
 }
 
-/// The options of `faas dispatcher`, all of which `faas serve` accepts too.
+/// The options of `faas dispatcher`.
 #[derive(Args)]
 pub struct Dispatcher {
+    /// Port for /metrics, /healthz and /readyz; 0 picks a free port, shown in the READY line [default: no port]
+    #[arg(long, env = "RINGWISE_METRICS_PORT")]
+    metrics_port: Option<u16>,
+    #[command(flatten)]
+    options: ServiceOptions,
+}
+
+/// The options that `faas serve` and `faas dispatcher` share.
+#[derive(Args)]
+struct ServiceOptions {
     #[command(flatten)]
     common: Common,
     /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and
@@ -180,7 +190,7 @@ const FAILURES: &[(&str, &str, FailureFormat)] =
     &[("exception", "", FailureFormat::Exception), ("string", "", FailureFormat::Text)];
 const COMPLETED: &[(&str, &str, &str)] = &[("COMPLETED", "", "COMPLETED"), ("COMPLETE", "", "COMPLETE")];
 
-impl Dispatcher {
+impl ServiceOptions {
     fn compatibility(&self) -> ApiCompatibility {
         let given = &self.compatibility;
         let profile = given.api_profile;
@@ -240,10 +250,10 @@ impl Dispatcher {
             (Role::Api, Some(name)) => {
                 format!("{name} has no effect with --no-dispatcher: pass it to `faas dispatcher`")
             }
-            (Role::Dispatcher, _) if !has_shared_store => {
+            (Role::Dispatcher | Role::MonitoredDispatcher, _) if !has_shared_store => {
                 "a dispatcher takes its tasks from a shared store: add --store redis://HOST:PORT".into()
             }
-            (Role::Dispatcher, _) if self.tls.tls_port.is_some() => {
+            (Role::Dispatcher | Role::MonitoredDispatcher, _) if self.tls.tls_port.is_some() => {
                 "--tls-port is a port for clients, which a dispatcher does not accept: use --dispatch-port"
                     .into()
             }
@@ -321,12 +331,13 @@ impl Dispatcher {
 
 /// Runs the service until it receives SIGTERM.
 pub fn serve(cli: &Serve) -> Result<(), ExitError> {
-    run(&cli.dispatcher, if cli.no_dispatcher { Role::Api } else { Role::Both }, cli.port.0)
+    run(&cli.options, if cli.no_dispatcher { Role::Api } else { Role::Both }, cli.port.0)
 }
 
 /// Runs a dispatcher until it receives SIGTERM.
 pub fn dispatch(cli: &Dispatcher) -> Result<(), ExitError> {
-    run(cli, Role::Dispatcher, None)
+    let role = if cli.metrics_port.is_some() { Role::MonitoredDispatcher } else { Role::Dispatcher };
+    run(&cli.options, role, cli.metrics_port)
 }
 
 /// The addresses of a process. The service ignores an address that its role does not use.
@@ -341,7 +352,7 @@ struct Listeners {
 
 impl Listeners {
     fn bind(
-        cli: &Dispatcher,
+        cli: &ServiceOptions,
         role: Role,
         mut ports: Ports,
         port: Option<u16>,
@@ -353,6 +364,9 @@ impl Listeners {
         let unused = SocketAddr::new(cli.common.listen, 0);
         let (http, head, tls) = if role == Role::Dispatcher {
             (unused, "dispatcher".into(), None)
+        } else if role == Role::MonitoredDispatcher {
+            let http = bind("metrics", port.ok_or_else(no_port)?)?;
+            (http, format!("dispatcher metrics={http}"), None)
         } else {
             let http = bind("http", port.ok_or_else(no_port)?)?;
             (http, format!("faas http={http}"), ports.bind_tls(http, guard)?)
@@ -364,7 +378,8 @@ impl Listeners {
             let local = cli.local(reactor::core_count(&cli.common.cores()), folder.path(), data)?;
             (format!(" dispatch=unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
         } else {
-            let at = bind("dispatch", cli.dispatch_port.unwrap_or(if port == Some(0) { 0 } else { 5555 }))?;
+            let default = if role == Role::Both && port == Some(0) { 0 } else { 5555 };
+            let at = bind("dispatch", cli.dispatch_port.unwrap_or(default))?;
             (format!(" dispatch={at}"), Workers::External(at.into()), None)
         };
         let ready_line = format!("READY {head}{dispatch}{} pid={}", tls_field(tls), std::process::id());
@@ -372,7 +387,7 @@ impl Listeners {
     }
 }
 
-fn run(cli: &Dispatcher, role: Role, port: Option<u16>) -> Result<(), ExitError> {
+fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitError> {
     let common = &cli.common;
     logs::want(common.log_level, common.log_format);
     let ports = Ports::new(common);
@@ -438,7 +453,7 @@ mod tests {
         std::fs::write(&file, text).expect("the file is writable");
         let words = ["faas".into(), "serve".into(), "--config".into(), file.path().into()];
         let Cli::Serve(cli) = options::parse_words(&words).expect("the configuration is valid");
-        cli.dispatcher.local(1, Path::new("/sockets"), None).expect("the executable exists").args.join(" ")
+        cli.options.local(1, Path::new("/sockets"), None).expect("the executable exists").args.join(" ")
     }
 
     #[test]

@@ -1,0 +1,37 @@
+//! The routes that a running task may use. Both its worker and the service enforce this list.
+//!
+//! A task can submit tasks, and can use the tasks, groups and data whose names it knows. It cannot list anything.
+
+/// Returns the reason if a task may not use this route.
+pub(crate) fn check(method: &str, path: &str) -> Result<(), String> {
+    if is_allowed(method, path) { Ok(()) } else { Err(format!("{method} {path} is not available within a task")) }
+}
+
+fn is_allowed(method: &str, path: &str) -> bool {
+    match (method, &path.split('/').skip(1).collect::<Vec<_>>()[..]) {
+        ("GET", [""])
+        | ("POST", ["register_function" | "execute_function" | "execute_functions" | "results"])
+        | ("POST", ["cancel"] | ["cancel", "queued"]) => true,
+        ("GET", ["status" | "result" | "output" | "data" | "groups", name])
+        | ("PUT" | "HEAD", ["data", name])
+        | ("DELETE", ["task" | "groups", name]) => !name.is_empty(),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_cannot_list_anything() {
+        for path in ["/", "/status/1", "/groups/a%2Fb"] {
+            assert!(is_allowed("GET", path), "{path}");
+        }
+        for path in
+            ["/tasks", "/functions", "/workers", "/groups", "/groups/", "/groups//", "/metrics", "*", ""]
+        {
+            assert!(!is_allowed("GET", path), "{path}");
+        }
+    }
+}
