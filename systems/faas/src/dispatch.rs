@@ -12,6 +12,7 @@ mod local_worker;
 mod offers;
 mod owners;
 pub mod protocol;
+mod reserve;
 mod resuming;
 mod sending;
 mod urgent_tasks;
@@ -21,7 +22,8 @@ mod worker_registry;
 pub use crate::restrictions::{RESTRICTIONS, restrictions_of};
 pub(crate) use owners::LeaseEvent;
 pub use protocol::{PAYLOAD_MAX, WorkerMode};
-pub(crate) use worker_registry::{SHORT_US, Worker, WorkerInfo};
+pub(crate) use reserve::Reserve;
+pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
 use crate::live_output::OutputWindows;
@@ -103,6 +105,10 @@ impl Dispatcher {
     pub(crate) fn reload(&mut self, config: Arc<Config>) {
         self.store.reload(config.clone());
         self.config = config;
+    }
+
+    pub(crate) fn set_reserve(&mut self, reserve: Reserve) {
+        self.workers.values_mut().for_each(|worker| worker.reserve = reserve);
     }
 
     /// Stops assigning tasks to workers.

@@ -225,8 +225,11 @@ impl SharedStore {
         }
         self.attempts.verify(self.revoked.drain(..));
         let in_transit = self.loader.len() + self.attempts.uploads();
+        // The reserve changes only between exchanges, so that claimed tasks find the room that was offered.
+        let reserve = self.exchange.reserve;
+        dispatcher.set_reserve(reserve);
         let offers =
-            if self.is_shutting_down { Offers::default() } else { Offers::new(dispatcher, in_transit, now) };
+            if self.is_shutting_down { Offers::default() } else { Offers::new(dispatcher, reserve, in_transit, now) };
         let due = self.exchange.due(&self.attempts, &offers, &self.session);
         if due > now {
             return Some(due);
@@ -308,11 +311,11 @@ impl SharedStore {
         let attempts = attempts.map(|(task, number)| Attempt { task, number: number as u32 });
         if has_diverged {
             self.attempts.reconcile(attempts.collect());
-            self.exchange.on_reply(Reply::default(), false);
+            self.exchange.on_reply(Reply::default(), false, cx.now());
             return self.exchange.start_over(cx.now());
         }
         let calls = reply.list();
-        self.exchange.on_reply(reply.list(), !calls.is_empty());
+        self.exchange.on_reply(reply.list(), !calls.is_empty(), cx.now());
         for (attempt, call) in attempts.zip(calls.each(Reply::bytes)) {
             self.loader.add(attempt, &call.into(), &mut self.attempts, dispatcher);
         }

@@ -1,11 +1,8 @@
 //! The workers that are connected to one core: their capacity, their leases, and which of them gets the next task.
-//!
-//! A worker may hold tasks in *reserve*, beyond those that it is running. With a reserve, the worker need not wait for
-//! its next task. However, a reserved task is stuck behind the running one even if another worker is free. So only
-//! tasks of short functions are held in reserve, and their total run time is limited to a few milliseconds per slot.
 
 use super::acknowledgements::UnackedResults;
 use super::protocol::{FrameParts, FrameSender, Registration, Session, WorkerMode};
+use super::reserve::Reserve;
 use crate::data::{DataId, IncomingData};
 use crate::tasks::{Attempt, LeasedTask, Owner};
 use crate::uuid::Uuid;
@@ -13,12 +10,6 @@ use crate::worker_kinds::{Needs, WorkerKind, minor_version};
 use machine::{ConnId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-
-/// The maximum expected run time of all tasks that a worker holds, per slot, in microseconds. It limits the reserve.
-const RESERVE_US: u64 = 4000;
-
-/// The maximum run time of a function whose tasks may be held in reserve, in microseconds.
-pub(crate) const SHORT_US: u64 = 1000;
 
 /// A slot's overhead per task, in microseconds. Without it, very short tasks would appear to cost nothing.
 const OVERHEAD_US: u64 = 20;
@@ -60,6 +51,7 @@ pub(crate) struct Worker {
     /// The data that the worker already has.
     pub(super) known_data: BTreeSet<DataId>,
     leases: BTreeMap<Attempt, Lease>,
+    pub(super) reserve: Reserve,
     load_us: u64,
     assigned: u64,
     /// When the worker last sent something, or last went from idle to busy.
@@ -148,7 +140,8 @@ impl Worker {
             known_functions: BTreeSet::new(),
             known_data: BTreeSet::new(),
             leases: BTreeMap::new(),
-            load_us: 0,
+            reserve: Reserve::default(),
+load_us: 0,
             assigned: 0,
             last_seen: now,
             unread_bytes: 0,
@@ -200,11 +193,11 @@ impl Worker {
             && !self.unacked.is_full();
         let Some(info) = self.info.as_ref().filter(|_| is_ready) else { return 0 };
         let free = info.slots.saturating_sub(self.active_tasks());
-        let room = match run_us.filter(|run_us| *run_us <= SHORT_US) {
+        let room = match run_us.filter(|run_us| *run_us <= self.reserve.short_us()) {
             None => free,
             Some(run_us) => {
                 let window = (info.slots + info.window).saturating_sub(self.active_tasks());
-                let reserve_us = (u64::from(info.slots) * RESERVE_US).saturating_sub(self.active_load_us());
+                let reserve_us = (u64::from(info.slots) * self.reserve.load_max_us(run_us)).saturating_sub(self.active_load_us());
                 free.max(window.min((reserve_us / (run_us + OVERHEAD_US)) as u32))
             }
         };
@@ -234,7 +227,7 @@ impl Worker {
         }
         self.assigned += 1;
         // A function that has never run may be slow, so assume that its task uses up a slot's whole reserve.
-        let cost_us = run_us.map_or(RESERVE_US, |run_us| run_us + OVERHEAD_US);
+        let cost_us = run_us.map_or(self.reserve.load_max_us(self.reserve.short_us()), |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
         let lease = Lease { owner, function, since: now, cost_us, order: self.assigned };
         self.load_us -= self.leases.insert(attempt, lease).map_or(0, |old| old.cost_us);

@@ -10,6 +10,7 @@ use super::script::{Operation, Reply, micros};
 use super::session::{Session, Ticket};
 use super::worker_list::{WorkerList, encode_kinds};
 use crate::config::{Config, Workers};
+use crate::dispatch::Reserve;
 use crate::tasks::RESUME_GRACE;
 use crate::worker_kinds::WorkerKind;
 use core::time::Duration;
@@ -59,6 +60,7 @@ pub(super) struct Exchange {
     in_flight: Option<Vec<WorkerKind>>,
     /// A kind that has no entry may have ready tasks.
     pub backlogs: BTreeMap<WorkerKind, Backlog>,
+    pub reserve: Reserve,
     connected_at: Instant,
     sent_at: Instant,
     paused_until: Instant,
@@ -82,7 +84,8 @@ impl Exchange {
             ticket: Ticket::default(),
             in_flight: None,
             backlogs: BTreeMap::new(),
-            connected_at: Instant::ZERO,
+            reserve: Reserve::default(),
+connected_at: Instant::ZERO,
             sent_at: Instant::ZERO,
             paused_until: Instant::ZERO,
             worker_list_due: None,
@@ -170,7 +173,8 @@ impl Exchange {
     }
 
     /// Ends the exchange in flight. `has_more` has a flag for each kind of worker.
-    pub(super) fn on_reply(&mut self, mut has_more: Reply, has_claimed: bool) {
+    pub(super) fn on_reply(&mut self, mut has_more: Reply, has_claimed: bool, now: Instant) {
+        self.reserve.record_rtt(now.nanos().saturating_sub(self.sent_at.nanos()) / 1000);
         self.acknowledged = self.number;
         for kind in self.in_flight.take().into_iter().flatten().filter(|_| has_more.number() == 1) {
             if self.backlogs.remove(&kind).is_some() && !has_claimed {

@@ -1,6 +1,6 @@
 //! Computes how many tasks this core asks the store for, and tracks whether asking is worthwhile.
 
-use crate::dispatch::{Dispatcher, SHORT_US};
+use crate::dispatch::{Dispatcher, Reserve};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
 use core::time::Duration;
@@ -34,14 +34,15 @@ pub(super) struct Offers<'a> {
     pub by_kind: BTreeMap<&'a WorkerKind, Offer>,
     /// The mean run times of the functions that have run recently, in microseconds.
     pub run_times: Vec<(Uuid, u64)>,
+    short_us: u64,
 }
 
 impl<'a> Offers<'a> {
     /// `in_transit` is the number of tasks that use room although no worker has them.
-    pub(super) fn new(dispatcher: &'a Dispatcher, in_transit: usize, now: Instant) -> Self {
+    pub(super) fn new(dispatcher: &'a Dispatcher, reserve: Reserve, in_transit: usize, now: Instant) -> Self {
         let recent = dispatcher.store.functions.iter().filter(|(_, function)| function.used + RECENT > now);
         let run_times = recent.filter_map(|(id, function)| Some((id, function.run_us?))).collect();
-        let mut offers = Self { by_kind: BTreeMap::new(), run_times };
+        let mut offers = Self { by_kind: BTreeMap::new(), run_times, short_us: reserve.short_us() };
         // Assuming the slowest of the short functions avoids claiming tasks that the workers would return.
         let run_us = offers.short().map(|(_, run_us)| *run_us).max();
         for (worker, _) in dispatcher.workers() {
@@ -57,7 +58,7 @@ impl<'a> Offers<'a> {
     }
 
     pub(super) fn short(&self) -> impl Iterator<Item = &(Uuid, u64)> {
-        self.run_times.iter().filter(|(_, run_us)| *run_us <= SHORT_US)
+        self.run_times.iter().filter(|(_, run_us)| *run_us <= self.short_us)
     }
 
     /// Whether a claim may yield tasks.

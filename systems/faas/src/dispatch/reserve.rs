@@ -1,0 +1,41 @@
+//! The size of a worker's *reserve*: the tasks that it holds beyond those that it is running.
+//!
+//! With a reserve, the worker need not wait for its next task. However, a reserved task is stuck behind the running one
+//! even if another worker is free. So only tasks of short functions are held in reserve, and their total run time is
+//! limited. Both limits grow with the round-trip time (RTT) to a shared store, which includes the store's fsync.
+
+/// The limits with the embedded store or a fast shared store, in microseconds.
+const SHORT_US: u64 = 1000;
+const LOAD_US: u64 = 4000;
+
+/// A longer RTT counts as this many microseconds, which bounds the delay of a reserved task.
+const RTT_MAX_US: u64 = 20_000;
+
+/// A function is short if it runs for at most this many RTTs.
+const SHORT_RTTS: u64 = 4;
+
+/// A finished task is replaced after the exchange in flight and one more exchange. The third RTT allows for jitter.
+const REFILL_RTTS: u64 = 3;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Reserve {
+    /// The moving average of the RTT, or 0 with the embedded store.
+    rtt_us: u64,
+}
+
+impl Reserve {
+    pub(crate) fn record_rtt(&mut self, rtt_us: u64) {
+        self.rtt_us = (7 * self.rtt_us + rtt_us.min(RTT_MAX_US)) / 8;
+    }
+
+    /// Returns the maximum run time of a function whose tasks may be held in reserve.
+    pub(crate) fn short_us(self) -> u64 {
+        SHORT_US.max(SHORT_RTTS * self.rtt_us)
+    }
+
+    /// Returns the maximum run time per slot of all tasks that a worker holds, if it is offered tasks of `run_us`. This
+    /// covers the running task, the next one, and the time to replace them.
+    pub(super) fn load_max_us(self, run_us: u64) -> u64 {
+        LOAD_US.max(2 * run_us + REFILL_RTTS * self.rtt_us)
+    }
+}
