@@ -286,6 +286,18 @@ def test_an_input_is_kept_until_its_dependent_has_ended() -> None:
         eventually(lambda: churn() and is_evicted(faas, pinned))
 
 
+def test_new_results_survive_a_store_that_is_full_of_inputs_and_unread_results() -> None:
+    with Faas("--results-max", "128") as faas, worker(faas):
+        f = register(faas, add)
+        inputs = [Call(f) for _ in range(150)]
+        submit(faas, *inputs, Call(f, *inputs, delay_s=HOUR), *(Call(f) for _ in range(200)))
+        eventually(lambda: faas.get("/").json()["tasks"]["completed"] == 350)
+        first, second = Call(f, 1), Call(f, 2)
+        for call, expected in ((first, 1), (second, 2), (Call(f, first, second), 3)):
+            submit(faas, call)
+            assert value(faas, call) == expected
+
+
 def test_groups_are_ordered_paged_and_forgotten() -> None:
     name = 'sweep/1 + 50% "å"?'
     path = "/groups/" + urllib.parse.quote(name, safe="")

@@ -92,6 +92,10 @@ local function evict_result(id)
   add(totals, 'all_expired', 1)
 end
 
+-- At the limit on the number of results, fetched results go first only while they exceed `1 / FETCHED_PART` of it.
+-- Otherwise each result would be evicted right after it is fetched, and its client could not use it as an input.
+local FETCHED_PART = 16
+
 -- Evicts results that have expired or exceed the limits. A full store also loses the results that have been fetched.
 local function trim_results(is_store_full)
   for _ = 1, STEP do
@@ -99,12 +103,14 @@ local function trim_results(is_store_full)
     if not oldest then
       return
     end
-    local count = totals.completed + totals.failed + totals.cancelled + totals.dead
+    local count = call('ZCARD', 'ended')
     local victim
     if since + limits.result_ttl <= now then
       victim = oldest
-    elseif count > limits.results_max or (totals.result_bytes > limits.bytes_max and count > 1) then
+    elseif totals.result_bytes > limits.bytes_max and count > 1 then
       victim = lowest('fetched') or oldest
+    elseif count > limits.results_max then
+      victim = call('ZCARD', 'fetched') > limits.results_max / FETCHED_PART and lowest('fetched') or oldest
     elseif is_store_full then
       victim = lowest('fetched')
     end
