@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import http.client
+import math
+import time
 import urllib.parse
 from collections.abc import Iterable
 
 from ._version import __version__
 from .errors import ServiceError
 from .tls import TlsConnection, TlsSettings
+
+# Retries that are less than this far apart belong to the same incident, which is logged once.
+INCIDENT_SECONDS = 10.0
 
 
 class Address:
@@ -45,6 +50,7 @@ class Service:
         self.current = self.addresses[0]
         self.url = ",".join(address.url for address in self.addresses)
         self.features: frozenset[str] = frozenset()
+        self.retried_at: dict[str, float] = {}
         self.headers = {"Content-Type": "application/json", "User-Agent": f"ringwise/{__version__}"}
         if token:
             self.headers["Authorization"] = f"Bearer {token}"
@@ -53,6 +59,12 @@ class Service:
         """Selects the next address, unless another connection has already left `failed`."""
         if self.current is failed:
             self.current = self.addresses[(self.addresses.index(failed) + 1) % len(self.addresses)]
+
+    def record_retry(self, kind: str) -> bool:
+        """Records a retry by any connection. Returns whether it begins an incident of this kind."""
+        now = time.monotonic()
+        previous, self.retried_at[kind] = self.retried_at.get(kind, -math.inf), now
+        return now - previous >= INCIDENT_SECONDS
 
     def require(self, feature: str, description: str) -> None:
         """Raises ServiceError if the service lacks a feature. An older service would ignore the feature's fields."""

@@ -112,7 +112,7 @@ class Connection:
         away_max = AWAY_SECONDS_MAX if away_max is None else away_max
         answer_min = ANSWER_SECONDS_MIN if answer_min is None else answer_min
         headers = dict(self.service.headers, **({"Idempotency-Key": key} if key else {}))
-        pause, is_reported = PAUSE_SECONDS_FIRST, False
+        pause = PAUSE_SECONDS_FIRST
         began_at = time.monotonic()
         give_up_at = began_at + away_max
         addresses, failures, timeouts = len(self.service.addresses), 0, 0
@@ -135,10 +135,9 @@ class Connection:
                     if status != 429 or time.monotonic() - began_at >= room_max:
                         return status, answer
                     give_up_at = time.monotonic() + away_max
-                if not is_reported and away_max:
-                    plan = "waiting until it has room" if status == 429 else "retrying"
+                plan = "waiting until it has room" if status == 429 else "retrying"
+                if away_max and self.service.record_retry(plan):
                     LOG.warning("%s: %s; %s", self.address.url, sentence(status, answer), plan)
-                    is_reported = True
             if failure:
                 self.service.fail_over(self.address)
                 failures += 1
