@@ -12,6 +12,7 @@ import socketserver
 import subprocess
 import sys
 import threading
+import time
 import uuid
 
 from _faas import WAIT_SECONDS_MAX, eventually, pickled, sum_of
@@ -41,7 +42,7 @@ class ManualWorker:
         self.worker.report(uuid.UUID(task).bytes, attempt, result=pickle.dumps(result))
 
 
-def start_proxy(site, target, markers):
+def start_proxy(site, target, markers, delay=0):
     """Relays connections. A reply that contains the first of `markers` is lost with its connection and that marker."""
 
     class Relay(socketserver.BaseRequestHandler):
@@ -51,6 +52,7 @@ def start_proxy(site, target, markers):
                     if source is store and markers and markers[0] in data:
                         del markers[0]
                         return
+                    time.sleep(delay if source is store else 0)
                     (self.request if source is store else store).sendall(data)
 
     proxy = site.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay))
@@ -202,6 +204,19 @@ def test_priorities_come_first_and_functions_take_turns():
         for index in (5, 1, 4, 2, 3, 0):
             assert manual.next_attempt() == (calls[index].id, 1)
             manual.finish(calls[index].id, 1, None)
+
+
+def test_a_slow_store_makes_workers_hold_longer_tasks_in_reserve():
+    with Site() as site:
+        store = f"redis://{start_proxy(site, site.redis().resp, [], delay=0.02)}"
+        given = queue.Queue()
+        behaviour = {"window": 8, "run": lambda _, task, attempt, *__: given.put((task, attempt))}
+        service = site.serve_with_worker(store, "--cores", "1", worker=behaviour)
+        function = service.register(abs)
+        submit(service, *(Call(function) for _ in range(50)))
+        for _ in range(20):
+            service.workers[0].report(*given.get(timeout=WAIT_SECONDS_MAX), result=pickle.dumps(None), ran_us=5000)
+        eventually(lambda: given.qsize() > 1)
 
 
 def test_another_format_is_refused():

@@ -84,8 +84,8 @@ impl Api {
     pub(crate) fn new(config: Arc<Config>, role: Role, shared: Option<SharedApi>) -> Self {
         Self {
             http: routes::http_server(&config, role),
-role,
-relays: BTreeSet::new(),
+            role,
+            relays: BTreeSet::new(),
             shared,
             waiters: Waiters::default(),
             followers: Waiters::default(),

@@ -228,8 +228,11 @@ impl SharedStore {
         // The reserve changes only between exchanges, so that claimed tasks find the room that was offered.
         let reserve = self.exchange.reserve;
         dispatcher.set_reserve(reserve);
-        let offers =
-            if self.is_shutting_down { Offers::default() } else { Offers::new(dispatcher, reserve, in_transit, now) };
+        let offers = if self.is_shutting_down {
+            Offers::default()
+        } else {
+            Offers::new(dispatcher, reserve, in_transit, now)
+        };
         let due = self.exchange.due(&self.attempts, &offers, &self.session);
         if due > now {
             return Some(due);

@@ -4,7 +4,11 @@
 
 /// Returns the reason if a task may not use this route.
 pub(crate) fn check(method: &str, path: &str) -> Result<(), String> {
-    if is_allowed(method, path) { Ok(()) } else { Err(format!("{method} {path} is not available within a task")) }
+    if is_allowed(method, path) {
+        Ok(())
+    } else {
+        Err(format!("{method} {path} is not available within a task"))
+    }
 }
 
 fn is_allowed(method: &str, path: &str) -> bool {

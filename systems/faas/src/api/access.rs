@@ -22,7 +22,8 @@ impl Api {
 
     pub(super) fn check_route(&self, request: &Request<'_, Endpoint>) -> Result<(), Response> {
         if self.relays.contains(&request.id.conn()) {
-            task_routes::check(request.head.method.as_str(), request.head.path()).map_err(|why| refusal(405, &why))
+            task_routes::check(request.head.method.as_str(), request.head.path())
+                .map_err(|why| refusal(405, &why))
         } else if self.role.has_api() || request.to == Endpoint::Readiness {
             Ok(())
         } else {

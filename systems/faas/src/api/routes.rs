@@ -72,8 +72,7 @@ pub(super) fn http_server(config: &Config, role: Role) -> HttpServer<Endpoint> {
     ];
     let host_names = config.host_names.clone();
     let assets = if role.has_api() { PAGES } else { &[] };
-    let http =
-        HttpConfig { assets, slash: Slash::Ignored, refusal, host_names, ..HttpConfig::default() };
+    let http = HttpConfig { assets, slash: Slash::Ignored, refusal, host_names, ..HttpConfig::default() };
     let mut server = HttpServer::new(http, routes);
     let is_open = |to| to == Endpoint::Readiness;
     server.guard(config.tokens.clone(), is_open);

@@ -84,6 +84,10 @@ pub const OPENING: usize = 8;
 /// A worker sends this opening on a connection that relays a task's HTTP requests. HTTP follows both sides' openings.
 pub(crate) const RELAY_OPENING: [u8; OPENING] = *b"RWFW\x01\0\x01\0";
 
+/// The longest mean run time, in microseconds, at which a worker may get more tasks than it has slots. It must be well
+/// below the time after which a worker returns its waiting tasks.
+pub(crate) const RESERVED_RUN_MAX_US: u64 = 25_000;
+
 /// The size of a frame header, in bytes.
 pub const HEADER: usize = 8;
 

@@ -4,6 +4,8 @@
 //! even if another worker is free. So only tasks of short functions are held in reserve, and their total run time is
 //! limited. Both limits grow with the round-trip time (RTT) to a shared store, which includes the store's fsync.
 
+use super::protocol::RESERVED_RUN_MAX_US;
+
 /// The limits with the embedded store or a fast shared store, in microseconds.
 const SHORT_US: u64 = 1000;
 const LOAD_US: u64 = 4000;
@@ -30,7 +32,7 @@ impl Reserve {
 
     /// Returns the maximum run time of a function whose tasks may be held in reserve.
     pub(crate) fn short_us(self) -> u64 {
-        SHORT_US.max(SHORT_RTTS * self.rtt_us)
+        (SHORT_RTTS * self.rtt_us).clamp(SHORT_US, RESERVED_RUN_MAX_US)
     }
 
     /// Returns the maximum run time per slot of all tasks that a worker holds, if it is offered tasks of `run_us`. This

@@ -141,7 +141,7 @@ impl Worker {
             known_data: BTreeSet::new(),
             leases: BTreeMap::new(),
             reserve: Reserve::default(),
-load_us: 0,
+            load_us: 0,
             assigned: 0,
             last_seen: now,
             unread_bytes: 0,
@@ -197,7 +197,8 @@ load_us: 0,
             None => free,
             Some(run_us) => {
                 let window = (info.slots + info.window).saturating_sub(self.active_tasks());
-                let reserve_us = (u64::from(info.slots) * self.reserve.load_max_us(run_us)).saturating_sub(self.active_load_us());
+                let reserve_us = (u64::from(info.slots) * self.reserve.load_max_us(run_us))
+                    .saturating_sub(self.active_load_us());
                 free.max(window.min((reserve_us / (run_us + OVERHEAD_US)) as u32))
             }
         };
@@ -227,7 +228,8 @@ load_us: 0,
         }
         self.assigned += 1;
         // A function that has never run may be slow, so assume that its task uses up a slot's whole reserve.
-        let cost_us = run_us.map_or(self.reserve.load_max_us(self.reserve.short_us()), |run_us| run_us + OVERHEAD_US);
+        let cost_us =
+            run_us.map_or(self.reserve.load_max_us(self.reserve.short_us()), |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
         let lease = Lease { owner, function, since: now, cost_us, order: self.assigned };
         self.load_us -= self.leases.insert(attempt, lease).map_or(0, |old| old.cost_us);

@@ -85,7 +85,7 @@ impl Exchange {
             in_flight: None,
             backlogs: BTreeMap::new(),
             reserve: Reserve::default(),
-connected_at: Instant::ZERO,
+            connected_at: Instant::ZERO,
             sent_at: Instant::ZERO,
             paused_until: Instant::ZERO,
             worker_list_due: None,

@@ -1,5 +1,6 @@
 //! Tracks the run times of functions. Tasks of a quick function may be sent to a slot that is still busy.
 
+use crate::dispatch::protocol::RESERVED_RUN_MAX_US;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ impl RunTimes {
     const QUICK_US: u64 = 1000;
 
     /// Runs are capped at this many microseconds in the average, so that one long run is soon forgotten.
-    const SLOW_US: u64 = 20 * Self::QUICK_US;
+    const SLOW_US: u64 = 20 * RESERVED_RUN_MAX_US;
 
     pub(super) fn record(&mut self, function: Uuid, run_us: u64) {
         if self.quick_runs.len() >= FUNCTIONS_MAX && !self.quick_runs.contains_key(&function) {
@@ -44,9 +45,9 @@ impl RunTimes {
         self.quick_runs.get(&function).is_some_and(|runs| *runs >= RUNS)
     }
 
-    /// Whether runs are quick on average.
+    /// Whether runs are quick enough on average to request a reserve of tasks. The service chooses its size.
     pub(super) fn are_quick(&self) -> bool {
-        self.runs >= RUNS && self.mean_us < Self::QUICK_US
+        self.runs >= RUNS && self.mean_us < RESERVED_RUN_MAX_US
     }
 
     /// Records that no task has finished for a while, so the running tasks are not quick.

@@ -242,7 +242,8 @@ fn links(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Ar
     let under = |name| [place, &[name]].concat();
     let inputs = has(fields, "inputs").then(|| errors.uuids(fields, &under("inputs"), INPUTS_MAX));
     if let Some(id) = inputs.as_deref().and_then(overused_input) {
-        let message = format!("{id} occurs more than {INPUT_REPEATS_MAX} times: list it once, and reuse its index");
+        let message =
+            format!("{id} occurs more than {INPUT_REPEATS_MAX} times: list it once, and reuse its index");
         errors.add(&under("inputs"), &message, "value_error.inputs");
     }
     let name = errors.optional_text(fields, &under("group"));
