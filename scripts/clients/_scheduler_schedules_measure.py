@@ -4,7 +4,6 @@ The exit status is 1 if the schedules add 1 % of a CPU or more to all processes 
 """
 
 import argparse
-import pathlib
 import re
 import sys
 import time
@@ -25,7 +24,8 @@ def idle_percent(scheduler: Scheduler, seconds: float, label: str) -> float:
     pids = [scheduler.process.pid, *descendants(scheduler.process.pid)]
 
     def cpu_nanoseconds(pid: int) -> int:
-        return sum(int(path.read_text().split()[0]) for path in pathlib.Path(f"/proc/{pid}/task").glob("*/schedstat"))
+        # This is the ID that clock_getcpuclockid(3) returns on Linux. The clock includes threads that have ended.
+        return time.clock_gettime_ns(~pid << 3 | 2)
 
     before = {pid: cpu_nanoseconds(pid) for pid in pids}
     time.sleep(seconds)
