@@ -22,6 +22,8 @@ mod dependencies;
 mod entry;
 mod job_store;
 mod operation;
+#[cfg(test)]
+mod pipeline_tests;
 mod queue;
 mod retention;
 mod retries;

@@ -147,12 +147,26 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 
 /// Runs a program: parses the command line, calls `act`, and exits with its status.
 pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), ExitError>) -> ! {
+    run_edited(name, |_, _| {}, act)
+}
+
+/// Like [`run`], but lets `edit` change the command line before it is parsed.
+pub(crate) fn run_edited<T: Parser>(
+    name: &'static str,
+    edit: fn(&Command, &mut Vec<OsString>),
+    act: impl FnOnce(T) -> Result<(), ExitError>,
+) -> ! {
     fatal::install(name);
     wire::advice::name_options();
     reactor::keep_work_priority();
-    let result = match manual::answer(&command::<T>()) {
+    let command = command::<T>();
+    let mut words = std::env::args_os().collect();
+    edit(&command, &mut words);
+    let answer = manual::answer(&command);
+    drop(command);
+    let result = match answer {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
-        None => parse::<T>().and_then(|args| act(args).map_err(with_line::<T>)),
+        None => parse_or_exit::<T>(&words).and_then(|args| act(args).map_err(with_line::<T>)),
     };
     match result {
         Ok(()) => std::process::exit(0),
@@ -164,7 +178,11 @@ pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), Exit
 /// `--version` and usage errors, clap prints its message and exits the process (with status 2 for an error).
 pub fn parse<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
     let args: Vec<OsString> = std::env::args_os().collect();
-    match read::<T>(&args)? {
+    parse_or_exit(&args)
+}
+
+fn parse_or_exit<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, ExitError> {
+    match read::<T>(args)? {
         Ok(parsed) => Ok(parsed),
         Err(error) => error.exit(),
     }

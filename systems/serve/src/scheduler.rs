@@ -59,9 +59,9 @@ enum Action {
     Result(commands::Output),
     /// Show one job with its whole history
     Show(commands::Job),
-    /// Cancel a job
+    /// Cancel a job or an array, and skip the jobs that depend on it
     Cancel(commands::Job),
-    /// Run a failed, dead or cancelled job again
+    /// Run a failed, dead or cancelled job again, and then the jobs that it caused to be skipped
     Retry(commands::Job),
     /// List, add, remove or replace nodes
     Nodes(Box<commands::nodes::Nodes>),
@@ -127,7 +127,7 @@ impl Work {
 
 /// Runs the program and exits.
 pub fn main() -> ! {
-    options::run("scheduler", |cli: Cli| match cli.what {
+    options::run_edited("scheduler", commands::protect_job_arguments, |cli: Cli| match cli.what {
         Action::Up(args) => up::up(&args),
         Action::Node(args) => node::run(&args, scheduler::NodeKind::Server),
         Action::Log(args) => node::run(&args, scheduler::NodeKind::Log),

@@ -5,19 +5,22 @@
 
 use super::routes::{Answer, Call, TopicRoute};
 use super::views;
-use crate::job::{Job, JobId, JobState, SKIPPED};
+use crate::job::{Job, JobId, JobResult, JobState, SKIPPED};
 use crate::node::Node;
 use crate::state_machine::Reply;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
 pub(super) const ROUTES: &[TopicRoute] = &[TopicRoute::get("/api/v1/jobs", list)
-    .query(&["state", "limit", "whole", "name", "worker", "since_ms", "run", "array", "cursor"])
+    .query(&["state", "limit", "whole", "results", "name", "worker", "since_ms", "run", "array", "cursor"])
     .local()];
 
 /// The default and maximum number of items on a page.
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
+
+/// A page with `results` ends once it has this many bytes of output.
+const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
 /// A number by which a list is sorted, and an ID that breaks ties.
 type SortKey = (u64, JobId);
@@ -42,8 +45,21 @@ impl Page {
     }
 
     /// Returns the items of this page, and the cursor of the next page if there is one.
-    pub(super) fn take<T>(&self, mut items: impl Iterator<Item = (SortKey, T)>) -> (Vec<T>, Option<String>) {
-        let page = items.by_ref().take(self.limit).map(|(_, item)| item).collect();
+    /// `output_bytes` returns the amount of output that an item adds to the page.
+    pub(super) fn take<T>(
+        &self,
+        mut items: impl Iterator<Item = (SortKey, T)>,
+        output_bytes: impl Fn(&T) -> usize,
+    ) -> (Vec<T>, Option<String>) {
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while page.len() < self.limit
+            && bytes < OUTPUT_BYTES_MAX
+            && let Some((_, item)) = items.next()
+        {
+            bytes += output_bytes(&item);
+            page.push(item);
+        }
         (page, items.next().map(|((number, id), _)| format!("{number}-{id}")))
     }
 }
@@ -110,17 +126,22 @@ fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         return Err(Reply::error(503, why));
     }
     let allows = |job: &Job| filter.allows(job, node);
+    let has_results = call.query().get("results").is_some();
+    let bytes = |id: &JobId| {
+        let result = store.job(*id).and_then(|job| job.result.as_ref());
+        result.filter(|_| has_results).map_or(0, JobResult::text_bytes)
+    };
     let first = page.from.map_or(0, |(number, _)| number);
     let ((ids, next), count) = match (call.query().get("run"), call.query().get("array")) {
         (None, None) => {
             let jobs = store.newest_from(page.from).filter(|job| allows(job));
-            (page.take(jobs.map(|job| ((job.accepted_index, job.id), job.id))), store.listed_count())
+            (page.take(jobs.map(|job| ((job.accepted_index, job.id), job.id)), bytes), store.listed_count())
         }
         (Some(id), None) => {
             let run = JobId::parse(&id).and_then(|id| store.run(id)).ok_or_else(Reply::no_such_run)?;
             let jobs =
                 (0..).zip(store.jobs_of(run)).filter(|(position, job)| *position >= first && allows(job));
-            (page.take(jobs.map(|(position, job)| ((position, job.id), job.id))), run.jobs.len())
+            (page.take(jobs.map(|(position, job)| ((position, job.id), job.id)), bytes), run.jobs.len())
         }
         (None, Some(id)) => {
             let found = JobId::parse(&id).and_then(|id| store.job(id).zip(store.array(id)));
@@ -133,11 +154,15 @@ fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
                 None => *allows_planned
                     .get_or_insert_with(|| store.job_or_planned(*id).is_some_and(|it| allows(&it))),
             });
-            (page.take(keys.map(|key| (key, key.1))), array.indexes.count())
+            (page.take(keys.map(|key| (key, key.1)), bytes), array.indexes.count())
         }
         (Some(_), Some(_)) => return Err(Reply::error(400, "run and array cannot be combined")),
     };
-    let view = if call.query().get("whole").is_some() { views::job_details } else { views::job_summary };
+    let view = match call.query().get("whole") {
+        Some(_) => views::job_details,
+        None if has_results => views::job_with_result,
+        None => views::job_summary,
+    };
     let reasons = node.waiting_reasons(call.now.at);
     let jobs = ids.into_iter().filter_map(|id| store.job_or_planned(id));
     let mut list = json!({"count": count, "next": next});

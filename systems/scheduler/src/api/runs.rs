@@ -28,7 +28,7 @@ fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         state.is_none_or(|state| run.state.name() == state)
             && name.as_ref().is_none_or(|pattern| names.any(|name| listing::matches(pattern, name)))
     });
-    let (runs, next) = page.take(wanted.map(|run| ((run.started_index, run.id), run)));
+    let (runs, next) = page.take(wanted.map(|run| ((run.started_index, run.id), run)), |_| 0);
     let runs: Vec<Value> = runs.into_iter().map(|run| summary(run, store)).collect();
     Ok(Answer::ok(json!({"runs": runs, "count": store.run_count(), "next": next})))
 }

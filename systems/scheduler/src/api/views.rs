@@ -34,6 +34,12 @@ pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
     })
 }
 
+pub(super) fn job_with_result(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
+    let mut summary = job_summary(job, node, reasons);
+    summary["result"] = job.result.as_ref().map(job_result).into();
+    summary
+}
+
 /// Returns a job's summary together with the IDs of its prerequisites.
 pub(super) fn job_with_prerequisites(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
     let mut summary = job_summary(job, node, reasons);

@@ -40,6 +40,8 @@ pub(crate) struct Submission {
     pub(crate) failures: u32,
     /// The job's standard input.
     pub(crate) stdin: String,
+    /// Further fields of the job's JSON.
+    pub(crate) fields: serde_json::Value,
     /// The request in flight, and when it was sent.
     request: Option<(Client, Instant)>,
     pub(crate) acknowledged: bool,
@@ -54,6 +56,7 @@ impl Submission {
             at_most_once: false,
             failures: 0,
             stdin: String::new(),
+            fields: serde_json::Value::Null,
             request: None,
             acknowledged: false,
         }
@@ -75,6 +78,9 @@ impl Submission {
         if self.failures > 0 {
             body["retries"] = self.failures.into();
             body["retry_delay_s"] = serde_json::json!(0.5);
+        }
+        for (name, value) in self.fields.as_object().into_iter().flatten() {
+            body[name] = value.clone();
         }
         let body = body.to_string();
         format!(

@@ -4,6 +4,7 @@ mod cluster;
 mod crash_table;
 mod faulty_node;
 mod membership;
+mod pipelines;
 mod random_faults;
 mod resizing;
 mod schedules;

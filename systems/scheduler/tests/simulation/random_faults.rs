@@ -31,7 +31,7 @@ fn run(seed: u64, faults: Faults, broken: BrokenGuarantees, defect: Defect) -> R
     Ok(cluster.simulation.trace_hash())
 }
 
-fn all_faults() -> Faults {
+pub(crate) fn all_faults() -> Faults {
     Faults { disk_fails: 0, pauses: true, flaps: true, ..Faults::disastrous() }
 }
 

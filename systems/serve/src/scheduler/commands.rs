@@ -2,10 +2,13 @@
 //! in a readable form.
 
 mod follow;
+mod late_options;
 mod lists;
-pub(super) mod nodes;
+mod pipelines;
 mod submit;
 
+pub(super) mod nodes;
+pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};
 pub(super) use submit::{Submit, submit};
 
@@ -54,7 +57,7 @@ pub(super) struct Server {
 pub(super) struct Job {
     #[command(flatten)]
     server: Server,
-    /// ID of the job
+    /// ID of the job, or ID.INDEX for one job of an array
     id: String,
     /// Wait until the job has ended
     #[arg(long)]
@@ -226,6 +229,9 @@ fn unreachable_error(id: &str, why: ExitError) -> ExitError {
 
 /// Prints the output of a job that has ended, and returns its exit status.
 fn print_result(server: &Server, job: &Value) -> Result<(), ExitError> {
+    if job["array"].is_object() {
+        return pipelines::print_array_result(server, job);
+    }
     let printed = match &job["result"] {
         Value::Null => {
             let job_path = job_path(job["id"].as_str().unwrap_or_default())?;

@@ -62,6 +62,12 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
     let job_path = job_path(id)?;
     // Fail immediately if the job does not exist.
     let mut job = server.get(&job_path)?;
+    if job["array"].is_object() {
+        note(&format!(
+            "the output follows when the array has ended; to follow one of its jobs, use {id}.INDEX"
+        ));
+        return super::print_result(server, &super::wait(server, id)?);
+    }
     let mut position = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
     let (mut failures, mut reported) = (0, None);
     loop {

@@ -2,11 +2,12 @@
 
 use super::Server;
 use super::follow::note;
+use super::pipelines::array_progress;
 use crate::logs::print;
 use clap::Args;
 use reactor::ExitError;
 use serde_json::Value;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use web::client::percent_encode;
 
 /// The width of a table, in columns.
@@ -19,9 +20,30 @@ const NAME_WIDTH: usize = 15;
 pub(in crate::scheduler) struct List {
     #[command(flatten)]
     server: Server,
-    /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled or lost
+    /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled, lost or skipped
     #[arg(long)]
     state: Option<String>,
+    /// Show only jobs with this name, in which * stands for any text
+    #[arg(long)]
+    name: Option<String>,
+    /// Show only jobs whose last attempt was on this node
+    #[arg(long, value_name = "NODE")]
+    worker: Option<String>,
+    /// Show only jobs that were accepted within this time, such as 12h
+    #[arg(long, value_parser = crate::values::span)]
+    since: Option<Duration>,
+    /// Show the jobs of this run, prerequisites first
+    #[arg(long, value_name = "ID", conflicts_with = "array")]
+    run: Option<String>,
+    /// Show the jobs of this array, by index
+    #[arg(long, value_name = "ID")]
+    array: Option<String>,
+    /// Continue where an earlier list ended
+    #[arg(long)]
+    cursor: Option<String>,
+    /// Show all matching jobs
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
     /// Maximum number of jobs to show
     #[arg(long, default_value_t = 100)]
     limit: u32,
@@ -53,22 +75,56 @@ const NODE_COLUMNS: &[Column] = &[
     ("ADDRESS", "address", 0),
 ];
 
+impl List {
+    /// Returns the request target for one page. The server may return fewer jobs than `limit`.
+    fn target(&self, now_ms: u64, limit: usize, cursor: &Option<String>) -> String {
+        let since_ms =
+            self.since.map(|since| u128::from(now_ms).saturating_sub(since.as_millis()).to_string());
+        let parameters = [
+            ("state", &self.state),
+            ("name", &self.name),
+            ("worker", &self.worker),
+            ("since_ms", &since_ms),
+            ("run", &self.run),
+            ("array", &self.array),
+            ("cursor", cursor),
+        ];
+        let given = parameters
+            .iter()
+            .filter_map(|(name, value)| Some(format!("&{name}={}", percent_encode(value.as_ref()?))));
+        format!("/api/v1/jobs?limit={limit}{}", given.collect::<String>())
+    }
+}
+
 pub(in crate::scheduler) fn list(args: &List) -> Result<(), ExitError> {
-    let state =
-        args.state.as_ref().map(|state| format!("&state={}", percent_encode(state))).unwrap_or_default();
-    let mut all = args.server.get(&format!("/api/v1/jobs?limit={}{state}", args.limit))?;
-    if args.json {
-        print(&format!("{all:#}\n"));
-        return Ok(());
-    }
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-    print(&line(JOB_COLUMNS, |heading, _| heading.to_owned()));
-    for job in all.get_mut("jobs").and_then(Value::as_array_mut).into_iter().flatten() {
-        print(&job_lines(job, now_ms));
+    let mut left = if args.all { u32::MAX } else { args.limit } as usize;
+    let mut page = args.server.get(&args.target(now_ms, left, &args.cursor))?;
+    if !args.json {
+        print(&line(JOB_COLUMNS, |heading, _| heading.to_owned()));
     }
-    let shown = all["jobs"].as_array().map_or(0, Vec::len) as u64;
-    if let Some(count) = all["count"].as_u64().filter(|count| args.state.is_none() && *count > shown) {
-        note(&format!("the newest {shown} of {count} jobs; --limit shows up to 1000, --state filters them"));
+    let mut collected = Vec::new();
+    while let Some(jobs) = page.get_mut("jobs").and_then(Value::as_array_mut) {
+        left = left.saturating_sub(jobs.len());
+        if args.json {
+            collected.append(jobs);
+        } else {
+            print(&jobs.iter_mut().map(|job| job_lines(job, now_ms)).collect::<String>());
+        }
+        let next = page["next"].as_str().map(str::to_owned);
+        if left == 0 || next.is_none() {
+            page["jobs"] = collected.into();
+            break;
+        }
+        page = args.server.get(&args.target(now_ms, left, &next))?;
+    }
+    if args.json {
+        print(&format!("{page:#}\n"));
+    } else if let Some(cursor) = page["next"].as_str() {
+        note(&format!(
+            "{} of {} jobs; for more, add --cursor {cursor}, or use --all",
+            args.limit, page["count"]
+        ));
     }
     Ok(())
 }
@@ -100,7 +156,7 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// Formats a job's row, followed by the reason if the job is waiting.
+/// Formats a job's row, followed by an array's progress, and by the reason if the job is waiting or was skipped.
 fn job_lines(job: &mut Value, now_ms: u64) -> String {
     if let Some(at) = job["accepted_at"].as_u64() {
         job["accepted"] = wire::http::timestamp(at)[5..16].replace('T', " ").into();
@@ -111,9 +167,13 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     job["ran"] = ran_ms.map(duration).into();
     // A job without a name is labelled with its key, if the user chose one.
     let key = job["key"].as_str().filter(|key| !is_generated(key));
-    job["label"] = shortened(job["name"].as_str().or(key).unwrap_or("-")).into();
-    let row = line(JOB_COLUMNS, |_, field| cell(&job[field]));
-    job["waits"].as_str().map_or_else(|| row.clone(), |why| row.clone() + &wrapped(why))
+    let index = job["index"].as_u64().map(|index| format!("[{index}]")).unwrap_or_default();
+    job["label"] = shortened(&format!("{}{index}", job["name"].as_str().or(key).unwrap_or("-"))).into();
+    let progress = array_progress(job);
+    // The elements of an array would all repeat the same reason.
+    let reason = job["waits"].as_str().or(job["why"].as_str()).filter(|_| index.is_empty());
+    let remarks: String = progress.as_deref().into_iter().chain(reason).map(wrapped).collect();
+    line(JOB_COLUMNS, |_, field| cell(&job[field])) + &remarks
 }
 
 /// Whether this idempotency key was generated. A node or the client page generates a key when a job is submitted without one.

@@ -1,5 +1,6 @@
 //! `scheduler submit` sends a program with its options and an optional idempotency key.
 
+use super::pipelines::PipelineOptions;
 use super::{Server, print_result, wait};
 use crate::logs::{self, Level, print};
 use clap::Args;
@@ -32,8 +33,8 @@ pub(in crate::scheduler) struct Submit {
     server: Server,
     /// File with the program's source; - for standard input
     file: PathBuf,
-    /// Arguments for the submitted program. They begin after --, or at the first word after the file that is not an option of
-    /// this command
+    /// Arguments for the submitted program. Put the options of this command before the file, because most words after it
+    /// go to the program
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
     /// Name of the job in lists [default: the file name]
@@ -63,6 +64,8 @@ pub(in crate::scheduler) struct Submit {
     /// Delay before the first retry, in seconds; it doubles with each retry [default: 1]
     #[arg(long, value_name = "SECONDS", requires = "retries")]
     retry_delay: Option<f64>,
+    #[command(flatten)]
+    pipeline: PipelineOptions,
     /// Never start the job more than once
     #[arg(long)]
     at_most_once: bool,
@@ -167,6 +170,7 @@ pub(in crate::scheduler) fn submit(options: &Submit) -> Result<(), ExitError> {
         "memory_mb": options.memory_mb,
         "at_most_once": options.at_most_once,
     });
+    options.pipeline.add_to(&mut body);
     // Omit fields that are not set, because older nodes do not know all of them.
     for (field, value) in [
         ("interpreter", interpreter.map(Value::from)),

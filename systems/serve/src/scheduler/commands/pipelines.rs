@@ -1,0 +1,58 @@
+//! The options of `submit` for dependencies and arrays, and the output of a whole array.
+
+use super::follow::note;
+use super::{Server, exit_status, print_output};
+use clap::Args;
+use reactor::ExitError;
+use serde_json::Value;
+
+#[derive(Args)]
+pub(super) struct PipelineOptions {
+    /// Run after this job has succeeded, and skip the job otherwise. JOB is an ID, or the name of the newest job with that
+    /// name. Repeatable
+    #[arg(long, value_name = "JOB", value_delimiter = ',')]
+    after: Vec<String>,
+    /// Run after this job has ended, whatever its outcome. Repeatable
+    #[arg(long, value_name = "JOB", value_delimiter = ',')]
+    after_any: Vec<String>,
+    /// Run the program once for each index, which it finds in ARRAY_INDEX: 1-100, 0-90:10 (a step), 1,4,7-9, or 1-100%4 (four
+    /// at a time)
+    #[arg(long, value_name = "INDEXES")]
+    array: Option<String>,
+}
+
+impl PipelineOptions {
+    /// Adds the options that are set to a job's JSON.
+    pub(super) fn add_to(&self, job: &mut Value) {
+        for (field, jobs) in [("after", &self.after), ("after_any", &self.after_any)] {
+            if !jobs.is_empty() {
+                job[field] = jobs.as_slice().into();
+            }
+        }
+        if let Some(indexes) = &self.array {
+            job["array"] = indexes.as_str().into();
+        }
+    }
+}
+
+/// Describes the progress of a job if it is an array, as in `array 1-9: 2 failed, 7 finished`.
+pub(super) fn array_progress(job: &Value) -> Option<String> {
+    let states = job["array"]["states"].as_object()?.iter().map(|(state, count)| format!("{count} {state}"));
+    Some(format!("array {}: {}", job["array"]["indexes"].as_str()?, states.collect::<Vec<_>>().join(", ")))
+}
+
+/// Prints the output of an ended array's elements by index, and returns the array's exit status.
+pub(super) fn print_array_result(server: &Server, array: &Value) -> Result<(), ExitError> {
+    let id = array["id"].as_str().unwrap_or_default();
+    let mut next = (array["state"] != "skipped").then(String::new);
+    while let Some(cursor) = next {
+        let page = server.get(&format!("/api/v1/jobs?array={id}&results=1&limit=1000{cursor}"))?;
+        let mut elements = page["jobs"].as_array().into_iter().flatten();
+        let is_read = elements.all(|element| print_output(&element["result"]).is_ok());
+        next = page["next"].as_str().filter(|_| is_read).map(|cursor| format!("&cursor={cursor}"));
+    }
+    if let Some(progress) = array_progress(array).filter(|_| array["state"] == "failed") {
+        note(&format!("{progress}; see `scheduler list --array {id} --state failed`"));
+    }
+    exit_status(array)
+}
