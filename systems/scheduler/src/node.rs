@@ -230,6 +230,7 @@ impl Node {
         }
         let is_done = (0..ROUNDS_MAX).any(|_| !self.advance_once(cx));
         self.continue_snapshot(cx);
+        self.continue_offer(cx);
         if !is_done {
             self.schedule_advance(cx);
         }

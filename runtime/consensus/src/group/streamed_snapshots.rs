@@ -8,6 +8,7 @@ use crate::group::Group;
 use crate::members::{node_id, raft_id};
 use crate::message::Meta;
 use crate::record::{Hard, Record};
+use crate::store::Offer;
 use machine::NodeId;
 use raft::StateRole;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -29,6 +30,14 @@ impl Group {
     #[must_use]
     pub fn snapshot_position(&mut self) -> SnapshotPosition {
         SnapshotPosition(self.applied_meta().expect("the term of the last applied entry is retained"))
+    }
+
+    /// Like [`offer_snapshot`](Self::offer_snapshot), but for the state at an earlier position, so that the service can serialize it in
+    /// steps. If the entries after that position have been dropped in the meantime, `SnapshotWanted` is repeated.
+    pub fn offer_snapshot_at(&mut self, SnapshotPosition(meta): SnapshotPosition, bytes: Vec<u8>) {
+        if meta.index > 0 {
+            self.raft().mut_store().offer = Some(Offer { meta, bytes: bytes.into() });
+        }
     }
 
     /// On the leader, returns the members whose next entry is no longer in memory.

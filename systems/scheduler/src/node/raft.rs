@@ -128,7 +128,7 @@ impl Node {
                 self.send_heartbeat(cx);
             }
             Effect::Members(_) => {}
-            Effect::SnapshotWanted => self.raft.offer_snapshot(cx.now(), self.store.snapshot()),
+            Effect::SnapshotWanted => self.storage.is_offer_wanted = true,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::{ADVANCE, Node};
 use crate::state_machine::{JobStore, SnapshotParts};
+use consensus::SnapshotPosition;
 use core::time::Duration;
 use machine::{Context, LogPosition, StorageEvent};
 
@@ -13,6 +14,9 @@ const JOBS: u8 = b'L';
 
 /// How long to wait when the snapshot's write buffer is full.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(5);
+
+/// The bytes of a snapshot for another node that are serialized in one step.
+const OFFER_STEP_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 enum SnapshotStage {
@@ -36,6 +40,10 @@ pub(super) struct Storage {
     /// The index of the last entry in the latest snapshot.
     pub(super) snapshot_index: u64,
     snapshot: SnapshotStage,
+    /// Whether a node is so far behind that it needs a snapshot from this node.
+    pub(super) is_offer_wanted: bool,
+    /// That snapshot while it is being serialized: its position, the remaining parts, and the bytes so far.
+    offer: Option<(SnapshotPosition, SnapshotParts, Vec<u8>)>,
     /// The disk is full, so this node cannot commit anything until there is space.
     pub(super) is_full: bool,
     /// This node has failed permanently and cannot commit anything.
@@ -108,6 +116,25 @@ impl Node {
             cx.write_snapshot(&tagged(JOBS, &part));
         }
         cx.set_timer(ADVANCE, SNAPSHOT_PAUSE);
+    }
+
+    /// Serializes some more of the snapshot that another node needs. Serializing the results of a large array at once
+    /// would delay the leader's heartbeats for long enough to cause an election.
+    pub(super) fn continue_offer(&mut self, cx: &mut impl Context) {
+        let storage = &mut self.storage;
+        if core::mem::take(&mut storage.is_offer_wanted) && storage.offer.is_none() {
+            storage.offer = Some((self.raft.snapshot_position(), self.store.snapshot_parts(), Vec::new()));
+        }
+        let is_leader = self.raft.leader() == Some(self.me.node);
+        let Some((position, mut parts, mut bytes)) = storage.offer.take().filter(|_| is_leader) else {
+            return;
+        };
+        if parts.append_to(&mut bytes, OFFER_STEP_BYTES) {
+            self.raft.offer_snapshot_at(position, bytes);
+        } else {
+            storage.offer = Some((position, parts, bytes));
+            cx.set_timer(ADVANCE, SNAPSHOT_PAUSE);
+        }
     }
 
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context) {

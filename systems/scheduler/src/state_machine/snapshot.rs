@@ -56,6 +56,20 @@ impl Iterator for SnapshotParts {
     }
 }
 
+impl SnapshotParts {
+    /// Appends parts in the format of [`JobStore::snapshot`] until about `budget` bytes have been added. Returns whether
+    /// the snapshot is complete.
+    pub(crate) fn append_to(&mut self, bytes: &mut Vec<u8>, budget: usize) -> bool {
+        let start = bytes.len();
+        while bytes.len() - start < budget {
+            let Some(part) = self.next() else { return true };
+            bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
+            bytes.extend_from_slice(&part);
+        }
+        false
+    }
+}
+
 impl JobStore {
     /// Starts a snapshot that is serialized part by part.
     pub(crate) fn snapshot_parts(&self) -> SnapshotParts {
@@ -71,10 +85,7 @@ impl JobStore {
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for part in self.snapshot_parts() {
-            bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
-            bytes.extend_from_slice(&part);
-        }
+        self.snapshot_parts().append_to(&mut bytes, usize::MAX);
         bytes
     }
 
