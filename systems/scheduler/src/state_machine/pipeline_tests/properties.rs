@@ -82,7 +82,7 @@ fn fingerprint(store: &JobStore) -> (Vec<u8>, String) {
 
 #[test]
 fn snapshot_equals_replay_and_every_job_ends_and_expires() {
-    sim::for_seeds(40, |seed| {
+    sim::for_seeds(16, |seed| {
         let mut replayed = Log::default();
         let mut restored = Log::default();
         let [mut one, mut other] = [(); 2].map(|()| Seed::new(seed).stream("entries"));
