@@ -181,6 +181,22 @@ def test_the_only_node_is_replaced_after_its_job_has_ended() -> None:
         assert (shown["state"], shown["worker"]) == ("finished", "node-1"), shown
 
 
+def test_the_only_founder_rejoins_with_an_empty_disk() -> None:
+    with Machines() as machines:
+        first = machines.found(1)
+        second = machines.join("node-2", first)
+        machines.join("node-3", first)
+        wait_for_members(second, 3)
+        machines.kill("node-1")
+        shutil.rmtree(machines.root / "node-1")
+        words = machines.words.pop("node-1")
+        assert_refused(5, "instead of --cluster", *words)
+        shutil.rmtree(machines.root / "node-1")
+        port, link = words[-1].rsplit(":", 1)[1].split("/")
+        machines.start_node("node-1", f"--join={second}", f"--port={port}", f"--link-port={link}")
+        wait_for_members(first, 3)
+
+
 def test_up_grows_from_released_data_and_restarts_on_other_ports() -> None:
     with Machines() as machines:
         with tarfile.open(RELEASED / "9e792de/scheduler.tar.xz") as archive:
@@ -217,7 +233,8 @@ if "--full" in sys.argv:
                     )
                 )
             new = machines.join("node-2", first)
-            wait_for_members(first, 2)
+            wait = [sys.argv[1], "nodes", "add", new, "--wait", "--server", first]
+            subprocess.run(wait, check=True, timeout=10 * PATIENCE_SECONDS)
             output("nodes", "remove", "node-1", "--server", first)
             machines.kill("node-2")
             machines.start("node-2")

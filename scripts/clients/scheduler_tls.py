@@ -90,6 +90,10 @@ def test_a_separate_client_page_dials_named_nodes():
         check_redirect(log.url("log-2"), job)
         output("cancel", *server, job)
 
+        join = ["--join", node.url("node-1"), "--advertise", "localhost", *DIAL]
+        joined = start("node", *join, "--data", secrets.folder / "3", *MUTUAL)
+        until(lambda: get(joined.url("node-3") + "/healthz").ok, "the new node to vote")
+
         refused = start(*client, *TRUST)
         response = get(refused.url("client", "http") + "/api/v1/jobs")
         assert response.status_code == 503 and "TLS with localhost" in response.text, response.text

@@ -6,6 +6,7 @@
 use crate::members::MemberId;
 use crate::message::{Body, Meta};
 use crate::store::Offer;
+use core::time::Duration;
 use machine::Instant;
 use std::collections::BTreeMap;
 
@@ -14,6 +15,10 @@ const WINDOW: usize = 2;
 
 /// The maximum size of a snapshot, in bytes. A follower buffers a snapshot in memory until it is complete.
 pub(crate) const SNAPSHOT_MAX: u64 = 4 << 30;
+
+/// A transfer may stall for one more second for each this many bytes of its snapshot. The receiver acknowledges the last
+/// part only after it has restored the snapshot, and an abandoned transfer starts again from the beginning.
+const BYTES_PER_EXTRA_SECOND: usize = 8 << 20;
 
 /// Snapshots that are being sent, and the one that is being received.
 #[derive(Debug, Default)]
@@ -39,11 +44,22 @@ pub(crate) struct Sending {
     sent: usize,
     arrived: usize,
     has_started: bool,
-    /// The transfer is abandoned if no acknowledgement arrives by this time.
+    /// The time by which the next acknowledgement is expected.
     deadline: Instant,
 }
 
+impl Sending {
+    fn abandon_at(&self) -> Instant {
+        self.deadline + Duration::from_secs((self.offer.bytes.len() / BYTES_PER_EXTRA_SECOND) as u64)
+    }
+}
+
 impl Parts {
+    /// Returns the index of the oldest snapshot that is being sent. Its receiver will need the entries after it.
+    pub(crate) fn oldest_index(&self) -> Option<u64> {
+        self.sending.values().map(|sending| sending.offer.meta.index).min()
+    }
+
     /// Starts a transfer, unless the same snapshot is already being sent to that member.
     pub(crate) fn begin(&mut self, to: MemberId, offer: Offer, deadline: Instant) {
         let is_same = self.sending.get(&to).is_some_and(|sending| sending.offer.meta == offer.meta);
@@ -92,11 +108,11 @@ impl Parts {
 
     /// Ends the transfers whose deadline has passed, and returns their receivers.
     pub(crate) fn overdue(&mut self, now: Instant) -> Vec<MemberId> {
-        self.sending.extract_if(.., |_, sending| sending.deadline <= now).map(|(node, _)| node).collect()
+        self.sending.extract_if(.., |_, sending| sending.abandon_at() <= now).map(|(node, _)| node).collect()
     }
 
     pub(crate) fn next_wake(&self) -> Option<Instant> {
-        self.sending.values().map(|sending| sending.deadline).min()
+        self.sending.values().map(Sending::abandon_at).min()
     }
 
     /// Adds a received part. `from` is the sender's member ID and term. Returns the number of bytes received so far and

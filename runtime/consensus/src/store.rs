@@ -40,7 +40,7 @@ pub(crate) struct Store {
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) meta: Meta,
-    pub(crate) bytes: Arc<[u8]>,
+    pub(crate) bytes: Arc<Vec<u8>>,
 }
 
 impl Store {

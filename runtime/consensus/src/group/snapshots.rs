@@ -21,9 +21,10 @@ impl Group {
         let meta = self.applied_meta().expect("the term of the last applied entry is retained");
         let (applied, tail) = (meta.index, self.config.tail);
         let identity = self.membership.as_ref().map(|membership| membership.identity().clone());
+        let needed_after = self.parts.oldest_index().unwrap_or(applied);
         let store = self.raft().mut_store();
         let record = Record::Base { identity, hard: store.hard, meta, entries: store.after(applied) };
-        store.trim(applied.saturating_sub(tail));
+        store.trim(applied.saturating_sub(tail).min(needed_after));
         record.write()
     }
 
