@@ -106,14 +106,15 @@ def worker_with_a_job(scheduler, name):
 
 
 def worker_that_was_slow(scheduler, name):
-    job = post(scheduler, PROGRAM.format(1.5), name, scheduler.nodes[0])
+    # The program prints first, because it is killed when the frozen worker's lease expires.
+    job = post(scheduler, PROGRAM.format(0) + "; time.sleep(1.5)", name, scheduler.nodes[0])
     worker = scheduler.wait(job, "running")["worker"]
     node = scheduler.node(worker)
     kill(node, signal.SIGSTOP)
     found = scheduler.wait(job)
     attempt_is(found, 2)
     assert found["worker"] != worker, found
-    # Meanwhile the first program ended too, unseen; now its worker wakes and tells.
+    # The worker wakes up and reports the end of the first attempt.
     kill(node, signal.SIGCONT)
     until(lambda: scheduler.job(job)["late"], "the late result")
     late = scheduler.job(job)["late"]

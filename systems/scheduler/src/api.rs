@@ -10,6 +10,7 @@ mod parameters;
 mod routes;
 mod runs;
 mod schedules;
+mod secrets;
 pub(crate) mod submission;
 mod views;
 

@@ -113,6 +113,16 @@ pub struct Settings {
     pub joined: Option<MemberList>,
     /// Called with a message when the node has been removed from its cluster. The node does nothing afterwards.
     pub on_removed: fn(&str),
+    /// The labels by which jobs can select this node. The node adds the label `node`, with its name.
+    pub labels: BTreeMap<String, String>,
+    /// How long this node's jobs keep running without contact to a leader. The default and minimum is one second.
+    /// The nodes of a cluster may have different values.
+    pub worker_timeout: Duration,
+    /// Identifies the set of processes that `has_exited` can see. If a worker has the same value as the leader, its jobs
+    /// are reassigned as soon as its process has exited. With `None`, they are reassigned only after the timeout.
+    pub pid_space: Option<String>,
+    /// Returns whether it is certain that no process with this ID is running.
+    pub has_exited: fn(u32) -> bool,
 }
 
 impl From<Config> for Settings {
@@ -125,6 +135,10 @@ impl From<Config> for Settings {
             listen: None,
             joined: None,
             on_removed: |_| {},
+            labels: BTreeMap::new(),
+            worker_timeout: Duration::from_secs(1),
+            pid_space: None,
+            has_exited: |_| false,
         }
     }
 }

@@ -3,21 +3,27 @@
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
 mod command;
+mod duration;
 mod earlier_output;
 mod id;
 mod indexes;
+pub(crate) mod labels;
 mod options;
 mod order;
 pub(crate) mod output;
 mod relations;
+pub(crate) mod secrets;
 mod spec;
 mod state;
 
+pub use duration::parse_duration;
 pub use id::JobId;
+pub use labels::parse_label;
 pub use spec::{COMMAND_BYTES_MAX, JobSpec};
 pub use state::JobState;
 
 pub(crate) use indexes::Indexes;
+pub(crate) use labels::Demand;
 pub(crate) use options::JobOptions;
 pub(crate) use order::dependency_order;
 pub(crate) use relations::{Prerequisite, SKIPPED};

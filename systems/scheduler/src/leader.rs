@@ -7,6 +7,7 @@
 //! The job store does not reflect a proposal until it is committed. The leader remembers each proposal until it takes
 //! effect, or until a timeout shows that it was lost.
 
+mod liveness;
 mod placement;
 mod reservation;
 #[cfg(test)]
@@ -14,21 +15,20 @@ mod tests;
 
 pub(crate) use placement::{Candidate, exclude_leader, waiting_reason};
 
-use crate::job::{Job, JobId, JobState, Size};
-use crate::lease::{LEASE, WorkerStatus};
+use crate::job::{Demand, Job, JobId, JobState, Size};
+use crate::lease::{Confirmations, LEASE, WorkerStatus};
 use crate::message::Heartbeat;
-use crate::state_machine::{Change, JobStore, NODE_STOPPED, Origin};
+use crate::state_machine::{Change, JobStore, Origin};
 use core::time::Duration;
-use machine::{DisconnectReason, Instant, Now, Rng};
+use machine::{Instant, Now, Rng};
 use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of uncommitted assignments. This many assignments are enough to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// The maximum number of jobs that the leader skips in one pass over the queue. A job is skipped if no worker can take
-/// it. When the leader skips all jobs of the same size at once, they count as one job. Skipping keeps a large job from
-/// blocking small ones.
+/// The maximum number of jobs that the leader skips one by one in a pass over the queue, because no worker can take
+/// them. Beyond it, the leader skips all jobs with the same demand at once, so that they never block other jobs.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.
@@ -73,6 +73,9 @@ pub(crate) struct Leader {
     rng: Rng,
     me: u16,
     workers: BTreeMap<u16, WorkerStatus>,
+    /// The workers whose process has exited, each with its boot ID and the time at which the exit was noticed.
+    exited: BTreeMap<u16, (u64, Instant)>,
+    pub(crate) confirmations: Confirmations,
     /// The origins of the log entries that are not applied yet. Nodes resend a proposal that is slow to commit. This
     /// set keeps the duplicates out of the log, where they would slow commits down further.
     pub(crate) proposed: BTreeSet<Origin>,
@@ -88,9 +91,9 @@ pub(crate) struct Leader {
     missing: BTreeMap<JobId, Stamp>,
     /// For each job that failed or lost its worker, the time at which it may be tried again.
     backing_off: BTreeMap<JobId, Stamp>,
-    /// For each job size, the time since which jobs of that size have been skipped. A size is skipped when no worker
+    /// For each demand, the time since which its jobs have been skipped. A demand is skipped when no worker
     /// has room for it, although some worker still has room for smaller jobs.
-    passed_since: BTreeMap<Size, Instant>,
+    passed_since: BTreeMap<Demand, Instant>,
     purge_at: Instant,
 }
 
@@ -101,6 +104,8 @@ impl Leader {
             rng,
             me,
             workers: BTreeMap::new(),
+            exited: BTreeMap::new(),
+            confirmations: Confirmations::default(),
             proposed: BTreeSet::new(),
             stopping: BTreeSet::new(),
             assigning: BTreeMap::new(),
@@ -125,15 +130,6 @@ impl Leader {
 
     pub(crate) fn is_stopping(&self, worker: u16, boot_id: u64) -> bool {
         self.stopping.contains(&(worker, boot_id))
-    }
-
-    /// Handles a lost link to a worker. If the link was not closed from the worker's side, the worker may still be
-    /// running its jobs. The worker is then presumed alive until its lease expires.
-    pub(crate) fn on_disconnect(&mut self, now: Instant, worker: u16, reason: DisconnectReason) {
-        let is_by_worker = matches!(reason, DisconnectReason::Closed | DisconnectReason::Reset);
-        if let Some(worker) = self.workers.get_mut(&worker).filter(|_| is_by_worker) {
-            worker.disconnected_at.get_or_insert(now);
-        }
     }
 
     /// Returns the actions that are due. `takes_jobs` returns whether a worker may get more jobs, which requires that
@@ -169,17 +165,6 @@ impl Leader {
         actions
     }
 
-    fn report_dead_workers(&mut self, now: Instant, store: &JobStore, actions: &mut Vec<Action>) {
-        for (number, worker) in &mut self.workers {
-            if !worker.is_reported_dead && worker.dead_reason(now).is_some() {
-                worker.is_reported_dead = true;
-                if store.stopping_position(*number, worker.heartbeat.boot_id).is_none() {
-                    actions.push(Action::ReportDeadWorker);
-                }
-            }
-        }
-    }
-
     /// Asks a job's worker to run the job if it has not started yet, or reclaims the job if the worker is lost.
     fn check_assigned(&mut self, now: Instant, job: &Job, store: &JobStore, actions: &mut Vec<Action>) {
         let Some(number) = job.worker else { return };
@@ -208,46 +193,6 @@ impl Leader {
         }
     }
 
-    /// Returns why the worker no longer has the job, or `None` if it still does.
-    fn lost_reason(&mut self, now: Instant, job: &Job, number: u16, store: &JobStore) -> Option<String> {
-        let Some(worker) = self.workers.get(&number) else {
-            // The worker may hold a lease from the previous leader, and needs time to reach the new leader.
-            let is_over = now.since(self.since) >= LEASE;
-            return is_over.then(|| format!("worker {number} has sent no heartbeat to the new leader"));
-        };
-        if let Some(why) = worker.dead_reason(now) {
-            return Some(format!("worker {number}: {why}"));
-        }
-        let Heartbeat { boot_id, attempts, given_up, resources, .. } = &worker.heartbeat;
-        if *boot_id != job.worker_boot_id {
-            return Some(format!("worker {number} has restarted and lost its jobs"));
-        }
-        if given_up.contains(&(job.id, job.attempt)) {
-            if store.stopping_position(number, *boot_id).is_some() || self.is_stopping(number, *boot_id) {
-                return Some(NODE_STOPPED.into());
-            }
-            return Some(format!(
-                "worker {number} stopped the job after two thirds of its lease without a leader"
-            ));
-        }
-        // A worker with a full disk reports a CPU capacity of zero and starts no jobs, so its unstarted jobs are
-        // reclaimed. The exception is an `at_most_once` job, because it could still start on that worker later.
-        let will_start =
-            job.state == JobState::Assigned && (resources.cpu_milli > 0 || job.spec.at_most_once);
-        if will_start || attempts.contains(&(job.id, job.attempt)) {
-            self.missing.remove(&job.id);
-            return None;
-        }
-        // This heartbeat may predate the program's start. Only a later heartbeat proves that the attempt is missing.
-        let first = Stamp { attempt: job.attempt, at: worker.heartbeat_at };
-        let since = self.missing.entry(job.id).or_insert(first);
-        if since.attempt != job.attempt {
-            *since = first;
-        }
-        (worker.heartbeat_at.since(since.at) >= 2 * REPEAT_AFTER)
-            .then(|| format!("worker {number} no longer has the job"))
-    }
-
     fn assign_waiting(
         &mut self,
         clocks: Now,
@@ -269,30 +214,38 @@ impl Leader {
         }
         let (mut skipped, mut reservations) = (0, Reservations::default());
         let passed_before = core::mem::take(&mut self.passed_since);
+        let stopping = self.stopping_schedules(now, store);
+        let profiles = &store.topics.workers;
         let mut waiting =
-            store.waiting_that(|size| workers.iter().any(|each| each.is_large_enough_for(size)));
+            store.waiting_that(|demand| workers.iter().any(|each| each.suits(demand, profiles)));
         while let Some(job) = waiting.next().and_then(|id| store.job(id)) {
             let is_full = workers.iter().all(Candidate::is_full);
-            if is_full || self.assigning.len() >= ASSIGNING_MAX || skipped >= SKIPPED_MAX {
+            if is_full || self.assigning.len() >= ASSIGNING_MAX {
                 break;
             }
-            if self.assigning.contains_key(&job.id) || self.is_backing_off(clocks, job) {
+            if self.assigning.contains_key(&job.id)
+                || self.is_backing_off(clocks, job)
+                || self.may_still_run(now, job, store)
+                || stopping.iter().any(|each| liveness::schedule_of(job) == Some(each))
+            {
                 continue;
             }
-            let size = job.spec.size();
-            let mut eligible = placement::eligible(size, &workers, self.me);
+            let demand = job.spec.demand();
+            let size = demand.size;
+            let mut eligible = placement::eligible(&demand, &workers, profiles, self.me);
             if !eligible.iter().any(|each| each.has_room_for(size)) {
-                let since = passed_before.get(&size).copied().unwrap_or(now);
-                self.passed_since.insert(size, since);
-                if now.since(since) >= RESERVE_AFTER {
+                let since = passed_before.get(&demand).copied().unwrap_or(now);
+                self.passed_since.insert(demand, since);
+                if now.since(since) >= RESERVE_AFTER && skipped < SKIPPED_MAX {
                     reservations.reserve(size, &eligible, self.held_jobs(now, store));
                 }
-                waiting.skip_size();
+                waiting.skip_demand();
             }
             eligible.retain(|each| reservations.allow(&job.spec, each.worker));
             match placement::choose(&job.spec, &eligible, &mut self.rng) {
                 Some(choice) => actions.push(self.assign(now, job, choice, &mut workers)),
-                None => skipped += 1,
+                None if skipped < SKIPPED_MAX => skipped += 1,
+                None => waiting.skip_demand(),
             }
         }
     }
@@ -372,7 +325,9 @@ impl Leader {
             }
         }
         let mut found = found.into_values().collect();
-        exclude_leader(&mut found, self.me);
+        if store.waiting_demands().all(|demand| demand.labels.is_empty()) {
+            exclude_leader(&mut found, self.me);
+        }
         found
     }
 

@@ -1,34 +1,83 @@
 //! Leases, which limit how long a worker may run programs without an acknowledgement from the leader.
 //!
-//! The lease makes it safe to reassign a job. The leader measures the lease from when a heartbeat *arrived*
-//! ([`WorkerStatus`]). The worker measures the lease from when it *sent* that heartbeat ([`OwnLease`]), and stops its
-//! programs after two thirds of the lease. The programs therefore stop before the leader reassigns their jobs, however
-//! long messages take, provided that the two clock rates differ by less than a third.
+//! The lease makes it safe to reassign a job. The worker measures its timeout from when it *sent* its last acknowledged
+//! heartbeat ([`OwnLease`]), and its process supervisor then stops the programs. The leader measures from when the last
+//! heartbeat *arrived* ([`WorkerStatus`]), and also waits for the grace period and a margin. The programs therefore stop
+//! before the leader reassigns their jobs, however long messages take, if the clock rates differ by less than 5 %.
+//!
+//! A deposed leader must not extend a lease, because its successor starts counting when it is elected. An
+//! acknowledgement therefore states how long ago a majority last confirmed the leader's term ([`Confirmations`]), and
+//! the worker shortens the lease accordingly.
 
 use crate::message::Heartbeat;
 use core::time::Duration;
 use machine::Instant;
-use std::collections::VecDeque;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
 
-/// The leader considers a worker dead after this long without a heartbeat.
+/// The shortest silence after which a worker's jobs are reassigned. A node that is silent for this long is shown as dead.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
-/// A worker stops its programs this long after it sent its last acknowledged heartbeat.
+/// The shortest timeout of a worker, which is also the default. It is long enough for an election.
 const STOP_AFTER: Duration = Duration::from_millis(1000);
 
-/// A worker whose connection has closed is considered dead after this long without a heartbeat. The kernel closes a
-/// dead process's connections immediately, so the leader need not wait for the lease to expire.
-const RECONNECT_WITHIN: Duration = Duration::from_millis(150);
+/// The age up to which a confirmation does not shorten a lease. It uses half of the margin between the two times above.
+const CONFIRMATION_LASTS: Duration = Duration::from_millis(250);
 
 /// The maximum number of unacknowledged heartbeats that are tracked. Older ones no longer matter.
 const UNACKNOWLEDGED_MAX: usize = 64;
+
+/// How long a worker keeps running its programs without an acknowledgement.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WorkerTimeout(Duration);
+
+impl WorkerTimeout {
+    pub(crate) const MIN: Self = Self(STOP_AFTER);
+
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self(timeout.max(STOP_AFTER))
+    }
+
+    /// Returns how much of a job's grace period applies when the lease expires. An operator who sets a short timeout
+    /// wants a fast failover, which a long grace period would defeat.
+    pub(crate) fn limit_grace(self, grace: Duration) -> Duration {
+        grace.min(self.0.saturating_sub(STOP_AFTER))
+    }
+
+    /// Returns the silence after which a job with this grace period is certain to have been killed.
+    pub(crate) fn lost_after(self, grace: Duration) -> Duration {
+        LEASE + (self.0.saturating_sub(STOP_AFTER) + self.limit_grace(grace)) * 21 / 20
+    }
+}
+
+/// The leader's evidence that no other leader had been elected by some time.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations {
+    /// For each node, when the leader sent the last request that the node has confirmed.
+    asked_at: BTreeMap<u16, Instant>,
+    /// The last time at which no job depended on the leader's leases. A later assignment is committed only if the
+    /// leader had not been replaced by then, so this time counts as confirmed.
+    pub(crate) unneeded_at: Option<Instant>,
+}
+
+impl Confirmations {
+    pub(crate) fn add(&mut self, node: u16, asked_at: Instant) {
+        self.asked_at.insert(node, asked_at);
+    }
+
+    /// Returns the latest time that a majority of `voters` has confirmed.
+    pub(crate) fn latest(&self, voters: impl Iterator<Item = u16>) -> Option<Instant> {
+        let mut times: Vec<_> = voters.map(|node| self.asked_at.get(&node).copied()).collect();
+        times.sort_unstable();
+        times.iter().nth_back(times.len() / 2).copied().flatten().max(self.unneeded_at)
+    }
+}
 
 /// The leader's view of a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerStatus {
     pub(crate) heartbeat_at: Instant,
     pub(crate) heartbeat: Heartbeat,
-    pub(crate) disconnected_at: Option<Instant>,
     /// Whether the worker's death has been logged.
     pub(crate) is_reported_dead: bool,
 }
@@ -36,42 +85,34 @@ pub(crate) struct WorkerStatus {
 impl WorkerStatus {
     /// Creates the status of a worker whose heartbeat has just arrived.
     pub(crate) fn new(now: Instant, heartbeat: Heartbeat) -> Self {
-        Self { heartbeat_at: now, heartbeat, disconnected_at: None, is_reported_dead: false }
+        Self { heartbeat_at: now, heartbeat, is_reported_dead: false }
     }
 
-    /// Returns why the worker is considered dead, or `None` if it is alive.
-    pub(crate) fn dead_reason(&self, now: Instant) -> Option<String> {
-        let silence = now.since(self.heartbeat_at);
-        if silence >= LEASE {
-            return Some(format!("its lease ended: it sent no heartbeat for {} ms", silence.as_millis()));
-        }
-        let disconnected = now.since(self.disconnected_at?);
-        (disconnected >= RECONNECT_WITHIN).then(|| {
-            format!("its connection ended {} ms ago and it has not reconnected", disconnected.as_millis())
-        })
-    }
-
-    /// Whether the worker may be given a job. The worker must be connected, have a recent heartbeat, and report
+    /// Whether the worker may be given a job. The worker must have a recent heartbeat, and report
     /// resources. The age limit for the heartbeat allows for idle workers, which send heartbeats less often. A worker
     /// whose disk is full reports no resources.
     pub(crate) fn is_available(&self, now: Instant) -> bool {
-        let is_live = self.disconnected_at.is_none() && now.since(self.heartbeat_at) < LEASE * 2 / 3;
+        let is_live = now.since(self.heartbeat_at) < STOP_AFTER;
         is_live && self.heartbeat.resources.cpu_milli > 0
     }
 }
 
 /// The worker's side of the lease, which determines until when it may run programs.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct OwnLease {
+    pub(crate) timeout: WorkerTimeout,
     /// The number and send time of each unacknowledged heartbeat.
     unacknowledged: VecDeque<(u64, Instant)>,
-    /// When the last acknowledged heartbeat was sent.
-    since: Option<Instant>,
+    pub(crate) until: Instant,
     /// The lease has ended permanently, regardless of further acknowledgements.
     is_over: bool,
 }
 
 impl OwnLease {
+    pub(crate) fn new(timeout: WorkerTimeout) -> Self {
+        Self { timeout, unacknowledged: VecDeque::new(), until: Instant::ZERO, is_over: false }
+    }
+
     pub(crate) fn on_heartbeat_sent(&mut self, number: u64, now: Instant) {
         if self.unacknowledged.len() >= UNACKNOWLEDGED_MAX {
             self.unacknowledged.pop_front();
@@ -79,10 +120,14 @@ impl OwnLease {
         self.unacknowledged.push_back((number, now));
     }
 
-    pub(crate) fn on_heartbeat_ack(&mut self, number: u64) {
+    /// Renews the lease. `unconfirmed` is the age of the last confirmation of the leader's term.
+    pub(crate) fn on_heartbeat_ack(&mut self, number: u64, unconfirmed: Duration) {
         let Some(at) = self.unacknowledged.iter().position(|(known, _)| *known == number) else { return };
         let (_, sent) = self.unacknowledged[at];
-        self.since = Some(self.since.map_or(sent, |since| since.max(sent)));
+        let length = self.timeout.0.saturating_sub(unconfirmed.saturating_sub(CONFIRMATION_LASTS));
+        if !length.is_zero() {
+            self.until = self.until.max(sent + length);
+        }
         self.unacknowledged.drain(..=at);
     }
 
@@ -91,9 +136,9 @@ impl OwnLease {
         self.is_over = true;
     }
 
-    /// Whether programs may run.
+    /// Whether programs may start.
     pub(crate) fn is_valid(&self, now: Instant) -> bool {
-        !self.is_over && self.since.is_some_and(|since| since + STOP_AFTER > now)
+        !self.is_over && now < self.until
     }
 }
 
@@ -105,16 +150,16 @@ mod tests {
     fn a_lease_begins_when_the_heartbeat_was_sent_and_not_when_it_was_acknowledged() {
         let at = |ms| Instant::ZERO + Duration::from_millis(ms);
         let just_before = |at: Instant| Instant::from_nanos(at.nanos() - 1);
-        let mut lease = OwnLease::default();
+        let mut lease = OwnLease::new(WorkerTimeout::MIN);
         assert!(!lease.is_valid(at(0)));
         lease.on_heartbeat_sent(1, at(100));
         lease.on_heartbeat_sent(2, at(200));
-        lease.on_heartbeat_ack(1);
+        lease.on_heartbeat_ack(1, Duration::ZERO);
         assert!(lease.is_valid(at(900)) && lease.is_valid(just_before(at(100) + STOP_AFTER)));
-        lease.on_heartbeat_ack(1);
-        lease.on_heartbeat_ack(7);
+        lease.on_heartbeat_ack(1, Duration::ZERO);
+        lease.on_heartbeat_ack(7, Duration::ZERO);
         assert!(!lease.is_valid(at(100) + STOP_AFTER));
-        lease.on_heartbeat_ack(2);
+        lease.on_heartbeat_ack(2, Duration::ZERO);
         assert!(lease.is_valid(at(100) + STOP_AFTER) && lease.is_valid(just_before(at(200) + STOP_AFTER)));
         assert!(!lease.is_valid(at(200) + STOP_AFTER));
         lease.end();

@@ -9,7 +9,7 @@
 //! - An acknowledged job is on the disks of a majority of nodes, and ends exactly once.
 //! - Only the most recently assigned attempt can end a job. Results of other attempts are stored as late.
 //! - A job marked `at_most_once` is never started twice.
-//! - A worker stops its programs if no leader has acknowledged its heartbeats for two thirds of the lease period.
+//! - A worker that has lost contact with the leader stops its programs before their jobs are reassigned.
 //!
 //! Any node receives a job over HTTP (`api`), proposes it to the leader (`node`), and acknowledges it once it is
 //! committed. The leader chooses a worker (`leader`) and proposes the assignment. Once that is committed, the worker
@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod cipher;
 pub mod client;
 mod config;
 mod crash_point;

@@ -26,6 +26,19 @@ pub enum Message {
     HeartbeatAck {
         boot_id: u64,
         number: u64,
+        term: u64,
+        /// The time since a majority last confirmed `term`.
+        unconfirmed_ms: u64,
+    },
+    /// Asks a node to confirm that it knows no term after the leader's. `asked_ns` is the leader's monotonic time.
+    ConfirmTerm {
+        term: u64,
+        asked_ns: u64,
+    },
+    /// The reply to `ConfirmTerm`, with the same fields.
+    TermConfirmed {
+        term: u64,
+        asked_ns: u64,
     },
     /// The sender's member list and addresses.
     Members {

@@ -8,6 +8,7 @@ pub(crate) mod bulk;
 mod clock;
 mod crash;
 mod discovery;
+mod leases;
 mod logs;
 mod membership;
 mod peer_messages;
@@ -21,6 +22,7 @@ mod shutdown;
 mod status;
 mod storage;
 mod waiting;
+mod webhooks;
 
 pub(crate) use requests::{ReadKind, RequestOutcome};
 pub(crate) use status::MemberStatus;
@@ -100,6 +102,7 @@ pub struct Node {
     leader: Option<Leader>,
     schedule_timer: ScheduleTimer,
     worker: Option<Worker>,
+    pub(crate) webhooks: webhooks::Webhooks,
     resources: Resources,
     load_sensor: LoadSensor,
     peers: BTreeMap<u16, Peer>,
@@ -150,7 +153,8 @@ impl Node {
             outcomes: Vec::new(),
             leader: None,
             schedule_timer: ScheduleTimer::default(),
-            worker: is_worker.then(|| Worker::new(number, boot_id, config.work_dir.clone())),
+            worker: is_worker.then(|| Worker::new(number, boot_id, settings)),
+            webhooks: webhooks::Webhooks::default(),
             resources: Resources::idle(config.resources.0, config.resources.1),
             load_sensor: LoadSensor::default(),
             peers: BTreeMap::new(),
@@ -282,6 +286,7 @@ impl Node {
                 self.send_heartbeat(cx);
                 self.repeat_bulk_marks(cx);
             }
+            self.find_exited_workers(cx.now());
             self.refuse_expired_requests(cx.now());
             self.log_standing(cx.now());
             self.reconfigure(cx.now());

@@ -46,13 +46,17 @@ impl<C> Scheduler<C> {
         }
     }
 
-    /// Handles a closed connection. Returns whether it was a child's pipe.
-    fn on_pipe_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
-        let is_pipe = self.node.as_mut().is_some_and(|node| node.on_pipe_close(conn, reason));
-        if is_pipe {
+    /// Handles a closed connection. Returns whether it was a child's pipe or led to a webhook.
+    fn on_own_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
+        let is_own = self.node.as_mut().is_some_and(|node| {
+            let is_webhook = node.webhooks.client.owns(conn);
+            node.webhooks.client.on_close(conn, reason, cx);
+            is_webhook || node.on_pipe_close(conn, reason)
+        });
+        if is_own {
             self.finish_event(cx);
         }
-        is_pipe
+        is_own
     }
 }
 
@@ -89,30 +93,40 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
                 }
                 self.finish_event(cx);
             }
-            Opened::Dialled => unreachable!("a node never dials a connection"),
+            Opened::Dialled => {
+                if let Some(node) = &mut self.node {
+                    node.webhooks.client.on_open(conn, cx);
+                }
+            }
         }
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Cx) {
         let Some(node) = &mut self.node else { return };
-        if !node.on_pipe_bytes(conn, input) {
+        if node.webhooks.client.owns(conn) {
+            node.webhooks.client.on_bytes(conn, input, cx);
+            self.finish_event(cx);
+        } else if !node.on_pipe_bytes(conn, input) {
             self.api.on_bytes(conn, input, node, cx);
             self.finish_event(cx);
         }
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Cx) {
+        if let Some(node) = self.node.as_mut().filter(|node| node.webhooks.client.owns(conn)) {
+            return node.webhooks.client.on_writable(conn, cx);
+        }
         self.api.server.on_writable(conn, cx);
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Cx) {
-        if !self.on_pipe_close(conn, DisconnectReason::Closed, cx) {
+        if !self.on_own_close(conn, DisconnectReason::Closed, cx) {
             self.api.server.on_read_closed(conn, cx);
         }
     }
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Cx) {
-        if !self.on_pipe_close(conn, reason, cx) {
+        if !self.on_own_close(conn, reason, cx) {
             self.api.on_close(conn, reason, cx);
         }
     }
@@ -142,6 +156,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
                 self.api.tick(node, cx);
                 node.schedule_advance(cx);
             }
+            other if node.webhooks.client.on_timer(other, cx) => node.schedule_advance(cx),
             other => assert!(self.api.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
         if self.api.respond(node, cx) {

@@ -22,15 +22,18 @@ mod dependencies;
 mod entry;
 mod job_store;
 mod operation;
+pub(crate) mod outbox;
 #[cfg(test)]
 mod pipeline_tests;
 mod queue;
 mod retention;
 mod retries;
 mod runs;
+pub(crate) mod secrets;
 mod snapshot;
 mod topics;
 mod transitions;
+pub(crate) mod workers;
 
 pub use apply_result::{ApplyResult, Rejection};
 pub(crate) use definitions::{DefinitionChange, DefinitionFile, JobDefinition, Schedule};

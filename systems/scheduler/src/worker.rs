@@ -7,16 +7,20 @@
 //! run here before.
 
 mod attempt;
+mod launch;
+mod mask;
 mod output;
 
+use crate::config::Settings;
 use crate::job::output::OutputPart;
 use crate::job::{JobId, JobState};
-use crate::lease::OwnLease;
+use crate::lease::{OwnLease, WorkerTimeout};
 use crate::state_machine::{Change, JobStore};
 use attempt::{Attempt, StopReason};
 use core::time::Duration;
-use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, PipeKind};
+use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind};
 use std::collections::{BTreeMap, BTreeSet};
+use wire::cluster_auth::Key;
 
 /// The worker reports the start and the result of each attempt. If a report has had no effect after this interval, it
 /// is proposed again.
@@ -44,7 +48,12 @@ pub(crate) struct Worker {
     me: u16,
     boot_id: u64,
     work_dir: Box<str>,
+    cluster_key: Option<Key>,
     pub(crate) lease: OwnLease,
+    /// The end of the lease as the process supervisor knows it.
+    supervised_until: Instant,
+    /// During a shutdown, the time at which programs are killed, and the longest grace period before that time.
+    shutdown: Option<(Instant, Duration)>,
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
     by_pipe: BTreeMap<ConnId, AttemptId>,
@@ -60,12 +69,15 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(me: u16, boot_id: u64, work_dir: Box<str>) -> Self {
+    pub(crate) fn new(me: u16, boot_id: u64, settings: &Settings) -> Self {
         Self {
             me,
             boot_id,
-            work_dir,
-            lease: OwnLease::default(),
+            work_dir: settings.config.work_dir.clone(),
+            cluster_key: settings.cluster_key.clone(),
+            lease: OwnLease::new(WorkerTimeout::new(settings.worker_timeout)),
+            supervised_until: Instant::ZERO,
+            shutdown: None,
             attempts: BTreeMap::new(),
             by_process: BTreeMap::new(),
             by_pipe: BTreeMap::new(),
@@ -84,7 +96,7 @@ impl Worker {
         begun.chain(requested).copied().collect()
     }
 
-    /// Returns the attempts that this worker stopped because its lease had expired.
+    /// Returns the attempts that this worker has stopped because its lease had expired or it is shutting down.
     pub(crate) fn given_up(&self) -> Vec<AttemptId> {
         self.given_up.iter().copied().collect()
     }
@@ -117,6 +129,10 @@ impl Worker {
         if let ChildEvent::Started { .. } = event {
             self.events.push(WorkerEvent::Started);
         } else {
+            if attempt.was_stopped() {
+                self.given_up.insert(*id);
+            }
+            self.fenced += u64::from(attempt.stop_reason == Some(StopReason::LeaseExpired));
             self.by_process.remove(&child);
         }
     }
@@ -170,7 +186,14 @@ impl Worker {
     /// Performs the work that is due, and returns the changes to propose.
     pub(crate) fn step(&mut self, store: &JobStore, cx: &mut impl Context) -> Vec<Change> {
         if !self.lease.is_valid(cx.now()) {
-            self.stop_all(cx);
+            self.requested.clear();
+        }
+        // The supervisor stops the programs when the lease expires, because this process may be frozen then.
+        if self.supervised_until != self.lease.until
+            && !(self.attempts.is_empty() && self.requested.is_empty())
+        {
+            self.supervised_until = self.lease.until;
+            cx.lease_children(self.lease.until);
         }
         self.start_requested(store, cx);
         let ids: Vec<AttemptId> = self.attempts.keys().copied().collect();
@@ -180,15 +203,9 @@ impl Worker {
         changes
     }
 
-    /// Kills all programs. Without a lease, the leader may reassign their jobs at any moment.
-    fn stop_all(&mut self, cx: &mut impl Context) {
-        for (id, attempt) in &mut self.attempts {
-            if attempt.stop(StopReason::LeaseExpired, cx) {
-                self.given_up.insert(*id);
-                self.fenced += 1;
-            }
-        }
-        self.requested.clear();
+    /// Arranges that all programs have ended at `kill_at`. Each gets SIGTERM at most `grace_max` earlier.
+    pub(crate) fn stop_by(&mut self, kill_at: Instant, grace_max: Duration) {
+        self.shutdown = Some((kill_at, grace_max));
     }
 
     fn start_requested(&mut self, store: &JobStore, cx: &mut impl Context) {
@@ -199,16 +216,14 @@ impl Worker {
             if !is_own || !self.is_new(id) {
                 continue;
             }
-            let process = cx.spawn(job.spec.command(&id.0.to_string(), id.1, &self.work_dir));
-            let timeout = Duration::from_millis(job.spec.timeout_ms);
-            self.by_process.insert(process, id);
-            self.attempts.insert(id, Attempt::new(process, timeout, cx.now()));
+            let attempt = self.launch(job, store, cx).unwrap_or_else(|why| Attempt::failed(&why, cx.now()));
+            self.attempts.insert(id, attempt);
             self.events.push(WorkerEvent::Received(id.0));
             self.started += 1;
         }
     }
 
-    /// Kills an attempt that has timed out or is no longer wanted. If the job store does not show the attempt's start
+    /// Stops an attempt that has timed out or is no longer wanted. If the job store does not show the attempt's start
     /// or result yet, returns a change that reports it.
     fn check(&mut self, key: AttemptId, store: &JobStore, cx: &mut impl Context) -> Option<Change> {
         let run = self.attempts.get_mut(&key)?;
@@ -219,11 +234,20 @@ impl Worker {
         }
         let is_own = is_assigned(store, key, worker, self.boot_id);
         if run.is_over_time(now) {
-            run.stop(StopReason::TimedOut, cx);
+            run.stop(StopReason::TimedOut, now + run.grace, cx);
         }
         if !is_own {
-            let is_cancelled = store.job(id).is_some_and(|job| job.state == JobState::Cancelled);
-            run.stop(if is_cancelled { StopReason::Cancelled } else { StopReason::Unwanted }, cx);
+            // The job's state does not show the cancellation if the job has been retried since.
+            let mut history = store.job(id).into_iter().flat_map(|job| &job.history);
+            match history.any(|event| event.attempt == attempt && event.what == JobState::Cancelled.name()) {
+                true => run.stop(StopReason::Cancelled, now + run.grace, cx),
+                false => run.stop(StopReason::Unwanted, now, cx),
+            }
+        }
+        if let Some((kill_at, grace_max)) = self.shutdown
+            && now + run.grace.min(grace_max) >= kill_at
+        {
+            run.stop(StopReason::Shutdown, kill_at, cx);
         }
         let is_due = run.reported_at.is_none_or(|at| now.since(at) >= REPEAT_AFTER);
         if let Some(pid) = run.pid() {
@@ -235,7 +259,11 @@ impl Worker {
             return Some(Change::Started { id, attempt, worker, pid });
         }
         let result = run.result()?;
-        let is_done = run.was_stopped()
+        if run.was_stopped() && is_own {
+            // The result would end the job. It is reported as a late result once the leader has reclaimed the job.
+            return None;
+        }
+        let is_done = run.stop_reason == Some(StopReason::Shutdown)
             || store.job(id).is_none_or(|job| job.has_result_of((attempt, worker)))
             || (!is_own && run.results_sent >= LATE_REPORTS_MAX);
         if is_done {
@@ -256,16 +284,15 @@ impl Worker {
     }
 
     /// Kills all programs and forgets all attempts, as a crash would.
-    pub(crate) fn crash(&mut self, boot_id: u64, cx: &mut impl Context) {
+    pub(crate) fn crash(&mut self, boot_id: u64, settings: &Settings, cx: &mut impl Context) {
         for process in self.by_process.keys() {
             cx.signal(*process, machine::Signal::Kill);
         }
         for conn in self.by_pipe.keys() {
             cx.abort(*conn);
         }
-        let work_dir = core::mem::take(&mut self.work_dir);
         let (started, fenced) = (self.started, self.fenced);
-        *self = Self { started, fenced, ..Self::new(self.me, boot_id, work_dir) };
+        *self = Self { started, fenced, ..Self::new(self.me, boot_id, settings) };
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod commands;
+mod job_settings;
 mod load_monitor;
 mod node;
 mod up;
@@ -65,6 +66,12 @@ enum Action {
     Retry(commands::Job),
     /// List, add, remove or replace nodes
     Nodes(Box<commands::nodes::Nodes>),
+    /// Set, list and remove the secrets that jobs can receive
+    #[command(subcommand)]
+    Secrets(commands::Secrets),
+    /// Manage the cluster's default webhook, which is notified of failed jobs and missed runs
+    #[command(subcommand)]
+    Webhook(commands::Webhook),
     /// Print the logs of all nodes, or the output of one job
     Logs(commands::Logs),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
@@ -83,6 +90,8 @@ struct Work {
     /// Memory that a node offers to jobs, in MiB [default: the machine's memory, divided among its nodes]
     #[arg(long, env = "RINGWISE_MEMORY_MB", value_name = "MIB")]
     memory_mb: Option<u64>,
+    #[command(flatten)]
+    jobs: job_settings::JobSettings,
     /// How long the result of a job is kept
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
@@ -139,6 +148,8 @@ pub fn main() -> ! {
         Action::Cancel(args) => commands::change(&args, "cancel"),
         Action::Retry(args) => commands::change(&args, "retry"),
         Action::Nodes(args) => commands::nodes::run(&args),
+        Action::Secrets(command) => commands::secrets(&command),
+        Action::Webhook(command) => commands::webhook(&command),
         Action::Logs(args) => commands::logs(&args),
         // `up` runs one process for the client page, and one child process each for the initial leader, the workers and the
         // event log.

@@ -2,12 +2,15 @@
 
 use super::submission;
 use crate::job::dependency_order;
+use crate::job::secrets::seal_webhook;
 use crate::schedule::ScheduleSpec;
+use crate::state_machine::secrets::Secrets;
 use crate::state_machine::{DefinitionFile, JobDefinition, RUN_JOBS_MAX};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use wire::cluster_auth::Key;
 
 /// The maximum length of the name of a file, job or schedule, in bytes.
 const NAME_MAX: usize = 100;
@@ -31,7 +34,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn parse(json: &[u8]) -> Result<DefinitionFile, String> {
+pub(super) fn parse(json: &[u8], secrets: &Secrets, key: Option<&Key>) -> Result<DefinitionFile, String> {
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err("definitions must be a JSON object with \"jobs\" and \"schedules\"".into());
     }
@@ -44,27 +47,47 @@ pub(super) fn parse(json: &[u8]) -> Result<DefinitionFile, String> {
     }
     let mut file = DefinitionFile::default();
     for (name, source) in jobs {
-        let job = parse_job(&name, source).map_err(|why| format!("job {name:?}: {why}"))?;
+        let job = sealed(source, key)
+            .and_then(|source| parse_job(&name, source, secrets))
+            .map_err(|why| format!("job {name:?}: {why}"))?;
         file.jobs.insert(name, Arc::new(job));
     }
     let specs: Vec<_> = file.jobs.iter().map(|(name, job)| (name.as_str(), &job.spec)).collect();
     dependency_order(&specs)?;
     for (name, source) in schedules {
-        let spec = parse_schedule(&name, source, &file).map_err(|why| format!("schedule {name:?}: {why}"))?;
+        let spec = sealed(source, key)
+            .and_then(|source| parse_schedule(&name, source, &file, secrets))
+            .map_err(|why| format!("schedule {name:?}: {why}"))?;
         file.schedules.insert(name, Arc::new(spec));
     }
     Ok(file)
 }
 
-fn parse_job(name: &str, source: Value) -> Result<JobDefinition, String> {
-    check_name(name)?;
-    Ok(JobDefinition::new(submission::parse_value(&source)?, source))
+/// Encrypts the webhook's URL in the JSON of a job or a schedule.
+fn sealed(mut source: Value, key: Option<&Key>) -> Result<Value, String> {
+    if let Some(Value::String(notify)) = source.get_mut("notify") {
+        seal_webhook(key, notify)?;
+    }
+    Ok(source)
 }
 
-fn parse_schedule(name: &str, source: Value, file: &DefinitionFile) -> Result<ScheduleSpec, String> {
+fn parse_job(name: &str, source: Value, secrets: &Secrets) -> Result<JobDefinition, String> {
+    check_name(name)?;
+    let spec = submission::parse_value(&source)?;
+    secrets.check(&spec.options())?;
+    Ok(JobDefinition::new(spec, source))
+}
+
+fn parse_schedule(
+    name: &str,
+    source: Value,
+    file: &DefinitionFile,
+    secrets: &Secrets,
+) -> Result<ScheduleSpec, String> {
     check_name(name)?;
     let spec: ScheduleSpec = serde_json::from_value(source).map_err(|error| error.to_string())?;
     spec.check()?;
+    secrets.check_webhook(spec.notify.as_deref())?;
     if let Some(unknown) = spec.jobs.iter().flatten().find(|job| !file.jobs.contains_key(*job)) {
         return Err(format!("there is no job {unknown:?} in this file"));
     }

@@ -39,7 +39,9 @@ fn show(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
 
 fn put(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let body = call.body.clone();
-    replace(call, node, move || parse(&body))
+    let secrets = node.store().topics.secrets.clone();
+    let key = node.settings.cluster_key.clone();
+    replace(call, node, move || parse(&body, &secrets, key.as_ref()))
 }
 
 fn delete(call: &Call, node: &mut Node) -> Result<Answer, Reply> {

@@ -1,6 +1,7 @@
 //! Handles requests about jobs, and responds once the node knows their outcome.
 
 use super::{Api, Endpoint, submission, views};
+use crate::job::secrets::seal_webhook;
 use crate::job::{Job, JobId};
 use crate::node::{Node, ReadKind, RequestOutcome};
 use crate::state_machine::{ApplyResult, Change, Operation, Rejection, Reply, UNFINISHED_BYTES_MAX};
@@ -36,12 +37,20 @@ impl Api {
             let why = format!("queued and running jobs take {mib} MiB; submit this job again later");
             return self.server.refuse(request.id, 429, &why, cx);
         }
-        let spec = match submission::parse(&request.body) {
+        let mut spec = match submission::parse(&request.body) {
             Ok(spec) => spec,
             Err(why) => return self.server.refuse(request.id, 400, &why, cx),
         };
-        let options = spec.options();
-        if options.array.is_some() || options.prerequisites().next().is_some() {
+        let mut options = spec.options();
+        if let Some(notify) = &mut options.notify {
+            if let Err(why) = seal_webhook(node.settings.cluster_key.as_ref(), notify) {
+                return self.server.refuse(request.id, 409, &why, cx);
+            }
+            spec.set_options(&options);
+        }
+        // This node's copy of the secrets may be out of date, so the state machine checks them.
+        let may_name_secret = !options.secrets.is_empty() || options.notify.is_some();
+        if may_name_secret || options.array.is_some() || options.prerequisites().next().is_some() {
             node.request_operation(cx.now(), request.id, &Operation::Submit { key, spec: Box::new(spec) });
         } else {
             node.request_change(cx.now(), request.id, Change::Submitted { key, spec });

@@ -20,6 +20,7 @@ const TABLES: &[&[TopicRoute]] = &[
     super::runs::ROUTES,
     super::definitions::ROUTES,
     super::schedules::ROUTES,
+    super::secrets::ROUTES,
 ];
 
 /// The default limit on the size of a request's body, in bytes.

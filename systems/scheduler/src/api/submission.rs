@@ -1,6 +1,6 @@
 //! Parses job submissions. An unknown field causes an error that names the field and suggests the most similar known field.
 
-use crate::job::{JobOptions, JobSpec};
+use crate::job::{JobOptions, JobSpec, parse_duration};
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
@@ -21,6 +21,8 @@ enum Kind {
     Texts,
     Variables,
     Number,
+    Seconds,
+    Labels,
     Flag,
 }
 
@@ -32,13 +34,13 @@ const FIELDS: &[(&str, Kind)] = &[
     ("args", Kind::Texts),
     ("stdin", Kind::Text),
     ("env", Kind::Variables),
-    ("timeout_s", Kind::Number),
+    ("timeout_s", Kind::Seconds),
     ("cpu", Kind::Number),
     ("memory_mb", Kind::Number),
     ("at_most_once", Kind::Flag),
     ("name", Kind::Text),
     ("retries", Kind::Number),
-    ("retry_delay_s", Kind::Number),
+    ("retry_delay_s", Kind::Seconds),
     ("after", Kind::Texts),
     ("after_any", Kind::Texts),
     ("array", Kind::Text),
@@ -46,9 +48,9 @@ const FIELDS: &[(&str, Kind)] = &[
     ("outputs", Kind::Texts),
     ("keep_output", Kind::Flag),
     ("secrets", Kind::Texts),
-    ("labels", Kind::Variables),
+    ("labels", Kind::Labels),
     ("directory", Kind::Text),
-    ("grace_s", Kind::Number),
+    ("grace_s", Kind::Seconds),
     ("soft_limits", Kind::Flag),
     ("notify", Kind::Text),
 ];
@@ -60,6 +62,8 @@ impl Kind {
             Self::Texts => value.as_array().is_some_and(|all| all.iter().all(Value::is_string)),
             Self::Variables => value.as_object().is_some_and(|all| all.values().all(Value::is_string)),
             Self::Number => value.is_number(),
+            Self::Seconds => value.is_number() || value.is_string(),
+            Self::Labels => value.is_object() || value.is_array(),
             Self::Flag => value.is_boolean(),
         }
     }
@@ -70,6 +74,8 @@ impl Kind {
             Self::Texts => "a list of strings",
             Self::Variables => "an object whose values are strings",
             Self::Number => "a number",
+            Self::Seconds => "a number of seconds, or a duration such as \"36h\"",
+            Self::Labels => "an object, or a list of NAME=VALUE",
             Self::Flag => "true or false",
         }
     }
@@ -84,11 +90,14 @@ impl Kind {
 /// Returns a message for the submitter if the job is invalid.
 pub(super) fn parse(json: &[u8]) -> Result<JobSpec, String> {
     // Input that is not a JSON object is rejected below by `JobSpec::parse`.
-    let fields = serde_json::from_slice::<Map<String, Value>>(json).unwrap_or_default();
+    let mut fields = serde_json::from_slice::<Map<String, Value>>(json).unwrap_or_default();
     for (name, value) in &fields {
         check_field(name, value)?;
     }
-    let mut spec = JobSpec::parse(json)?;
+    let mut spec = match convert_durations(&mut fields)? {
+        true => JobSpec::parse(serde_json::json!(fields).to_string().as_bytes())?,
+        false => JobSpec::parse(json)?,
+    };
     let options = options(&fields)?;
     if spec.at_most_once && options.iter().any(|(name, _)| name == "=retries") {
         return Err("a job may have \"at_most_once\" or \"retries\", but not both".into());
@@ -103,6 +112,20 @@ pub(super) fn parse(json: &[u8]) -> Result<JobSpec, String> {
 /// Like [`parse`], for a job that is part of a larger document.
 pub(crate) fn parse_value(json: &Value) -> Result<JobSpec, String> {
     parse(json.to_string().as_bytes())
+}
+
+/// Replaces each duration that is given as text with its number of seconds. Returns whether there was any.
+fn convert_durations(fields: &mut Map<String, Value>) -> Result<bool, String> {
+    let mut has_text = false;
+    for (name, _) in FIELDS.iter().filter(|(_, kind)| *kind == Kind::Seconds) {
+        if let Some(value) = fields.get_mut(*name)
+            && let Some(text) = value.as_str()
+        {
+            *value = parse_duration(text).map_err(|why| format!("{name:?}: {why}"))?.as_secs_f64().into();
+            has_text = true;
+        }
+    }
+    Ok(has_text)
 }
 
 fn check_field(name: &str, value: &Value) -> Result<(), String> {
@@ -189,6 +212,13 @@ mod tests {
         check(r#""stdin":null"#, "\"stdin\" has to be a string");
         check(r#""args":"one""#, "\"args\" has to be a list of strings");
         check(r#""env":{"A":1}"#, "\"env\" has to be an object whose values are strings");
+        check(r#""timeout_s":"soon""#, "is not a duration");
+        check(r#""timeout_s":"53w""#, "at most");
+        check(r#""grace_s":"2h""#, "from 0 to 3600");
+        check(r#""labels":["a=1","a=2"]"#, "two values");
+        check(r#""directory":"data""#, "begins with /");
+        check(r#""secrets":["A=b"]"#, "named like an environment variable");
+        check(r#""notify":"ftp://localhost""#, "must start with http");
         check(r#""retries":1.5"#, "\"retries\" has to be a whole number");
         check(r#""retries":-1"#, "from 0 to 20");
         check(r#""retry_delay_s":1"#, "needs \"retries\"");

@@ -1,6 +1,7 @@
 //! Jobs and nodes as JSON.
 
 use crate::config::{Config, NodeKind};
+use crate::job::secrets::SEALED;
 use crate::job::{Job, JobEvent, JobResult};
 use crate::node::{MemberStatus, Node, WaitingReasons};
 use data_encoding::BASE64;
@@ -59,7 +60,14 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
     });
     let spec = &node.store().array_or_self(job).spec;
     let number = |name: &str| spec.option(name).and_then(|text| text.parse::<u64>().ok());
+    let options = spec.options();
     let more = json!({
+        "grace_s": options.grace().as_secs_f64(),
+        "labels": options.labels,
+        "directory": options.directory,
+        "soft_limits": options.soft_limits,
+        "secrets": options.secrets,
+        "notify": options.notify.as_deref().map(|notify| if notify.starts_with(SEALED) { "***" } else { notify }),
         "history": history,
         "result": job.result.as_ref().map(job_result),
         "late": late.collect::<Vec<Value>>(),
@@ -151,6 +159,7 @@ fn member(status: &MemberStatus<'_>, node: &Node, now: Instant) -> Value {
         "pressure": resources.map(|it| percent(it.pressure)),
         "memory_limit": resources.map(|it| it.memory_limit()),
         "room": resources.map(|it| json!({"cpu": it.cpu_milli as f64 / 1000.0, "memory_mb": it.memory_mb})),
+        "labels": node.store().topics.workers.profile(status.member.node.0).map(|it| &it.labels),
         "holds": heartbeat.map_or(0, |it| it.attempts.len()),
         "applied": heartbeat.map(|it| it.applied),
     })

@@ -7,6 +7,7 @@
 //! names it considers invalid, such as `db.url`.
 
 use super::JobSpec;
+use machine::child_options::DIRECTORY;
 use machine::{Command, Limit, PipeKind};
 use std::time::Duration;
 
@@ -38,22 +39,19 @@ impl JobSpec {
         env.push(("ATTEMPT".into(), attempt.to_string().into()));
         // A leading `=` asks the supervisor of an isolated process to write a file instead of setting a variable.
         env.push((format!("={file}").into(), plain_text(&self.program).into()));
-        let cpu = Duration::from_millis(self.timeout_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
-        Command {
-            program,
-            args: words.collect(),
-            env,
-            dir: Some(dir.into()),
-            pipes: vec![PipeKind::Input, PipeKind::Output, PipeKind::Error],
-            limits: vec![
-                Limit::Isolated,
-                Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20),
-                // `cpu` is the job's time limit multiplied by the number of CPUs that the job declared. That number is
-                // rounded up and a second is added, so a job can reach this limit only by using more CPUs than it
-                // declared.
-                Limit::Cpu(cpu + Duration::from_secs(1)),
-            ],
+        let options = self.options();
+        env.extend(options.directory.as_deref().map(|directory| (DIRECTORY.into(), directory.into())));
+        let mut limits = vec![Limit::Isolated];
+        if !options.soft_limits {
+            // The job may use the CPUs that it declared, rounded up, for its time limit and its grace period. A second is
+            // added, so that a job can reach this limit only by using more CPUs than it declared.
+            let time_ms = self.timeout_ms.saturating_add(options.grace().as_millis() as u64);
+            let cpu = Duration::from_millis(time_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
+            limits.push(Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20));
+            limits.push(Limit::Cpu(cpu + Duration::from_secs(1)));
         }
+        let pipes = vec![PipeKind::Input, PipeKind::Output, PipeKind::Error];
+        Command { program, args: words.collect(), env, dir: Some(dir.into()), pipes, limits }
     }
 
     fn file_name(&self) -> String {

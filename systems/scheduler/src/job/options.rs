@@ -3,15 +3,27 @@
 //! They are stored as one JSON object in the [`option`](JobSpec::option) named `options`. A job that uses none of them
 //! has no such entry, and pays nothing for them.
 
+use super::labels::{self, Demand, Labels};
+use super::secrets::{self, Webhook};
 use super::{Indexes, JobSpec};
+use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 pub(super) const OPTIONS: &str = "options";
 
 /// The maximum number of direct prerequisites of a job.
 const PREREQUISITES_MAX: usize = 10_000;
+
+/// The maximum number of secrets that a job names.
+const SECRETS_MAX: usize = 64;
+
+/// The maximum length of a working directory in bytes, as in Linux.
+const DIRECTORY_BYTES_MAX: usize = 4095;
+
+/// The default and the maximum time from SIGTERM to SIGKILL, in seconds.
+const GRACE_S: f64 = 10.0;
+const GRACE_MAX_S: f64 = 3600.0;
 
 /// The fields have the names that they have in a submission. A new field must have an empty default.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -34,7 +46,8 @@ pub(crate) struct JobOptions {
     /// The names of the secrets that the program receives.
     pub(crate) secrets: Vec<String>,
     /// The labels that the job's worker must have.
-    pub(crate) labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "labels::deserialize")]
+    pub(crate) labels: Labels,
     /// The working directory.
     pub(crate) directory: Option<String>,
     /// The time between SIGTERM and SIGKILL, in seconds.
@@ -48,10 +61,33 @@ pub(crate) struct JobOptions {
 impl JobOptions {
     /// Returns a message for the submitter if an option is invalid.
     pub(crate) fn validate(&self) -> Result<(), String> {
+        self.validate_process()?;
         if self.after.len() + self.after_any.len() > PREREQUISITES_MAX {
             return Err(format!("a job can depend on at most {PREREQUISITES_MAX} jobs"));
         }
         Ok(())
+    }
+
+    fn validate_process(&self) -> Result<(), String> {
+        if self.grace_s.is_some_and(|grace_s| !(0.0..=GRACE_MAX_S).contains(&grace_s)) {
+            return Err(format!("\"grace_s\" has to be from 0 to {GRACE_MAX_S}"));
+        }
+        if let Some(path) = &self.directory {
+            let is_absolute = path == "~" || path.starts_with("~/") || path.starts_with('/');
+            if !is_absolute || path.len() > DIRECTORY_BYTES_MAX || path.contains('\0') {
+                return Err("\"directory\" has to be a path on the worker that begins with / or ~/".into());
+            }
+        }
+        if self.secrets.len() > SECRETS_MAX {
+            return Err(format!("a job can name at most {SECRETS_MAX} secrets"));
+        }
+        self.secrets.iter().try_for_each(|name| secrets::check_name(name))?;
+        self.notify.iter().try_for_each(|notify| Webhook::of(notify).check())
+    }
+
+    /// Returns the time from SIGTERM to SIGKILL.
+    pub(crate) fn grace(&self) -> Duration {
+        Duration::from_secs_f64(self.grace_s.unwrap_or(GRACE_S).clamp(0.0, GRACE_MAX_S))
     }
 
     /// Returns the name of each prerequisite, and whether any outcome satisfies it.
@@ -65,6 +101,10 @@ impl JobSpec {
     /// Parses the job's options.
     pub(crate) fn options(&self) -> JobOptions {
         self.option(OPTIONS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn demand(&self) -> Demand {
+        Demand { size: self.size(), labels: self.options().labels }
     }
 
     /// Replaces the job's options. Defaults are omitted, so that a stored job still equals its resubmission after a

@@ -6,8 +6,9 @@
 //! measures prevent this. A job's declared resources are subtracted as soon as it is assigned, and the random draw
 //! keeps the same load figures from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
 
-use crate::job::{JobSpec, Size};
+use crate::job::{Demand, JobSpec, Size};
 use crate::resources::Resources;
+use crate::state_machine::workers::Workers;
 use core::fmt::Write as _;
 use machine::Rng;
 
@@ -46,6 +47,11 @@ impl Candidate {
     /// Whether the worker could take a job of this size if it were idle.
     pub(super) fn is_large_enough_for(&self, size: Size) -> bool {
         size.fits_in(self.resources.size())
+    }
+
+    /// Whether the worker is large enough and has the required labels.
+    pub(super) fn suits(&self, demand: &Demand, profiles: &Workers) -> bool {
+        self.is_large_enough_for(demand.size) && profiles.has_labels(self.worker, &demand.labels)
     }
 
     /// Whether the worker's CPU or memory is fully assigned.
@@ -88,15 +94,19 @@ pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     }
 }
 
-/// Returns the workers that are large enough for a job of this size. The leader is included only if no other worker is
-/// large enough.
-pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Candidate> {
-    let mut large: Vec<Candidate> =
-        workers.iter().filter(|each| each.is_large_enough_for(size)).copied().collect();
-    if large.len() > 1 {
-        large.retain(|each| each.worker != leader);
+/// Returns the workers that suit a demand. The leader is included only if no other worker suits it.
+pub(super) fn eligible(
+    demand: &Demand,
+    workers: &[Candidate],
+    profiles: &Workers,
+    leader: u16,
+) -> Vec<Candidate> {
+    let mut suited: Vec<Candidate> =
+        workers.iter().filter(|each| each.suits(demand, profiles)).copied().collect();
+    if suited.len() > 1 {
+        suited.retain(|each| each.worker != leader);
     }
-    large
+    suited
 }
 
 /// Chooses a worker, and returns it with a description of the figures behind the choice. Returns `None` if no worker

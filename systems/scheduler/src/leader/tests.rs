@@ -46,12 +46,17 @@ fn oversized_jobs_do_not_block_smaller_ones() {
 #[test]
 fn silent_worker_keeps_its_jobs_until_its_lease_expires() {
     let at = |ms| Instant::ZERO + Duration::from_millis(ms);
-    for (reason, dead_after_ms) in [(DisconnectReason::Reset, 200), (DisconnectReason::TimedOut, 1500)] {
-        let mut leader = Leader::new(1, at(0), Seed::new(1).stream("leader"));
+    let id = JobId::from_key("key");
+    let assigned = Change::Assigned { id, attempt: 1, worker: 2, boot_id: 1, why: String::new() };
+    let store = store([submitted("key", r#""cpu":1"#), assigned]);
+    let job = store.job(id).expect("the job should exist");
+    // Only the exit of the process that has the job shortens the wait.
+    for (exited_boot_id, lost_after_ms) in [(1, 150), (9, 1500)] {
+        let mut leader = leader();
         leader.on_heartbeat(at(0), 2, heartbeat());
-        leader.on_disconnect(at(50), 2, reason);
-        let is_dead = |ms| leader.workers[&2].dead_reason(at(ms)).is_some();
-        assert_eq!([dead_after_ms - 1, dead_after_ms].map(is_dead), [false, true], "{reason:?}");
+        leader.on_exit(at(50), 2, exited_boot_id);
+        let is_lost = |ms| leader.lost_reason(at(ms), job, 2, &store).is_some();
+        assert_eq!([lost_after_ms - 1, lost_after_ms].map(is_lost), [false, true]);
     }
 }
 

@@ -25,7 +25,7 @@ impl Node {
         self.is_changed = true;
         self.boot_id = self.rng.next_u64();
         if let Some(worker) = &mut self.worker {
-            worker.crash(self.boot_id, cx);
+            worker.crash(self.boot_id, &self.settings, cx);
         }
         self.proposals.restart(self.boot_id);
         self.reads.clear();

@@ -9,6 +9,7 @@ use crate::resources::Resources;
 use crate::state_machine::JobStore;
 use crate::worker::Worker;
 use consensus::{ParseError, Standing};
+use core::time::Duration;
 use machine::{Blob, Instant, LinkEvent, NodeId};
 
 /// This node's view of another node.
@@ -78,10 +79,20 @@ impl Node {
                     peer.clock = Some((cx.now(), wall_ms.to_native()));
                 }
             }
-            ArchivedMessage::HeartbeatAck { boot_id, number } => {
-                if let Some(worker) = self.worker.as_mut().filter(|_| *boot_id == self.boot_id) {
-                    worker.lease.on_heartbeat_ack(number.to_native());
+            ArchivedMessage::HeartbeatAck { boot_id, number, term, unconfirmed_ms } => {
+                let is_current = *boot_id == self.boot_id && *term >= self.raft.term();
+                if let Some(worker) = self.worker.as_mut().filter(|_| is_current) {
+                    worker.lease.on_heartbeat_ack(
+                        number.to_native(),
+                        Duration::from_millis(unconfirmed_ms.to_native()),
+                    );
                 }
+            }
+            ArchivedMessage::ConfirmTerm { term, asked_ns } => {
+                self.on_confirm_term(from, term.to_native(), asked_ns.to_native(), cx)
+            }
+            ArchivedMessage::TermConfirmed { term, asked_ns } => {
+                self.on_term_confirmed(from, term.to_native(), asked_ns.to_native())
             }
             ArchivedMessage::BulkMark(mark) => {
                 cx.send_to_node(from, CORE, Message::BulkAck(mark.to_native()))
@@ -129,10 +140,12 @@ impl Node {
     pub(super) fn send_heartbeat(&mut self, cx: &mut impl Cx) {
         self.heartbeats += 1;
         let heartbeat = self.heartbeat();
+        self.request_confirmation(cx);
+        let unconfirmed = self.unconfirmed_for(cx.now());
         if let Some(worker) = &mut self.worker {
             worker.lease.on_heartbeat_sent(self.heartbeats, cx.now());
-            if self.leader.is_some() {
-                worker.lease.on_heartbeat_ack(self.heartbeats);
+            if let Some(unconfirmed) = unconfirmed {
+                worker.lease.on_heartbeat_ack(self.heartbeats, unconfirmed);
             }
         }
         let message = Message::Heartbeat(heartbeat.clone());
@@ -150,8 +163,13 @@ impl Node {
         if !self.is_voter(from) {
             self.raft.greet(from);
         }
-        if self.leader.is_some() {
-            let ack = Message::HeartbeatAck { boot_id: heartbeat.boot_id, number: heartbeat.number };
+        if let Some(unconfirmed) = self.unconfirmed_for(cx.now()) {
+            let ack = Message::HeartbeatAck {
+                boot_id: heartbeat.boot_id,
+                number: heartbeat.number,
+                term: self.raft.term(),
+                unconfirmed_ms: unconfirmed.as_millis() as u64,
+            };
             cx.send_to_node(from, CORE, ack);
         }
         if let Some(peer) = self.peers.get_mut(&from.0) {
@@ -196,9 +214,6 @@ impl Node {
         }
         if !self.storage.is_full {
             self.raft.on_unreachable(now, node);
-        }
-        if let (Some(leader), LinkEvent::Down(reason)) = (&mut self.leader, link) {
-            leader.on_disconnect(now, node.0, reason);
         }
     }
 }

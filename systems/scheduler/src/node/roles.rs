@@ -17,6 +17,8 @@ impl Node {
         if self.pending_crash.is_some() {
             return false;
         }
+        self.register_worker(cx.now());
+        self.deliver_notifications(cx);
         let is_full = self.storage.is_full;
         if let Some(leader) = self.leader.as_mut().filter(|_| !is_full) {
             let me = self.me.node.0;
@@ -26,7 +28,13 @@ impl Node {
                 Some(peer) => peer.is_reachable && peer.stopping_position(node, &self.store).is_none(),
                 None => node == me && self.shutdown.is_none(),
             };
-            let actions = leader.step(cx.clocks(), &self.store, takes_jobs, self.config.result_ttl);
+            let is_registered = |node: u16| {
+                let heartbeat = self.peers.get(&node).and_then(|peer| peer.heartbeat.as_ref());
+                let boot_id = heartbeat.map_or(self.boot_id, |(_, heartbeat)| heartbeat.boot_id);
+                self.store.topics.workers.boot_id(node) == Some(boot_id)
+            };
+            let is_ready = |node| takes_jobs(node) && is_registered(node);
+            let actions = leader.step(cx.clocks(), &self.store, is_ready, self.config.result_ttl);
             for action in actions {
                 self.carry_out(action, cx);
             }

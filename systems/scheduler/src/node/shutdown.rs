@@ -37,6 +37,10 @@ impl Node {
     pub(crate) fn on_shutdown(&mut self, by: Instant, cx: &mut impl Cx) {
         let left = by.since(cx.now());
         let stop_programs_at = cx.now() + left.saturating_sub(RETURN_WITHIN.min(left / 4));
+        if let Some(worker) = &mut self.worker {
+            // Most of the time is left for programs to finish undisturbed.
+            worker.stop_by(stop_programs_at, stop_programs_at.since(cx.now()) / 3);
+        }
         self.shutdown =
             Some(Shutdown { stop_programs_at, is_announced: false, acted_at: None, is_complete: false });
         self.log("Is shutting down");

@@ -76,6 +76,22 @@ impl Node {
         );
         let leads = self.raft.leader() == Some(self.me.node) && !self.is_stopped;
         into.gauge("scheduler_leads", "1 if this node is the leader, otherwise 0", i64::from(leads));
+        let totals = self.store.topics.outbox.totals;
+        into.gauge(
+            "scheduler_notifications_pending",
+            "notifications that wait for a webhook",
+            totals.pending() as i64,
+        );
+        into.counter(
+            "scheduler_notifications_delivered_total",
+            "notifications that a webhook has accepted",
+            totals.delivered,
+        );
+        into.counter(
+            "scheduler_notifications_dropped_total",
+            "notifications that were given up",
+            totals.dropped,
+        );
         let worker = self.worker.as_ref();
         into.gauge(
             "scheduler_running",

@@ -171,7 +171,7 @@ impl Node {
         self.storage.snapshot = SnapshotStage::None;
         self.leader = None;
         if let Some(worker) = &mut self.worker {
-            worker.crash(self.boot_id, cx);
+            worker.crash(self.boot_id, &self.settings, cx);
         }
     }
 }

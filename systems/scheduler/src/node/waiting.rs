@@ -3,7 +3,7 @@
 
 use super::Node;
 use crate::config::NodeKind;
-use crate::job::{Job, JobId, JobState};
+use crate::job::{Job, JobId, JobState, labels};
 use crate::leader::{Candidate, exclude_leader, waiting_reason};
 use core::cell::OnceCell;
 use machine::Instant;
@@ -57,7 +57,15 @@ impl WaitingReasons<'_> {
             let due = node.store.waiting().filter(|job| job.not_before_ms <= node.wall_ms);
             (node.workers(self.now), due.take(AHEAD_MAX).map(|job| job.id).zip(0..).collect())
         });
-        Some(waiting_reason(&job.spec, workers, ahead.get(&job.id).copied().unwrap_or(AHEAD_MAX)))
+        let required = job.spec.options().labels;
+        let mut workers = workers.clone();
+        workers.retain(|each| store.topics.workers.has_labels(each.worker, &required));
+        if workers.is_empty() && !required.is_empty() {
+            let labels = labels::describe(&required);
+            return Some(format!("waits for a worker with {labels}: no live worker matches (--label)"));
+        }
+        exclude_leader(&mut workers, node.raft.leader()?.0);
+        Some(waiting_reason(&job.spec, &workers, ahead.get(&job.id).copied().unwrap_or(AHEAD_MAX)))
     }
 }
 
@@ -66,14 +74,21 @@ impl Node {
         WaitingReasons { node: self, now, shared: OnceCell::new() }
     }
 
-    /// Whether some worker is large enough for some waiting job.
+    /// Whether some worker suits some waiting job.
     pub(super) fn has_placeable_job(&self) -> bool {
         let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
         let rooms = servers.filter_map(|member| match self.peers.get(&member.node.0) {
-            Some(peer) => peer.heartbeat.as_ref().map(|(_, heartbeat)| heartbeat.resources.size()),
-            None => Some(self.resources.size()),
+            Some(peer) => {
+                peer.heartbeat.as_ref().map(|(_, heartbeat)| (member.node.0, heartbeat.resources.size()))
+            }
+            None => Some((member.node.0, self.resources.size())),
         });
-        self.store.waiting_sizes().any(|size| rooms.clone().any(|room| size.fits_in(room)))
+        let profiles = &self.store.topics.workers;
+        self.store.waiting_demands().any(|demand| {
+            rooms.clone().any(|(worker, room)| {
+                demand.size.fits_in(room) && profiles.has_labels(worker, &demand.labels)
+            })
+        })
     }
 
     /// Returns the workers that accept jobs, with their current load.
@@ -88,9 +103,6 @@ impl Node {
             })
             .filter(|each| each.resources.cpu_milli > 0)
             .collect();
-        if let Some(leader) = self.raft.leader() {
-            exclude_leader(&mut workers, leader.0);
-        }
         for job in self.store.with_workers() {
             if let Some(each) = workers.iter_mut().find(|each| Some(each.worker) == job.worker) {
                 each.assigned_cpu_milli += job.spec.cpu_milli;

@@ -7,7 +7,7 @@ use super::retention::Retention;
 use super::topics::Topics;
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, Rejection, UNFINISHED_MAX};
-use crate::job::{Job, JobId, JobSpec, JobState, Size};
+use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -121,14 +121,14 @@ impl JobStore {
         self.waiting.iter().filter_map(|id| self.job(id))
     }
 
-    /// Returns the IDs of the waiting jobs whose size satisfies `fits`.
-    pub(crate) fn waiting_that(&self, fits: impl Fn(Size) -> bool) -> Fitting<'_> {
+    /// Returns the IDs of the waiting jobs whose demand satisfies `fits`.
+    pub(crate) fn waiting_that(&self, fits: impl Fn(&Demand) -> bool) -> Fitting<'_> {
         self.waiting.fitting(fits)
     }
 
-    /// Returns the distinct sizes of the waiting jobs.
-    pub(crate) fn waiting_sizes(&self) -> impl Iterator<Item = Size> {
-        self.waiting.sizes()
+    /// Returns the distinct demands of the waiting jobs.
+    pub(crate) fn waiting_demands(&self) -> impl Iterator<Item = &Demand> {
+        self.waiting.demands()
     }
 
     /// Returns the jobs that are assigned or running.

@@ -1,10 +1,10 @@
 //! The queue of jobs that are waiting for a worker. It is ordered by acceptance, so a job that lost its worker keeps
 //! its place ahead of newer jobs.
 //!
-//! Jobs are also indexed by size. The leader scans the queue after every event, and must be able to skip thousands of
-//! jobs that are too large for every worker.
+//! Jobs are also indexed by size and labels. The leader scans the queue after every event, and must be able to skip thousands of
+//! jobs that fit no worker.
 
-use crate::job::{Job, JobId, Size};
+use crate::job::{Demand, Job, JobId};
 use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
@@ -14,21 +14,21 @@ type Place = (u64, JobId);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     all: BTreeSet<Place>,
-    by_size: BTreeMap<Size, BTreeSet<Place>>,
+    by_demand: BTreeMap<Demand, BTreeSet<Place>>,
 }
 
 impl Queue {
     pub(super) fn insert(&mut self, job: &Job) {
         let place = (job.accepted_index, job.id);
         self.all.insert(place);
-        self.by_size.entry(job.spec.size()).or_default().insert(place);
+        self.by_demand.entry(job.spec.demand()).or_default().insert(place);
     }
 
     pub(super) fn remove(&mut self, job: &Job) {
-        let (place, size) = ((job.accepted_index, job.id), job.spec.size());
+        let (place, demand) = ((job.accepted_index, job.id), job.spec.demand());
         self.all.remove(&place);
-        if self.by_size.get_mut(&size).is_some_and(|same| same.remove(&place) && same.is_empty()) {
-            self.by_size.remove(&size);
+        if self.by_demand.get_mut(&demand).is_some_and(|same| same.remove(&place) && same.is_empty()) {
+            self.by_demand.remove(&demand);
         }
     }
 
@@ -40,30 +40,30 @@ impl Queue {
         self.all.iter().map(|(_, id)| *id)
     }
 
-    /// Returns the distinct sizes of the queued jobs.
-    pub(super) fn sizes(&self) -> impl Iterator<Item = Size> {
-        self.by_size.keys().copied()
+    /// Returns the distinct demands of the queued jobs.
+    pub(super) fn demands(&self) -> impl Iterator<Item = &Demand> {
+        self.by_demand.keys()
     }
 
-    pub(super) fn fitting(&self, fits: impl Fn(Size) -> bool) -> Fitting<'_> {
+    pub(super) fn fitting(&self, fits: impl Fn(&Demand) -> bool) -> Fitting<'_> {
         let mut lines: Vec<_> =
-            self.by_size.iter().filter(|(size, _)| fits(**size)).map(|(_, same)| same.iter()).collect();
+            self.by_demand.iter().filter(|(demand, _)| fits(demand)).map(|(_, same)| same.iter()).collect();
         let firsts = lines.iter_mut().enumerate().filter_map(|(at, line)| Some(Reverse((*line.next()?, at))));
         Fitting { firsts: firsts.collect(), lines, last_line: None }
     }
 }
 
-/// An iterator over the waiting jobs of selected sizes, in queue order.
+/// An iterator over the waiting jobs of selected demands, in queue order.
 pub(crate) struct Fitting<'a> {
-    /// One iterator per size.
+    /// One iterator per demand.
     lines: Vec<btree_set::Iter<'a, Place>>,
     firsts: BinaryHeap<Reverse<(Place, usize)>>,
     last_line: Option<usize>,
 }
 
 impl Fitting<'_> {
-    /// Skips all remaining jobs that have the size of the job returned last.
-    pub(crate) fn skip_size(&mut self) {
+    /// Skips all remaining jobs that have the demand of the job returned last.
+    pub(crate) fn skip_demand(&mut self) {
         self.last_line = None;
     }
 }
@@ -102,8 +102,11 @@ mod tests {
         let mut queue = Queue::default();
         jobs.iter().for_each(|job| queue.insert(job));
         queue.remove(&jobs[4]);
-        let fitting = queue.fitting(|size| size.cpu_milli <= 4000);
+        let fitting = queue.fitting(|demand| demand.size.cpu_milli <= 4000);
         assert_eq!(fitting.map(|id| id.0).collect::<Vec<_>>(), [1, 3, 4, 6]);
-        assert_eq!(queue.sizes().map(|size| size.cpu_milli).collect::<Vec<_>>(), [1000, 2000, 9000]);
+        assert_eq!(
+            queue.demands().map(|demand| demand.size.cpu_milli).collect::<Vec<_>>(),
+            [1000, 2000, 9000]
+        );
     }
 }

@@ -7,11 +7,15 @@
 use super::arrays::{Array, Arrays};
 use super::definitions::{DefinitionChange, Definitions, DefinitionsPart};
 use super::operation::RecentOrigins;
+use super::outbox::{Notification, Outbox, Totals};
 use super::runs::{Run, Runs};
+use super::secrets::{Secret, Secrets};
+use super::workers::{Registration, Workers};
 use super::{AppliedEntry, JobStore, Reply};
 use crate::job::{Job, JobId, JobSpec};
 use crate::members::MemberList;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::sync::Arc;
 
 /// The replicated state of each topic.
@@ -19,6 +23,9 @@ use std::sync::Arc;
 pub(crate) struct Topics {
     pub(super) origins: RecentOrigins,
     pub(crate) members: MemberList,
+    pub(crate) workers: Workers,
+    pub(crate) secrets: Secrets,
+    pub(crate) outbox: Outbox,
     pub(super) runs: Runs,
     pub(super) arrays: Arrays,
     pub(super) definitions: Definitions,
@@ -27,7 +34,7 @@ pub(crate) struct Topics {
 /// A change for which the released [`Change`](super::Change) has no variant.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub(crate) enum Operation {
-    /// Submits an array, or a job with prerequisites.
+    /// Submits an array, or a job with prerequisites or secrets.
     Submit {
         key: String,
         spec: Box<JobSpec>,
@@ -36,6 +43,21 @@ pub(crate) enum Operation {
     Members {
         list: MemberList,
         reply: serde_json::Value,
+    },
+    Register(Registration),
+    SetSecret {
+        name: String,
+        sealed: String,
+    },
+    RemoveSecret {
+        name: String,
+    },
+    TestWebhook,
+    /// Removes a notification from the outbox.
+    Notified {
+        webhook: String,
+        number: u64,
+        is_delivered: bool,
     },
     CancelRun(JobId),
     RetryRun(JobId),
@@ -47,6 +69,10 @@ pub(crate) enum Operation {
 pub(super) enum Part {
     Origins(RecentOrigins),
     Members(MemberList),
+    Workers(Workers),
+    Secret(Arc<Secret>),
+    OutboxTotals(Totals),
+    Notification(Arc<Notification>),
     Run(Arc<Run>),
     Array(JobId, Arc<Array>),
     Definitions(DefinitionsPart),
@@ -55,11 +81,33 @@ pub(super) enum Part {
 impl JobStore {
     pub(super) fn dispatch(&mut self, at: AppliedEntry, operation: Operation) -> Reply {
         match operation {
-            Operation::Submit { key, spec } => self.submit_related(at, &key, *spec).into(),
             Operation::Members { list, reply } => match self.topics.members.apply(&list) {
                 true => Reply::ok(reply),
                 false => Reply::error(503, "the members were changed at the same time: repeat the request"),
             },
+            Operation::Submit { key, spec } => match self.topics.secrets.check(&spec.options()) {
+                Err(why) if self.job(JobId::from_key(&key)).is_none() => Reply::error(400, why),
+                _ => self.submit_related(at, &key, *spec).into(),
+            },
+            Operation::Register(registration) => {
+                self.topics.workers.register(registration);
+                Reply::ok(json!({}))
+            }
+            Operation::SetSecret { name, sealed } => {
+                self.topics.secrets.set(Arc::new(Secret { name, sealed, updated_ms: at.at_ms }))
+            }
+            Operation::RemoveSecret { name } => {
+                self.topics.outbox.discard(&name);
+                self.topics.secrets.remove(&name)
+            }
+            Operation::TestWebhook => {
+                self.notify_test();
+                Reply::new(202, json!({}))
+            }
+            Operation::Notified { webhook, number, is_delivered } => {
+                self.topics.outbox.settle(&webhook, number, is_delivered);
+                Reply::ok(json!({}))
+            }
             Operation::CancelRun(id) => self.cancel_run(at, id),
             Operation::RetryRun(id) => self.retry_run(at, id),
             Operation::Definitions(change) => self.change_definitions(at, change),
@@ -69,6 +117,10 @@ impl JobStore {
     pub(super) fn topic_parts(&self) -> Vec<Part> {
         let mut parts = vec![Part::Origins(self.topics.origins.clone())];
         parts.push(Part::Members(self.topics.members.clone()));
+        parts.push(Part::Workers(self.topics.workers.clone()));
+        parts.extend(self.topics.secrets.iter().cloned().map(Part::Secret));
+        parts.push(Part::OutboxTotals(self.topics.outbox.totals));
+        parts.extend(self.topics.outbox.iter().cloned().map(Part::Notification));
         parts.extend(self.topics.runs.all().cloned().map(Part::Run));
         parts.extend(self.topics.arrays.all().map(|(id, array)| Part::Array(*id, Arc::clone(array))));
         parts.extend(self.topics.definitions.parts().into_iter().map(Part::Definitions));
@@ -80,6 +132,10 @@ impl JobStore {
         match part {
             Part::Origins(origins) => self.topics.origins = origins,
             Part::Members(list) => self.topics.members = list,
+            Part::Workers(workers) => self.topics.workers = workers,
+            Part::Secret(secret) => drop(self.topics.secrets.set(secret)),
+            Part::OutboxTotals(totals) => self.topics.outbox.totals = totals,
+            Part::Notification(notification) => self.topics.outbox.insert(notification),
             Part::Run(run) => self.topics.runs.insert(run),
             Part::Array(id, array) => self.topics.arrays.insert(id, array),
             Part::Definitions(part) => self.topics.definitions.restore(part),
@@ -93,6 +149,7 @@ impl JobStore {
 
     /// Runs after a job has reached a final state.
     pub(super) fn on_job_ended(&mut self, at: AppliedEntry, id: JobId) {
+        self.notify_if_failed(id);
         self.close_array(at, id);
         if let Some(run) = self.count_ended_in_run(at, id) {
             self.on_run_ended(at, run);

@@ -4,11 +4,13 @@
 //! complete. The result is therefore built only when all three have ended. If a stream breaks or never ends, the result
 //! records the problem.
 
+use super::mask::Mask;
 use super::output::Output;
 use crate::job::JobResult;
 use crate::job::output::OutputPart;
 use crate::state_machine::CANCELLED;
 use core::time::Duration;
+use machine::child_options::LEASE_EXPIRED;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal};
 
 /// After the process has exited, the worker checks its streams for EOF at most this many times, and then closes them.
@@ -51,6 +53,7 @@ enum Phase {
 struct Stream {
     name: &'static str,
     output: Output,
+    mask: Mask,
     /// `None` until the pipe is open.
     conn: Option<ConnId>,
     /// How the stream ended, or `None` if it has not.
@@ -58,8 +61,12 @@ struct Stream {
 }
 
 impl Stream {
-    fn new(name: &'static str) -> Self {
-        Self { name, output: Output::default(), conn: None, end: None }
+    fn new(name: &'static str, mask: Mask) -> Self {
+        Self { name, mask, output: Output::default(), conn: None, end: None }
+    }
+
+    fn add(&mut self, bytes: &[u8], is_last: bool) {
+        self.output.add(&self.mask.filter(bytes, is_last));
     }
 
     /// Returns why the stream's output may be incomplete.
@@ -76,6 +83,7 @@ impl Stream {
 pub(super) enum StopReason {
     TimedOut,
     LeaseExpired,
+    Shutdown,
     Cancelled,
     /// The job is no longer assigned to this worker.
     Unwanted,
@@ -83,14 +91,19 @@ pub(super) enum StopReason {
 
 #[derive(Debug)]
 pub(super) struct Attempt {
-    process: ChildId,
+    /// `None` if no process could be requested.
+    process: Option<ChildId>,
     phase: Phase,
     stdin: Option<ConnId>,
     stdout: Stream,
     stderr: Stream,
     started_at: Instant,
     timeout: Duration,
-    stop_reason: Option<StopReason>,
+    /// The time from SIGTERM to SIGKILL.
+    pub(super) grace: Duration,
+    pub(super) stop_reason: Option<StopReason>,
+    /// The end of the grace period, between SIGTERM and SIGKILL.
+    kill_at: Option<Instant>,
     /// A description of the memory usage, if the process was killed for exceeding its limit.
     over_memory: Option<Box<str>>,
     /// When the attempt's start or result was last proposed.
@@ -101,20 +114,35 @@ pub(super) struct Attempt {
 
 impl Attempt {
     /// An attempt whose process is being started.
-    pub(super) fn new(process: ChildId, timeout: Duration, now: Instant) -> Self {
+    pub(super) fn new(
+        process: Option<ChildId>,
+        timeout: Duration,
+        grace: Duration,
+        mask: Mask,
+        now: Instant,
+    ) -> Self {
         Self {
             process,
             phase: Phase::Starting,
             stdin: None,
-            stdout: Stream::new("standard output"),
-            stderr: Stream::new("standard error"),
+            stdout: Stream::new("standard output", mask.clone()),
+            stderr: Stream::new("standard error", mask),
             started_at: now,
             timeout,
+            grace,
             stop_reason: None,
+            kill_at: None,
             over_memory: None,
             reported_at: None,
             results_sent: 0,
         }
+    }
+
+    /// An attempt that fails without a process.
+    pub(super) fn failed(why: &str, now: Instant) -> Self {
+        let mut attempt = Self::new(None, Duration::ZERO, Duration::ZERO, Mask::default(), now);
+        attempt.on_child(now, &ChildEvent::Unstarted(why.into()));
+        attempt
     }
 
     /// The process id, while it runs.
@@ -142,20 +170,30 @@ impl Attempt {
         matches!(self.phase, Phase::Running { .. }) && now.since(self.started_at) >= self.timeout
     }
 
-    /// Kills the process, unless it has exited or is already being killed. Returns whether it sent the signal.
-    pub(super) fn stop(&mut self, reason: StopReason, cx: &mut impl Context) -> bool {
-        let is_to_end = self.is_running() && self.stop_reason.is_none();
-        if is_to_end {
+    /// Sends SIGTERM, and SIGKILL once `kill_at` has passed. The caller repeats the call until the process has ended.
+    /// The first reason and the earliest time count.
+    pub(super) fn stop(&mut self, reason: StopReason, kill_at: Instant, cx: &mut impl Context) {
+        let Some(process) = self.process.filter(|_| self.is_running()) else { return };
+        if self.stop_reason.is_none() {
             self.stop_reason = Some(reason);
-            cx.signal(self.process, Signal::Kill);
+            self.kill_at = Some(kill_at);
+            if cx.now() < kill_at {
+                cx.signal(process, Signal::Terminate);
+            }
         }
-        is_to_end
+        if self.kill_at.take_if(|first| kill_at.min(*first) <= cx.now()).is_some() {
+            cx.signal(process, Signal::Kill);
+        }
     }
 
-    /// Whether the worker killed the process for a reason unrelated to the program, which makes the result meaningless.
+    /// Whether the process has ended because it was stopped for a reason unrelated to the program. Its result must not
+    /// end the job.
     pub(super) fn was_stopped(&self) -> bool {
-        matches!(self.stop_reason, Some(StopReason::LeaseExpired | StopReason::Unwanted))
-            && self.result().is_some_and(|result| result.signal == Some(SIGKILL))
+        !self.is_running()
+            && matches!(
+                self.stop_reason,
+                Some(StopReason::LeaseExpired | StopReason::Shutdown | StopReason::Unwanted)
+            )
     }
 
     /// Registers one of the process's pipes.
@@ -173,7 +211,7 @@ impl Attempt {
 
     pub(super) fn on_bytes(&mut self, conn: ConnId, bytes: &[u8]) {
         if let Some(stream) = self.stream(conn) {
-            stream.output.add(bytes);
+            stream.add(bytes, false);
         }
     }
 
@@ -192,14 +230,17 @@ impl Attempt {
 
     pub(super) fn on_child(&mut self, now: Instant, event: &ChildEvent) {
         let draining = |exit, signal| Phase::Draining { exit, signal, checks: 0, next_check: now };
+        if matches!(event, ChildEvent::Unstarted(why) if **why == *LEASE_EXPIRED) {
+            self.stop_reason.get_or_insert(StopReason::LeaseExpired);
+        }
         self.phase = match event {
             ChildEvent::Started { pid } => {
                 self.started_at = now;
                 Phase::Running { pid: *pid }
             }
-            // If the process was already running, `Unstarted` means that the process was killed for exceeding its memory limit.
+            // If the process was already running, `Unstarted` means that the supervisor has stopped it.
             ChildEvent::Unstarted(why) if matches!(self.phase, Phase::Running { .. }) => {
-                self.over_memory = Some(why.clone());
+                self.over_memory = (**why != *LEASE_EXPIRED).then(|| why.clone());
                 draining(128 + SIGKILL, Some(SIGKILL))
             }
             ChildEvent::Unstarted(why) => Phase::Done(Box::new(JobResult {
@@ -223,7 +264,9 @@ impl Attempt {
             }
             return Vec::new();
         }
-        let why = signal.map(|signal| self.signal_reason(signal));
+        self.stdout.add(&[], true);
+        self.stderr.add(&[], true);
+        let why = self.stop_sentence().or_else(|| signal.map(|signal| self.signal_reason(signal)));
         let why = why.or_else(|| self.stdout.incomplete_reason()).or_else(|| self.stderr.incomplete_reason());
         let note = (!is_complete).then(|| HELD_OPEN.to_owned());
         let (stdout, stdout_left_out) = self.stdout.output.to_text();
@@ -236,15 +279,26 @@ impl Attempt {
         open.filter_map(|stream| stream.conn).chain(self.stdin.take()).collect()
     }
 
+    /// Returns why the worker stopped the program. The attempt has then failed even if the program exited with status 0,
+    /// because a program that handles SIGTERM has not finished its work.
+    fn stop_sentence(&self) -> Option<String> {
+        Some(match self.stop_reason? {
+            StopReason::TimedOut => {
+                format!("its time limit of {} s was exceeded", self.timeout.as_secs_f64())
+            }
+            StopReason::Cancelled => CANCELLED.into(),
+            StopReason::LeaseExpired => {
+                "it was stopped, because its worker had lost contact with the leader".into()
+            }
+            StopReason::Shutdown | StopReason::Unwanted => return None,
+        })
+    }
+
     fn signal_reason(&self, signal: i32) -> String {
         if let Some(used) = &self.over_memory {
             return format!("{used} (memory_mb)");
         }
         match signal {
-            _ if self.stop_reason == Some(StopReason::TimedOut) => {
-                format!("its time limit of {} s was exceeded", self.timeout.as_secs_f64())
-            }
-            _ if self.stop_reason == Some(StopReason::Cancelled) => CANCELLED.into(),
             SIGXCPU => "it used more CPU time than it declared".into(),
             _ => format!("it was killed by signal {signal}"),
         }
@@ -263,9 +317,13 @@ mod tests {
         Instant::ZERO + Duration::from_millis(millis)
     }
 
+    fn starting() -> Attempt {
+        Attempt::new(Some(ChildId(1)), Duration::from_secs(60), Duration::ZERO, Mask::default(), at(0))
+    }
+
     /// A program that has printed half of a word and exited with status 0.
     fn exited() -> Attempt {
-        let mut attempt = Attempt::new(ChildId(1), Duration::from_secs(60), at(0));
+        let mut attempt = starting();
         attempt.on_child(at(1), &ChildEvent::Started { pid: 7 });
         attempt.on_open(PipeKind::Output, OUT);
         attempt.on_open(PipeKind::Error, ERR);
@@ -323,7 +381,7 @@ mod tests {
 
     #[test]
     fn result_reports_exceeded_memory_limit() {
-        let mut attempt = Attempt::new(ChildId(1), Duration::from_secs(60), at(0));
+        let mut attempt = starting();
         attempt.on_child(at(1), &ChildEvent::Started { pid: 7 });
         attempt.on_open(PipeKind::Output, OUT);
         attempt.on_open(PipeKind::Error, ERR);

@@ -2,14 +2,17 @@
 //! in a readable form.
 
 mod follow;
+mod job_options;
 mod late_options;
 mod lists;
 mod pipelines;
+mod secrets;
 mod submit;
 
 pub(super) mod nodes;
 pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};
+pub(super) use secrets::{Secrets, Webhook, secrets, webhook};
 pub(super) use submit::{Submit, submit};
 
 use super::cluster::split_url;

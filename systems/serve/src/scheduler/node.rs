@@ -151,6 +151,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     };
     removal::check(data)?;
     let mut tls = args.work.tls.config()?;
+    tls.dial = Some(args.work.jobs.webhook_tls());
     args.links.add_to(&mut tls, key.as_ref())?;
     let registration = join::registration(args, kind, data, key.as_ref())?;
     let joined = registration.as_ref().map(|registration| registration.node(ip));
@@ -213,6 +214,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
 
 fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
     let mut settings = Settings::from(config);
+    args.work.jobs.add_to(&mut settings);
     settings.cluster_key = key;
     let key_file = args.key_file.as_ref().and_then(|path| std::path::absolute(path).ok());
     settings.key_file = key_file.map(|path| path.to_string_lossy().into());

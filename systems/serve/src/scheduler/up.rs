@@ -269,6 +269,7 @@ fn node_spec(
         format!("--hide={}", directory.dir.display()),
         format!("--tcp-keepalive={}ms", common.tcp_keepalive.as_millis()),
     ];
+    words.extend(args.work.jobs.arguments());
     words.extend(args.work.allow_unrestricted.then(|| "--allow-unrestricted".into()));
     words.extend(common.insecure_open.then(|| "--insecure-open".into()));
     words.extend(common.host_names.iter().map(|name| format!("--host-name={name}")));
@@ -286,7 +287,10 @@ fn node_spec(
     let command = machine::Command {
         program: options::own_program()?,
         args: words.into_iter().map(Into::into).chain(args.work.logins.arguments()).collect(),
-        env: std::env::var("TMPDIR").ok().map(|at| ("TMPDIR".into(), at.into())).into_iter().collect(),
+        env: ["TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR"]
+            .into_iter()
+            .filter_map(|name| Some((name.into(), std::env::var(name).ok()?.into())))
+            .collect(),
         pipes: vec![machine::PipeKind::Output, machine::PipeKind::Error],
         ..machine::Command::default()
     };

@@ -208,6 +208,19 @@ impl JobStore {
     }
 
     fn record(&mut self, schedule: &mut Schedule, event: Event) {
+        let was_skipping = schedule.history.events.last().is_some_and(|last| last.what == EventKind::Skipped);
+        if event.what == EventKind::Missed || (event.what == EventKind::Skipped && !was_skipping) {
+            let webhooks = match &self.definitions().spec_of(schedule).notify {
+                Some(own) => [Some(own.clone())].into(),
+                None => self
+                    .definitions()
+                    .jobs_of(schedule)
+                    .iter()
+                    .map(|(_, spec)| spec.options().notify)
+                    .collect(),
+            };
+            self.notify_missed(webhooks, &schedule.id, &event.times, &event.why);
+        }
         self.topics.definitions.totals.add(&event);
         schedule.history.add(event);
     }

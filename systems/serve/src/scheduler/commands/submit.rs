@@ -1,5 +1,6 @@
 //! `scheduler submit` sends a program with its options and an optional idempotency key.
 
+use super::job_options::{RunOptions, seconds};
 use super::pipelines::PipelineOptions;
 use super::{Server, print_result, wait};
 use crate::logs::{self, Level, print};
@@ -49,8 +50,8 @@ pub(in crate::scheduler) struct Submit {
     /// Environment variable for the job. Repeatable
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Time limit, in seconds
-    #[arg(long, default_value_t = 60.0, value_name = "SECONDS")]
+    /// Time limit, such as 90s, 36h or 2w. A number without a unit means seconds
+    #[arg(long, default_value_t = 60.0, value_name = "TIME", value_parser = seconds)]
     timeout: f64,
     /// Number of CPUs that the job needs
     #[arg(long, default_value_t = 1.0)]
@@ -61,11 +62,13 @@ pub(in crate::scheduler) struct Submit {
     /// Number of retries if the job fails
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
     retries: u32,
-    /// Delay before the first retry, in seconds; it doubles with each retry [default: 1]
-    #[arg(long, value_name = "SECONDS", requires = "retries")]
+    /// Delay before the first retry, in seconds or with a unit; it doubles with each retry [default: 1]
+    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "retries")]
     retry_delay: Option<f64>,
     #[command(flatten)]
     pipeline: PipelineOptions,
+    #[command(flatten)]
+    running: RunOptions,
     /// Never start the job more than once
     #[arg(long)]
     at_most_once: bool,
@@ -87,7 +90,7 @@ fn check_key(key: &str) -> Result<(), ExitError> {
     Ok(())
 }
 
-fn read(path: &Path) -> Result<String, ExitError> {
+pub(super) fn read(path: &Path) -> Result<String, ExitError> {
     let mut bytes = Vec::new();
     let read = match path.as_os_str() == "-" {
         true => std::io::stdin().read_to_end(&mut bytes),
@@ -182,6 +185,7 @@ pub(in crate::scheduler) fn submit(options: &Submit) -> Result<(), ExitError> {
             body[field] = value;
         }
     }
+    options.running.add_to(&mut body);
     let mut request = ClientRequest::post("/api/v1/jobs").json(&body);
     if let Some(key) = &options.key {
         request = request.header("Idempotency-Key", key);

@@ -1,0 +1,147 @@
+"""Grace periods, frozen workers, directories, labels, secrets and webhooks of the scheduler, with real processes."""
+
+import http.server
+import json
+import queue
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+from pathlib import Path
+
+from _balancer import until
+from _certificates import Authority
+from _scheduler import PATIENCE_SECONDS, Scheduler, kill, outcome
+
+VALUE = "correct-horse-battery"
+TOKEN = "token-in-the-url"
+
+
+class Receiver(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.server.bodies.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+def start_receiver(pair=None):
+    """Returns the URL of a new webhook, and the queue of the bodies that it receives."""
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
+    server.bodies = queue.Queue()
+    if pair:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*pair)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"{'https' if pair else 'http'}://127.0.0.1:{server.server_port}/{TOKEN}", server.bodies
+
+
+def run(cluster, *words, stdin="", status=0):
+    command = [sys.argv[1], *words, "--server", "{}:{}".format(*cluster.client)]
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+    assert done.returncode == status, done
+    return done.stderr if status else done.stdout
+
+
+def shell(cluster, program, *options, status=0):
+    return run(cluster, "submit", "--interpreter", "sh", *options, "-", stdin=program, status=status).strip()
+
+
+def cron_job_has_its_directory_and_no_limits(cluster, folder):
+    options = ["--wait", "--soft-limits", "--timeout", "2w", "--label", f"host={socket.gethostname()},zone=east"]
+    options += ["--env", f"HOME={folder}", "--directory", "~"]
+    assert shell(cluster, "pwd; ls -A; ulimit -t; touch kept", *options).split() == [str(folder), "unlimited"]
+    assert [path.name for path in folder.iterdir()] == ["kept"]
+    assert "there is no directory" in shell(cluster, "", "--wait", "--directory", f"{folder}/none", status=127)
+
+
+def grace_covers_a_process_that_outlives_its_shell(cluster, folder):
+    # The cleanup takes longer than the second that the descendants of a finished job get.
+    child = 'trap "sleep 1.2; touch cleaned; exit" TERM; touch ready; while :; do sleep 0.1; done'
+    job = shell(cluster, f"setsid sh -c '{child}' & wait", "--grace", "1m", "--directory", folder)
+    until((folder / "ready").exists, "the job's start")
+    run(cluster, "cancel", job)
+    until((folder / "cleaned").exists, "the job's cleanup")
+
+
+def lost_worker_has_stopped_its_job(cluster, folder):
+    for how in (signal.SIGSTOP, signal.SIGKILL):
+        program = f"""exec 9> lock; flock -n 9 || exit 1
+            test -e {how.name} && echo alone && exit
+            trap '' TERM; touch {how.name}; sleep 600"""
+        job = shell(cluster, program, "--timeout", "1h", "--directory", folder)
+        until((folder / how.name).exists, "the job's start")
+        worker = cluster.node(cluster.job(job)["worker"])
+        kill(worker, how)
+        assert outcome(cluster.wait(job, at=cluster.log)) == ("finished", "alone\n")
+        if how == signal.SIGSTOP:
+            kill(worker, signal.SIGCONT)
+        cluster.settled()
+
+
+def secret_reaches_only_jobs_that_name_it(cluster, folder):
+    assert "scheduler secrets set PASSWORD" in shell(cluster, "", "--secret", "PASSWORD", status=1)
+    assert VALUE not in run(cluster, "secrets", "set", "PASSWORD", VALUE, status=2)
+    run(cluster, "secrets", "set", "PASSWORD", stdin=VALUE + "\r\n")
+    program = 'printf %s "$PASSWORD" > value; head -c 5 value; sleep 0.1; tail -c +6 value; cat value >&2'
+    job = cluster.wait(shell(cluster, program, "--secret", "PASSWORD", "--directory", folder))
+    assert (folder / "value").read_text() == VALUE
+    assert job["result"]["stdout"] == job["result"]["stderr"] == "***", job
+    assert shell(cluster, "echo ${PASSWORD-unset}", "--wait") == "unset"
+    assert run(cluster, "secrets", "list").split()[-1] == "PASSWORD"
+
+
+def webhooks_receive_failures(cluster, authority):
+    default_url, default = start_receiver(authority.issue("receiver"))
+    own_url, own = start_receiver()
+    run(cluster, "webhook", "set", stdin=default_url + "\n")
+    for options, bodies in [([], default), (["--notify", own_url], own)]:
+        job = shell(cluster, "exit 3", "--name", "backup", *options)
+        assert bodies.get(timeout=PATIENCE_SECONDS)["text"] == f"Job backup ({job}) failed: exit status 3"
+        assert TOKEN not in json.dumps(cluster.job(job))
+
+
+def nothing_is_stored_or_logged_in_clear(cluster):
+    stored = b"".join(path.read_bytes() for path in Path(cluster.data).rglob("*") if path.is_file())
+    assert b"PASSWORD" in stored, "the search should find the names"
+    for text in (VALUE, TOKEN):
+        assert text.encode() not in stored and text not in "".join(cluster.lines), text
+
+
+def secret_needs_its_key_after_a_restart(cluster):
+    cluster.start()
+    assert shell(cluster, "echo ${#PASSWORD}", "--wait", "--secret", "PASSWORD") == str(len(VALUE))
+    cluster.power_cut()
+    Path(cluster.data, "cluster.key").unlink()
+    cluster.start()
+    assert "another cluster key" in shell(cluster, "", "--wait", "--secret", "PASSWORD", status=127)
+    run(cluster, "secrets", "remove", "PASSWORD")
+    assert "PASSWORD" not in run(cluster, "secrets", "list")
+
+
+def main():
+    authority = Authority()
+    options = ["--label=zone=east", "--worker-timeout=2s", "--restart-after=100ms", "--webhook-ca", authority.cert]
+    with Scheduler(*options, workers=2) as cluster:
+        for test in (
+            cron_job_has_its_directory_and_no_limits,
+            grace_covers_a_process_that_outlives_its_shell,
+            lost_worker_has_stopped_its_job,
+            secret_reaches_only_jobs_that_name_it,
+        ):
+            with tempfile.TemporaryDirectory() as folder:
+                test(cluster, Path(folder).resolve())
+        webhooks_receive_failures(cluster, authority)
+        cluster.power_cut()
+        nothing_is_stored_or_logged_in_clear(cluster)
+        secret_needs_its_key_after_a_restart(cluster)
+    print("scheduler_jobs: passed")
+
+
+main()

@@ -1,0 +1,81 @@
+//! How a job refers to secrets and to its webhook.
+
+use crate::cipher;
+use web::client::ClientRequest;
+use wire::cluster_auth::Key;
+
+/// The maximum length of a secret's name in bytes.
+const NAME_BYTES_MAX: usize = 100;
+
+/// The maximum length of a webhook's URL in bytes.
+const URL_BYTES_MAX: usize = 2048;
+
+/// The beginning of an encrypted URL.
+pub(crate) const SEALED: &str = "sealed:";
+
+/// The meaning of the field `notify`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Webhook<'a> {
+    /// No notification is sent, not even to the cluster's default webhook.
+    None,
+    /// A URL as it was submitted. The receiving node encrypts it before it proposes the job.
+    Url(&'a str),
+    Sealed(&'a str),
+    /// The name of the secret that contains the URL.
+    Secret(&'a str),
+}
+
+impl<'a> Webhook<'a> {
+    pub(crate) fn of(text: &'a str) -> Self {
+        match text.strip_prefix(SEALED) {
+            _ if text == "none" => Self::None,
+            _ if text.contains("://") => Self::Url(text),
+            Some(sealed) => Self::Sealed(sealed),
+            None => Self::Secret(text),
+        }
+    }
+
+    /// Validates the field. The error does not quote it, because it may be a mistyped URL.
+    pub(crate) fn check(self) -> Result<(), String> {
+        match self {
+            Self::Url(url) => check_url(url),
+            Self::None => Ok(()),
+            Self::Sealed(sealed) if sealed.len() <= 2 * URL_BYTES_MAX => Ok(()),
+            Self::Secret(name) if check_name(name).is_ok() => Ok(()),
+            Self::Sealed(_) | Self::Secret(_) => {
+                Err("notify must be an http:// or https:// URL, the name of a secret, or \"none\"".into())
+            }
+        }
+    }
+}
+
+/// Validates a field `notify`, and encrypts it if it is a URL.
+pub(crate) fn seal_webhook(key: Option<&Key>, notify: &mut String) -> Result<(), String> {
+    Webhook::of(notify).check()?;
+    if let Webhook::Url(url) = Webhook::of(notify) {
+        *notify = [SEALED, &cipher::seal(key, SEALED, url)?].concat();
+    }
+    Ok(())
+}
+
+pub(crate) fn check_url(url: &str) -> Result<(), String> {
+    let request = ClientRequest::post(url);
+    request.to_bytes().map_err(|error| format!("invalid webhook: {}", error.kind()))?;
+    if request.address().is_none() || url.len() > URL_BYTES_MAX {
+        return Err(format!("a webhook must be an http:// or https:// URL of at most {URL_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}
+
+/// Validates the name of a secret. The error does not quote it, because users may write `NAME=VALUE` by mistake.
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    let is_valid = name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.chars().all(|each| each.is_ascii_alphanumeric() || each == '_');
+    is_valid.then_some(()).ok_or_else(|| {
+        format!(
+            "a secret is named like an environment variable, such as DB_PASSWORD: up to {NAME_BYTES_MAX} letters, digits \
+             and underscores, not beginning with a digit"
+        )
+    })
+}
