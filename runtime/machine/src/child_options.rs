@@ -7,6 +7,13 @@ use core::time::Duration;
 /// The child's working directory, in place of its private directory. A leading `~` means the child's `HOME`.
 pub const DIRECTORY: &str = "==directory";
 
+/// Makes the command's `dir` itself the child's private directory, which then outlasts the child. If children have their
+/// own users, the value is the ID of the user who owns the directory, and the child runs as that user.
+pub const PREPARED: &str = "==prepared";
+
+/// Removes the command's `dir`, which was [`PREPARED`] for an earlier child. No child is started.
+pub const DISCARD: &str = "==discard";
+
 /// Makes the child depend on [its core's lease](crate::Context::lease_children). The value is the time from SIGTERM to
 /// SIGKILL after the lease has expired, in milliseconds.
 ///

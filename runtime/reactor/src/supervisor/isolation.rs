@@ -15,7 +15,8 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
-/// The number of user IDs that are assigned to children before the first is reused.
+/// The number of user IDs for the children of one server. The supervisor assigns the lower half in turn, and the service
+/// assigns the upper half.
 const USERS: u32 = 65_536;
 
 /// Children's user IDs start above the IDs of login users, services and containers. The IDs from here on are divided
@@ -86,6 +87,13 @@ impl Isolation {
         self.first_user.is_some()
     }
 
+    /// Returns the user IDs that the service may choose for children with a [prepared](machine::child_options::PREPARED)
+    /// directory. The range is empty unless each child has a user of its own.
+    #[must_use]
+    pub fn prepared_users(&self) -> std::ops::Range<u32> {
+        self.first_user.map_or(0..0, |first| first + USERS / 2..first + USERS)
+    }
+
     /// Checks that this machine allows the sandbox by entering it in a short-lived child process. Call this before
     /// spawning any thread.
     ///
@@ -115,7 +123,7 @@ impl Isolation {
 
     /// Returns the user ID for the child with sequence number `count`, if children have their own users.
     pub(super) fn user(&self, count: u32) -> Option<u32> {
-        self.first_user.map(|first| first + count % USERS)
+        self.first_user.map(|first| first + count % (USERS / 2))
     }
 
     /// Moves this process and its future children into the sandbox.

@@ -9,7 +9,7 @@ use super::isolation::{
 use super::memory::MemoryLimit;
 use super::process_tree;
 use crate::syscall::{check, limit_of};
-use machine::child_options::{self, DIRECTORY};
+use machine::child_options::{self, DIRECTORY, DISCARD, PREPARED};
 use machine::{ChildId, Command, Limit, PipeKind};
 use std::ffi::{CString, OsString};
 use std::io::{self, PipeReader};
@@ -60,6 +60,10 @@ pub(super) struct Child {
 
 /// Starts a child, or returns the message for `Unstarted`. It blocks for the fork and exec, about half a millisecond.
 pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults) -> Result<Child, String> {
+    if let (Some(_), Some(dir)) = (child_options::get(command, DISCARD), command.dir.as_deref()) {
+        remove_folder(Path::new(dir));
+        return Err(format!("{dir} has been discarded"));
+    }
     // Check the directory first. Otherwise a missing directory would produce the same error as a missing program.
     if let Some(dir) = command.dir.as_deref()
         && !Path::new(dir).is_dir()
@@ -67,7 +71,8 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
         return Err(format!("cannot start {}: there is no directory {dir}", command.program));
     }
     let place = Place::new(id, command, defaults)?;
-    let own = place.dir.clone().filter(|_| place.isolation.is_some());
+    let is_temporary = place.isolation.is_some() && child_options::get(command, PREPARED).is_none();
+    let own = place.dir.clone().filter(|_| is_temporary);
     let has_own_user = place.user.is_some();
     let memory = MemoryLimit::of(command, id);
     let started = prepare(command, defaults, place, memory.as_ref()).and_then(|(mut prepared, program)| {
@@ -97,6 +102,15 @@ impl Place {
         let dir = command.dir.as_deref().map(PathBuf::from);
         if !command.limits.contains(&Limit::Isolated) {
             return Ok(Self { dir, user: None, isolation: None });
+        }
+        if let (Some(owner), Some(own)) = (child_options::get(command, PREPARED), &dir) {
+            let user = owner.parse().ok().filter(|user| defaults.isolation.prepared_users().contains(user));
+            if user.is_some() != defaults.isolation.has_users() || own.is_symlink() {
+                return Err(format!("{} has not been prepared for a child", own.display()));
+            }
+            write_files(own, &command.env, user)
+                .map_err(|error| format!("cannot write the program to {}: {error}", own.display()))?;
+            return Ok(Self { dir, user, isolation: Some(defaults.isolation.clone()) });
         }
         let user = defaults.isolation.user(defaults.isolated);
         defaults.isolated = defaults.isolated.wrapping_add(1);
