@@ -117,6 +117,12 @@ impl ReplyQueue {
         self.slots.is_empty()
     }
 
+    /// Returns whether all earlier replies have been released, so that parts of this reply are not buffered.
+    #[must_use]
+    pub fn is_first(&self, ticket: Ticket) -> bool {
+        ticket.0 == self.first
+    }
+
     /// Returns the number of slots, which hold unanswered requests and the replies buffered behind them.
     #[must_use]
     pub fn len(&self) -> usize {

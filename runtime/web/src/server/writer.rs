@@ -323,6 +323,14 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
+    /// Like [`has_room`](Self::has_room), but also false while an earlier request of the connection is unanswered. Parts of
+    /// this response would be buffered until then.
+    #[must_use]
+    pub fn can_stream(&self, id: RequestId, cx: &impl Context) -> bool {
+        self.has_room(id.conn(), cx)
+            && self.sessions.get(id.conn()).is_some_and(|session| session.replies.is_first(id.ticket))
+    }
+
     /// Returns whether the connection can accept more output. Always false on a core that did not accept the
     /// connection.
     #[must_use]
