@@ -2,6 +2,7 @@
 
 mod definition_file;
 mod definitions;
+mod files;
 mod jobs;
 mod listing;
 mod nodes;
@@ -15,6 +16,7 @@ pub(crate) mod submission;
 mod views;
 
 use crate::config::Config;
+use crate::download::Downloads;
 use crate::job::JobId;
 use crate::node::Node;
 use crate::page::{self, LogPage};
@@ -54,6 +56,7 @@ pub(crate) enum Endpoint {
     /// Starts or ends a simulated crash.
     Stop,
     Submit,
+    Transfer(files::Transfer),
     Topic(&'static TopicRoute),
     Job,
     Result,
@@ -70,6 +73,7 @@ pub(crate) enum Endpoint {
 
 pub(crate) struct Api {
     pub(crate) server: HttpServer<Endpoint>,
+    pub(crate) downloads: Downloads,
     log_page: LogPage,
     calls: BTreeMap<RequestId, PendingCall>,
     computations: BlockingWork<RequestId, Result<Answer, Reply>>,
@@ -119,7 +123,7 @@ impl Api {
             Route::get("/metrics", Endpoint::Metrics).read_only(),
             Route::get("/healthz", Endpoint::Health).read_only(),
         ];
-        let routes: Vec<_> = routes.into_iter().chain(routes::all()).collect();
+        let routes: Vec<_> = routes.into_iter().chain(routes::all()).chain(files::transfers()).collect();
         let mut server = HttpServer::new(http, routes).with_fallback(Endpoint::Unknown);
         server.guard(Tokens::new(config.tokens.clone()), |to| to == Endpoint::Health);
         if !config.allow_other_users {
@@ -127,6 +131,7 @@ impl Api {
         }
         Self {
             server,
+            downloads: Downloads::new(),
             log_page: LogPage::default(),
             calls: BTreeMap::new(),
             computations: BlockingWork::new().ticket(COMPUTATION).pending_max(COMPUTATIONS_MAX),
@@ -217,6 +222,11 @@ impl Api {
             Endpoint::Job | Endpoint::Result | Endpoint::Cancel | Endpoint::Retry => {
                 self.on_job_request(request, node, cx);
             }
+            Endpoint::Transfer(transfer) => {
+                if let Err(reply) = self.on_transfer(transfer, request, node, cx) {
+                    self.send_reply(id, &reply, cx);
+                }
+            }
             Endpoint::Output => self.output(request, node, cx),
             Endpoint::Nodes => self.server.respond_json(id, 200, &views::nodes(node, cx.now()), cx),
             Endpoint::Updates => {
@@ -249,6 +259,7 @@ impl Api {
         self.calls.clear();
         let is_stopped = node.toggle_stopped(cx);
         for request in waiting.into_iter().chain(core::mem::take(&mut self.metrics_requests)) {
+            self.downloads.forget(request);
             self.server.respond(request, Response::text(418, STOPPED), cx);
         }
         self.log_page.end_all(&mut self.server, cx);

@@ -101,6 +101,10 @@ impl Config {
 pub struct Settings {
     /// The basic configuration.
     pub config: Config,
+    /// The data directory. Files of jobs are refused when its disk is nearly full.
+    pub data_dir: Option<std::path::PathBuf>,
+    /// The user IDs for jobs with files. If the range is empty, their files belong to this process's user.
+    pub job_users: core::ops::Range<u32>,
     /// The key that all nodes of the cluster share, if they have one.
     pub cluster_key: Option<Key>,
     /// The path of the key's file, for instructions to the operator.
@@ -129,6 +133,8 @@ impl From<Config> for Settings {
     fn from(config: Config) -> Self {
         Self {
             config,
+            data_dir: None,
+            job_users: 0..0,
             cluster_key: None,
             key_file: None,
             links: BTreeMap::new(),

@@ -5,6 +5,7 @@
 mod command;
 mod duration;
 mod earlier_output;
+pub(crate) mod files;
 mod id;
 mod indexes;
 pub(crate) mod labels;

@@ -19,11 +19,14 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod chunks;
 mod cipher;
 pub mod client;
 mod config;
 mod crash_point;
+mod download;
 mod event_log;
+pub mod file_set;
 pub mod job;
 mod leader;
 mod lease;
@@ -36,6 +39,7 @@ mod schedule;
 mod service;
 pub mod state_machine;
 mod worker;
+mod workspace;
 
 pub use client::{ClientPage, ClientPageConfig};
 pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};

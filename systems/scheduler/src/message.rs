@@ -9,7 +9,7 @@
 use crate::job::JobId;
 use crate::resources::Resources;
 use crate::state_machine::{Change, Origin};
-use machine::Context;
+use machine::{BlobKey, Context};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The runtime's context, specialized to the scheduler's messages.
@@ -20,6 +20,7 @@ impl<C: Context<Message = Message>> Cx for C {}
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum Message {
     Raft(consensus::Message),
+    Chunk(ChunkMessage),
     /// Sent periodically to all nodes.
     Heartbeat(Heartbeat),
     /// The leader's reply to a heartbeat. It renews the lease from the time at which that heartbeat was sent.
@@ -93,4 +94,31 @@ pub struct Heartbeat {
     pub attempts: Vec<(JobId, u32)>,
     /// The attempts that the node stopped because its lease had expired.
     pub given_up: Vec<(JobId, u32)>,
+}
+
+/// A message about a chunk of a job's files, whose key is its SHA-256.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+#[non_exhaustive]
+pub enum ChunkMessage {
+    /// Asks the receiver to store a chunk, which it can fetch from the sender.
+    Offer {
+        key: BlobKey,
+        round: u64,
+    },
+    /// The reply to an offer. Unless it has an error, the chunk is durable.
+    Stored {
+        round: u64,
+        error: Option<String>,
+    },
+    /// Asks for a chunk. The reply is either its parts or `Absent`.
+    Fetch(BlobKey),
+    Absent(BlobKey),
+    /// The attached blob is a part of a chunk.
+    Part {
+        key: BlobKey,
+        offset: u32,
+        is_last: bool,
+    },
+    /// The sender has all chunks that the log entries up to this index have added.
+    Complete(u64),
 }

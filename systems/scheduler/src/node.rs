@@ -8,6 +8,7 @@ pub(crate) mod bulk;
 mod clock;
 mod crash;
 mod discovery;
+mod files;
 mod leases;
 mod logs;
 mod membership;
@@ -28,6 +29,7 @@ pub(crate) use requests::{ReadKind, RequestOutcome};
 pub(crate) use status::MemberStatus;
 pub(crate) use waiting::WaitingReasons;
 
+use crate::chunks::ChunkStore;
 use crate::config::{Config, Member, NodeKind, Settings};
 use crate::crash_point::CrashPoint;
 use crate::leader::Leader;
@@ -35,9 +37,11 @@ use crate::message::Cx;
 use crate::resources::{LoadSensor, Resources};
 use crate::state_machine::JobStore;
 use crate::worker::Worker;
+use crate::workspace::Workspaces;
 use consensus::Group;
 use core::time::Duration;
 use discovery::Discovery;
+use files::CopyGoal;
 use logs::Logs;
 use machine::{
     ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, NodeId, PipeKind, Rng,
@@ -95,6 +99,9 @@ pub struct Node {
     logged_joining_reason: Option<String>,
     store: JobStore,
     storage: Storage,
+    pub(crate) chunks: ChunkStore,
+    pub(crate) workspaces: Workspaces,
+    copy_goal: CopyGoal,
     proposals: Proposals,
     reads: PendingReads,
     /// The outcomes of requests that have not been responded to yet.
@@ -148,6 +155,9 @@ impl Node {
             logged_joining_reason: None,
             store: JobStore::default(),
             storage: Storage::default(),
+            chunks: ChunkStore::new(number, boot_id, settings.data_dir.clone(), config.result_ttl),
+            workspaces: Workspaces::new(settings, seed.stream("workspaces")),
+            copy_goal: CopyGoal::default(),
             proposals: Proposals::new(number, boot_id),
             reads: PendingReads::default(),
             outcomes: Vec::new(),
@@ -284,6 +294,7 @@ impl Node {
             if !self.storage.has_failed {
                 self.announce(cx);
                 self.send_heartbeat(cx);
+                self.tick_files(cx);
                 self.repeat_bulk_marks(cx);
             }
             self.find_exited_workers(cx.now());

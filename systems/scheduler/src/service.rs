@@ -1,13 +1,17 @@
 //! The scheduler's `Service` implementation, which only routes events to the components that handle them.
 
 use crate::api::{Api, COMPUTATION};
+use crate::chunks::CHECKS;
 use crate::config::{Config, Settings};
+use crate::download::DOWNLOADS;
 use crate::message::{ArchivedMessage, Cx, Message};
 use crate::node::{ADVANCE, CORE, Node, RAFT, TICK};
+use crate::workspace::WORKSPACES;
 use core::marker::PhantomData;
 use machine::{
-    Blob, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
-    Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Blob, BlobEvent, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, LinkEvent,
+    ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket,
+    TimerId,
 };
 
 /// One core of a node. Only the first core does any work, because the replicated log is sequential.
@@ -109,6 +113,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
         } else if !node.on_pipe_bytes(conn, input) {
             self.api.on_bytes(conn, input, node, cx);
             self.finish_event(cx);
+        } else if !node.workspaces.is_empty() {
+            // The output may have to be written to a file.
+            node.schedule_advance(cx);
         }
     }
 
@@ -117,6 +124,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
             return node.webhooks.client.on_writable(conn, cx);
         }
         self.api.server.on_writable(conn, cx);
+        self.finish_event(cx);
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Cx) {
@@ -165,6 +173,13 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
         }
     }
 
+    fn on_blob_store(&mut self, event: BlobEvent, cx: &mut impl Cx) {
+        if let Some(node) = &mut self.node {
+            node.chunks.on_blob_store(event);
+            self.finish_event(cx);
+        }
+    }
+
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Cx) {
         if let Some(node) = &mut self.node {
             node.on_storage(event, cx);
@@ -188,6 +203,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Cx) {
         let Some(node) = &mut self.node else { return };
         match ticket {
+            CHECKS => node.chunks.on_work_done(result, cx),
+            WORKSPACES => node.workspaces.on_work_done(result),
+            DOWNLOADS => self.api.downloads.on_work_done(result, &mut self.api.server, cx),
             COMPUTATION => self.api.on_computed(result, node, cx),
             other => unreachable!("unknown work {other:?}"),
         }

@@ -20,6 +20,7 @@ mod arrays;
 mod definitions;
 mod dependencies;
 mod entry;
+pub(crate) mod files;
 mod job_store;
 mod operation;
 pub(crate) mod outbox;

@@ -7,6 +7,7 @@
 //! run here before.
 
 mod attempt;
+mod kept_output;
 mod launch;
 mod mask;
 mod output;
@@ -16,6 +17,7 @@ use crate::job::output::OutputPart;
 use crate::job::{JobId, JobState};
 use crate::lease::{OwnLease, WorkerTimeout};
 use crate::state_machine::{Change, JobStore};
+use crate::workspace::Workspaces;
 use attempt::{Attempt, StopReason};
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind};
@@ -101,6 +103,11 @@ impl Worker {
         self.given_up.iter().copied().collect()
     }
 
+    /// Whether an attempt has not ended on this worker, or may still start here.
+    pub(crate) fn needs(&self, id: AttemptId, store: &JobStore) -> bool {
+        self.attempts.contains_key(&id) || is_assigned(store, id, self.me, self.boot_id)
+    }
+
     /// Returns the number of running programs.
     pub(crate) fn running(&self) -> usize {
         self.attempts.values().filter(|attempt| attempt.is_running()).count()
@@ -184,7 +191,12 @@ impl Worker {
     }
 
     /// Performs the work that is due, and returns the changes to propose.
-    pub(crate) fn step(&mut self, store: &JobStore, cx: &mut impl Context) -> Vec<Change> {
+    pub(crate) fn step(
+        &mut self,
+        store: &JobStore,
+        workspaces: &mut Workspaces,
+        cx: &mut impl Context,
+    ) -> Vec<Change> {
         if !self.lease.is_valid(cx.now()) {
             self.requested.clear();
         }
@@ -195,9 +207,9 @@ impl Worker {
             self.supervised_until = self.lease.until;
             cx.lease_children(self.lease.until);
         }
-        self.start_requested(store, cx);
+        self.start_requested(store, workspaces, cx);
         let ids: Vec<AttemptId> = self.attempts.keys().copied().collect();
-        let changes = ids.into_iter().filter_map(|id| self.check(id, store, cx)).collect();
+        let changes = ids.into_iter().filter_map(|id| self.check(id, store, workspaces, cx)).collect();
         let (me, boot_id) = (self.me, self.boot_id);
         self.given_up.retain(|id| is_assigned(store, *id, me, boot_id));
         changes
@@ -208,15 +220,20 @@ impl Worker {
         self.shutdown = Some((kill_at, grace_max));
     }
 
-    fn start_requested(&mut self, store: &JobStore, cx: &mut impl Context) {
+    fn start_requested(&mut self, store: &JobStore, workspaces: &mut Workspaces, cx: &mut impl Context) {
         let applied = self.requested.extract_if(.., |_, index| store.applied() >= *index);
-        for (id, _) in applied.collect::<Vec<_>>() {
+        for (id, index) in applied.collect::<Vec<_>>() {
             let Some(job) = store.job(id.0) else { continue };
             let is_own = job.state == JobState::Assigned && is_assigned(store, id, self.me, self.boot_id);
             if !is_own || !self.is_new(id) {
                 continue;
             }
-            let attempt = self.launch(job, store, cx).unwrap_or_else(|why| Attempt::failed(&why, cx.now()));
+            if !workspaces.prepare(job, store) {
+                self.requested.insert(id, index);
+                continue;
+            }
+            let attempt =
+                self.launch(job, store, workspaces, cx).unwrap_or_else(|why| Attempt::failed(&why, cx.now()));
             self.attempts.insert(id, attempt);
             self.events.push(WorkerEvent::Received(id.0));
             self.started += 1;
@@ -225,7 +242,13 @@ impl Worker {
 
     /// Stops an attempt that has timed out or is no longer wanted. If the job store does not show the attempt's start
     /// or result yet, returns a change that reports it.
-    fn check(&mut self, key: AttemptId, store: &JobStore, cx: &mut impl Context) -> Option<Change> {
+    fn check(
+        &mut self,
+        key: AttemptId,
+        store: &JobStore,
+        workspaces: &mut Workspaces,
+        cx: &mut impl Context,
+    ) -> Option<Change> {
         let run = self.attempts.get_mut(&key)?;
         let ((id, attempt), worker, now) = (key, self.me, cx.now());
         for conn in run.try_finish(now) {
@@ -233,6 +256,7 @@ impl Worker {
             cx.abort(conn);
         }
         let is_own = is_assigned(store, key, worker, self.boot_id);
+        let has_kept_all = run.keep_output(|streams| workspaces.keep_output(key, streams), cx);
         if run.is_over_time(now) {
             run.stop(StopReason::TimedOut, now + run.grace, cx);
         }
@@ -257,6 +281,9 @@ impl Worker {
             }
             run.reported_at = Some(now);
             return Some(Change::Started { id, attempt, worker, pid });
+        }
+        if is_own && !run.was_stopped() && !(has_kept_all && workspaces.finish(key, run.result_mut()?)) {
+            return None;
         }
         let result = run.result()?;
         if run.was_stopped() && is_own {

@@ -58,6 +58,8 @@ enum Action {
     List(commands::List),
     /// Print the result of a job, or follow its output
     Result(commands::Output),
+    /// Download the output files of a job
+    Fetch(commands::Fetch),
     /// Show one job with its whole history
     Show(commands::Job),
     /// Cancel a job or an array, and skip the jobs that depend on it
@@ -144,6 +146,7 @@ pub fn main() -> ! {
         Action::Submit(args) => commands::submit(&args),
         Action::List(args) => commands::list(&args),
         Action::Result(args) => commands::result(&args),
+        Action::Fetch(args) => commands::fetch(&args),
         Action::Show(args) => commands::show(&args),
         Action::Cancel(args) => commands::change(&args, "cancel"),
         Action::Retry(args) => commands::change(&args, "retry"),

@@ -50,7 +50,11 @@ impl Api {
         }
         // This node's copy of the secrets may be out of date, so the state machine checks them.
         let may_name_secret = !options.secrets.is_empty() || options.notify.is_some();
-        if may_name_secret || options.array.is_some() || options.prerequisites().next().is_some() {
+        if may_name_secret
+            || options.inputs.is_some()
+            || options.array.is_some()
+            || options.prerequisites().next().is_some()
+        {
             node.request_operation(cx.now(), request.id, &Operation::Submit { key, spec: Box::new(spec) });
         } else {
             node.request_change(cx.now(), request.id, Change::Submitted { key, spec });
@@ -71,8 +75,8 @@ impl Api {
         node.request_read(cx.now(), request.id, id, kind);
     }
 
-    /// Responds to requests whose outcome is known, and sends new lines to log followers. Returns whether it responded
-    /// to any request.
+    /// Responds to requests whose outcome is known, and sends new lines to log followers. Returns whether the node may
+    /// have new work.
     pub(crate) fn respond(&mut self, node: &mut Node, cx: &mut impl Context) -> bool {
         let outcomes = core::mem::take(&mut node.outcomes);
         let had_any = !outcomes.is_empty();
@@ -87,7 +91,7 @@ impl Api {
             }
         }
         self.log_page.send_new_lines(node.shown_log(), &mut self.server, cx);
-        had_any
+        self.continue_transfers(node, cx) || had_any
     }
 
     /// Responds to a request whose change has been applied. `status` is the status code on success.
@@ -126,6 +130,7 @@ impl Api {
             return self.send_reply(request, &Rejection::NotFound.into(), cx);
         };
         match (kind, &job.result) {
+            (ReadKind::Files, _) => return self.begin_download(request, id, node, cx),
             (ReadKind::Job, _) => {
                 let details = views::job_details(&job, node, &node.waiting_reasons(cx.now()));
                 self.server.respond_json(request, 200, &details, cx);

@@ -15,7 +15,7 @@ pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<Str
         Endpoint::Output => (&["stdout", "stderr", "stream", "attempt"], ""),
         Endpoint::Submit => (&[], ": put the options of a job in its JSON body"),
         Endpoint::Cancel | Endpoint::Retry => (&[], ": a job keeps the options it was submitted with"),
-        Endpoint::Job | Endpoint::Result | Endpoint::Nodes => (&[], ""),
+        Endpoint::Job | Endpoint::Transfer(_) | Endpoint::Result | Endpoint::Nodes => (&[], ""),
         Endpoint::Page
         | Endpoint::Log
         | Endpoint::Stop

@@ -15,6 +15,7 @@ use web::{BodyRule, Method, Query, Request, RequestId, Route};
 /// The routes of all topics.
 #[rustfmt::skip]
 const TABLES: &[&[TopicRoute]] = &[
+    super::files::ROUTES,
     super::listing::ROUTES,
     super::nodes::ROUTES,
     super::runs::ROUTES,
@@ -222,6 +223,7 @@ impl Api {
 
     pub(super) fn send_reply(&mut self, request: RequestId, reply: &Reply, cx: &mut impl Context) {
         self.calls.remove(&request);
+        self.downloads.forget(request);
         match reply.is_error() {
             true => self.server.refuse(request, reply.status, reply.sentence(), cx),
             false => self.server.respond_json(request, reply.status, &reply.body, cx),

@@ -71,6 +71,7 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "history": history,
         "result": job.result.as_ref().map(job_result),
         "late": late.collect::<Vec<Value>>(),
+        "files": super::files::summary(job, node.store()),
         "program": spec.program,
         "interpreter": spec.interpreter.join(" "),
         "args": spec.args,

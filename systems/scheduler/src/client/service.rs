@@ -1,6 +1,7 @@
 //! The client page's `Service` implementation, which routes events to the HTTP server, the HTTP client or the node
 //! supervisor. It polls the nodes while a page is open or a result is awaited.
 
+mod downloads;
 mod members;
 mod requests;
 
@@ -10,6 +11,7 @@ use super::failover::{Failover, NodeResponse, OutgoingRequest};
 use super::node_supervisor::NodeSupervisor;
 use super::payload::Payload;
 use crate::config::port;
+use crate::download::Downloads;
 use crate::event_log::EventLog;
 use crate::page::{HTML, LogPage, Update};
 use core::time::Duration;
@@ -39,6 +41,7 @@ const JOBS: usize = 50;
 enum Purpose {
     /// An API request whose response is forwarded to the client.
     Forward(RequestId),
+    Download(ConnId, downloads::Piece),
     /// A button press, after which the browser is redirected to the page.
     Button(RequestId),
     PollJobs,
@@ -54,6 +57,7 @@ pub struct ClientPage {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
     failover: Failover<Purpose>,
+    downloads: Downloads,
     known_nodes: members::KnownNodes,
     supervisor: NodeSupervisor,
     rng: Rng,
@@ -138,8 +142,10 @@ impl ClientPage {
     /// Handles all completed responses. If handling one sends a further request that fails immediately, that failure is
     /// handled too.
     fn handle_responses(&mut self, cx: &mut impl Context) {
+        self.continue_downloads(cx);
         while let Some(response) = self.failover.next_response(cx) {
             self.handle_response(response, cx);
+            self.continue_downloads(cx);
         }
     }
 
@@ -156,6 +162,7 @@ impl ClientPage {
                 }
                 self.server.respond(request, Response::new(status, &media, &body).with(&fields), cx);
             }
+            Purpose::Download(conn, piece) => self.on_piece((conn, piece), status, body, cx),
             Purpose::Submit(payload) => self.on_submitted(payload, status, node),
             Purpose::PollJobs => {
                 if let Some(jobs) = self.view.on_answer(status, &body) {
@@ -268,6 +275,7 @@ impl Service for ClientPage {
             known_nodes: members::KnownNodes::new(config.nodes.clone(), cx.now()),
             supervisor: NodeSupervisor::new(&config.local_nodes, config.restart_after),
             rng: cx.seed().stream("client"),
+            downloads: Downloads::new(),
             payload: None,
             refused: Vec::new(),
             view: ClusterView::default(),
@@ -323,6 +331,12 @@ impl Service for ClientPage {
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
         self.failover.http.on_writable(conn, cx);
         self.server.on_writable(conn, cx);
+        self.handle_responses(cx);
+    }
+
+    fn on_work_done(&mut self, _: Ticket, result: machine::Parcel, cx: &mut impl Context<Message = ()>) {
+        self.downloads.on_work_done(result, &mut self.server, cx);
+        self.handle_responses(cx);
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {

@@ -6,6 +6,7 @@
 use super::labels::{self, Demand, Labels};
 use super::secrets::{self, Webhook};
 use super::{Indexes, JobSpec};
+use crate::file_set::Digest;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -37,7 +38,7 @@ pub(crate) struct JobOptions {
     pub(crate) array: Option<Indexes>,
 
     /// The ID of the uploaded set of input files.
-    pub(crate) inputs: Option<String>,
+    pub(crate) inputs: Option<Digest>,
     /// The paths that are kept when the program has ended.
     pub(crate) outputs: Vec<String>,
     /// Whether the program's complete output is kept as files.
@@ -62,6 +63,7 @@ impl JobOptions {
     /// Returns a message for the submitter if an option is invalid.
     pub(crate) fn validate(&self) -> Result<(), String> {
         self.validate_process()?;
+        self.validate_outputs()?;
         if self.after.len() + self.after_any.len() > PREREQUISITES_MAX {
             return Err(format!("a job can depend on at most {PREREQUISITES_MAX} jobs"));
         }

@@ -22,16 +22,6 @@ impl Node {
         self.member_list().joined().filter(|node| !self.is_leaving(*node))
     }
 
-    /// Whether a new node must copy more files before it may vote.
-    pub(super) fn lacks_files(&self, _node: NodeId) -> bool {
-        false
-    }
-
-    /// Whether the removal of a node must wait until its files have been copied to other nodes.
-    pub(super) fn holds_needed_files(&self, _node: NodeId) -> bool {
-        false
-    }
-
     pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.raft.standing(node) == Standing::Voter
     }

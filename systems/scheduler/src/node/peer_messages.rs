@@ -47,7 +47,7 @@ impl Node {
         &mut self,
         from: NodeId,
         message: &ArchivedMessage,
-        _blob: Option<Blob>,
+        blob: Option<Blob>,
         cx: &mut impl Cx,
     ) {
         match message {
@@ -108,6 +108,11 @@ impl Node {
             ArchivedMessage::ProposeOperation { origin, json } => {
                 if let Ok(origin) = rkyv::deserialize::<_, rkyv::rancor::Error>(origin) {
                     self.append_operation(cx.clocks(), origin, json);
+                }
+            }
+            ArchivedMessage::Chunk(message) => {
+                if let Ok(message) = rkyv::deserialize::<_, rkyv::rancor::Error>(message) {
+                    self.chunks.on_message(from.0, message, blob.as_deref().unwrap_or_default(), cx);
                 }
             }
             ArchivedMessage::RunJob { id, attempt, index, boot_id } => {

@@ -130,9 +130,7 @@ impl Node {
             return Some("waits until a majority of the other voters is alive".into());
         }
         match self.store.with_workers().filter(|job| job.worker == Some(node.0)).count() {
-            0 => {
-                self.holds_needed_files(node).then(|| "waits until other nodes have copied its files".into())
-            }
+            0 => self.needs_more_copies().then(|| "waits until other nodes have copied its files".into()),
             1 => Some("waits for 1 running job".into()),
             jobs => Some(format!("waits for {jobs} running jobs")),
         }

@@ -21,6 +21,7 @@ const LEADERLESS_MAX: Duration = Duration::from_millis(1500);
 pub(crate) enum ReadKind {
     Job,
     Result,
+    Files,
     /// Reads the number of the last attempt, which a retry must include.
     Retry,
 }

@@ -43,7 +43,7 @@ impl Node {
             if is_full {
                 worker.forget_requested();
             }
-            let changes = worker.step(&self.store, cx);
+            let changes = worker.step(&self.store, &mut self.workspaces, cx);
             for event in core::mem::take(&mut worker.events) {
                 self.on_worker_event(event);
             }
@@ -52,8 +52,9 @@ impl Node {
             }
         }
         self.advance_schedules(cx.clocks());
+        let has_file_work = self.step_files(cx);
         let has_transferred = self.advance_shutdown(cx.now());
-        self.send_proposals(cx) || has_transferred
+        self.send_proposals(cx) || has_transferred || has_file_work
     }
 
     fn carry_out(&mut self, action: Action, cx: &mut impl Cx) {

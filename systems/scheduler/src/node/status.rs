@@ -47,6 +47,7 @@ impl Node {
     }
 
     pub(crate) fn metrics(&self, into: &mut Metrics) {
+        self.chunks.metrics(into);
         self.schedule_metrics(into);
         let jobs = self.store.counts();
         into.gauge("scheduler_jobs{state=\"waiting\"}", "jobs by state", jobs.waiting as i64);

@@ -232,6 +232,11 @@ impl JobStore {
                         "the upload was interrupted and changed nothing: apply the file again",
                     );
                 }
+                if let Err(reply) =
+                    part.jobs.values().try_for_each(|job| self.topics.files.check_inputs(&job.spec))
+                {
+                    return reply;
+                }
                 contents.extend(part);
                 if number == count {
                     return definitions.replace(at, file, contents);

@@ -69,6 +69,7 @@ impl JobStore {
         let options = spec.options();
         let resolve = |(name, is_any)| Ok(Prerequisite { id: self.find_prerequisite(name)?, is_any });
         spec.set_prerequisites(options.prerequisites().map(resolve).collect::<Result<_, Reply>>()?);
+        self.topics.files.check_inputs(&spec)?;
         self.check_room([&spec])?;
         self.accept(at, Job::accept(at, id, key, &spec));
         Ok(Reply::submitted(ApplyResult::Changed(id)))

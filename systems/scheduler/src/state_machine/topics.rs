@@ -6,6 +6,7 @@
 
 use super::arrays::{Array, Arrays};
 use super::definitions::{DefinitionChange, Definitions, DefinitionsPart};
+use super::files::{Catalog, FileOperation, FilePart};
 use super::operation::RecentOrigins;
 use super::outbox::{Notification, Outbox, Totals};
 use super::runs::{Run, Runs};
@@ -21,6 +22,7 @@ use std::sync::Arc;
 /// The replicated state of each topic.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topics {
+    pub(crate) files: Catalog,
     pub(super) origins: RecentOrigins,
     pub(crate) members: MemberList,
     pub(crate) workers: Workers,
@@ -34,7 +36,7 @@ pub(crate) struct Topics {
 /// A change for which the released [`Change`](super::Change) has no variant.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub(crate) enum Operation {
-    /// Submits an array, or a job with prerequisites or secrets.
+    /// Submits an array, or a job with prerequisites, inputs or secrets.
     Submit {
         key: String,
         spec: Box<JobSpec>,
@@ -59,6 +61,7 @@ pub(crate) enum Operation {
         number: u64,
         is_delivered: bool,
     },
+    File(FileOperation),
     CancelRun(JobId),
     RetryRun(JobId),
     Definitions(DefinitionChange),
@@ -73,6 +76,7 @@ pub(super) enum Part {
     Secret(Arc<Secret>),
     OutboxTotals(Totals),
     Notification(Arc<Notification>),
+    File(FilePart),
     Run(Arc<Run>),
     Array(JobId, Arc<Array>),
     Definitions(DefinitionsPart),
@@ -108,6 +112,7 @@ impl JobStore {
                 self.topics.outbox.settle(&webhook, number, is_delivered);
                 Reply::ok(json!({}))
             }
+            Operation::File(operation) => self.apply_file_operation(at, operation),
             Operation::CancelRun(id) => self.cancel_run(at, id),
             Operation::RetryRun(id) => self.retry_run(at, id),
             Operation::Definitions(change) => self.change_definitions(at, change),
@@ -121,6 +126,7 @@ impl JobStore {
         parts.extend(self.topics.secrets.iter().cloned().map(Part::Secret));
         parts.push(Part::OutboxTotals(self.topics.outbox.totals));
         parts.extend(self.topics.outbox.iter().cloned().map(Part::Notification));
+        parts.extend(self.topics.files.parts().into_iter().map(Part::File));
         parts.extend(self.topics.runs.all().cloned().map(Part::Run));
         parts.extend(self.topics.arrays.all().map(|(id, array)| Part::Array(*id, Arc::clone(array))));
         parts.extend(self.topics.definitions.parts().into_iter().map(Part::Definitions));
@@ -136,6 +142,7 @@ impl JobStore {
             Part::Secret(secret) => drop(self.topics.secrets.set(secret)),
             Part::OutboxTotals(totals) => self.topics.outbox.totals = totals,
             Part::Notification(notification) => self.topics.outbox.insert(notification),
+            Part::File(part) => self.topics.files.restore(part),
             Part::Run(run) => self.topics.runs.insert(run),
             Part::Array(id, array) => self.topics.arrays.insert(id, array),
             Part::Definitions(part) => self.topics.definitions.restore(part),
@@ -164,6 +171,7 @@ impl JobStore {
 
     /// Runs after an ended job has been removed.
     pub(super) fn on_job_removed(&mut self, job: &Job) {
+        self.topics.files.on_job_removed(job.id);
         self.topics.arrays.expire(job.id);
     }
 

@@ -4,6 +4,7 @@
 //! complete. The result is therefore built only when all three have ended. If a stream breaks or never ends, the result
 //! records the problem.
 
+use super::kept_output::KeptOutput;
 use super::mask::Mask;
 use super::output::Output;
 use crate::job::JobResult;
@@ -53,6 +54,8 @@ enum Phase {
 struct Stream {
     name: &'static str,
     output: Output,
+    /// `None` unless the job has `keep_output`.
+    kept: Option<KeptOutput>,
     mask: Mask,
     /// `None` until the pipe is open.
     conn: Option<ConnId>,
@@ -62,11 +65,15 @@ struct Stream {
 
 impl Stream {
     fn new(name: &'static str, mask: Mask) -> Self {
-        Self { name, mask, output: Output::default(), conn: None, end: None }
+        Self { name, mask, output: Output::default(), kept: None, conn: None, end: None }
     }
 
     fn add(&mut self, bytes: &[u8], is_last: bool) {
-        self.output.add(&self.mask.filter(bytes, is_last));
+        let masked = self.mask.filter(bytes, is_last);
+        self.output.add(&masked);
+        if let Some(kept) = &mut self.kept {
+            kept.bytes.extend_from_slice(&masked);
+        }
     }
 
     /// Returns why the stream's output may be incomplete.
@@ -159,6 +166,32 @@ impl Attempt {
             Phase::Done(result) => Some(result),
             Phase::Starting | Phase::Running { .. } | Phase::Draining { .. } => None,
         }
+    }
+
+    pub(super) fn result_mut(&mut self) -> Option<&mut JobResult> {
+        if let Phase::Done(result) = &mut self.phase { Some(result) } else { None }
+    }
+
+    pub(super) fn keeping_output(mut self, is_kept: bool) -> Self {
+        self.stdout.kept = is_kept.then(KeptOutput::default);
+        self.stderr.kept = is_kept.then(KeptOutput::default);
+        self
+    }
+
+    /// Lets `take` remove the stdout and stderr that must be kept as files. Returns whether nothing is left.
+    pub(super) fn keep_output(
+        &mut self,
+        take: impl FnOnce([&mut Vec<u8>; 2]),
+        cx: &mut impl Context,
+    ) -> bool {
+        let is_running = self.is_running();
+        let (Some(stdout), Some(stderr)) = (&mut self.stdout.kept, &mut self.stderr.kept) else {
+            return true;
+        };
+        take([&mut stdout.bytes, &mut stderr.bytes]);
+        stdout.regulate(self.stdout.conn, is_running, cx);
+        stderr.regulate(self.stderr.conn, is_running, cx);
+        stdout.bytes.is_empty() && stderr.bytes.is_empty()
     }
 
     /// Whether the process runs or is being started.

@@ -5,6 +5,7 @@ use super::attempt::Attempt;
 use super::mask::Mask;
 use crate::job::Job;
 use crate::state_machine::JobStore;
+use crate::workspace::Workspaces;
 use core::time::Duration;
 use machine::Context;
 use machine::child_options::LEASE_GRACE;
@@ -15,6 +16,7 @@ impl Worker {
         &mut self,
         job: &Job,
         store: &JobStore,
+        workspaces: &Workspaces,
         cx: &mut impl Context,
     ) -> Result<Attempt, String> {
         let options = job.spec.options();
@@ -27,9 +29,11 @@ impl Worker {
         );
         let lease_grace = self.lease.timeout.limit_grace(options.grace());
         command.env.push((LEASE_GRACE.into(), lease_grace.as_millis().to_string().into()));
+        workspaces.adapt((job.id, job.attempt), &mut command)?;
         let process = cx.spawn(command);
         self.by_process.insert(process, (job.id, job.attempt));
         let timeout = Duration::from_millis(job.spec.timeout_ms);
-        Ok(Attempt::new(Some(process), timeout, options.grace(), mask, cx.now()))
+        Ok(Attempt::new(Some(process), timeout, options.grace(), mask, cx.now())
+            .keeping_output(options.keep_output))
     }
 }

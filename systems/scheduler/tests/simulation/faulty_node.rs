@@ -124,6 +124,7 @@ impl Service for FaultyNode {
         on_close(conn: ConnId, reason: DisconnectReason);
         on_message_with_blob(from: Peer, message: &ArchivedMessage, blob: Blob);
         on_link(node: NodeId, link: LinkEvent);
+        on_blob_store(event: machine::BlobEvent);
         on_storage(event: StorageEvent);
         on_child(child: ChildId, event: ChildEvent);
         on_listen(listener: ListenerId, event: Listening);

@@ -3,6 +3,7 @@
 mod cluster;
 mod crash_table;
 mod faulty_node;
+mod files;
 mod long_jobs;
 mod membership;
 mod pipelines;

@@ -1,6 +1,7 @@
 //! The client subcommands. Each sends one or more HTTP requests to a node or the client page, and prints the response
 //! in a readable form.
 
+mod files;
 mod follow;
 mod job_options;
 mod late_options;
@@ -10,6 +11,7 @@ mod secrets;
 mod submit;
 
 pub(super) mod nodes;
+pub(super) use files::{Fetch, fetch};
 pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};
 pub(super) use secrets::{Secrets, Webhook, secrets, webhook};
@@ -23,11 +25,10 @@ use clap::Args;
 use data_encoding::BASE64;
 use reactor::ExitError;
 use serde_json::{Value, json};
-use std::cell::OnceCell;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tls::Credentials;
 use web::client::{BlockingResponse, ClientError, ClientRequest, percent_encode};
@@ -53,7 +54,7 @@ pub(super) struct Server {
     #[command(flatten)]
     dial: DialOptions,
     #[arg(skip)]
-    credentials: OnceCell<Arc<Credentials>>,
+    credentials: OnceLock<Arc<Credentials>>,
 }
 
 #[derive(Args)]
@@ -92,7 +93,7 @@ pub(super) struct Logs {
 
 impl Server {
     pub(super) fn new(server: String, auth_file: Option<PathBuf>, dial: DialOptions) -> Self {
-        Self { server, auth_file, dial, credentials: OnceCell::new() }
+        Self { server, auth_file, dial, credentials: OnceLock::new() }
     }
 
     /// Returns the same options for a node that the cluster has announced.
@@ -267,7 +268,7 @@ fn report_truncation(answer: &Value) {
     for (field, stream) in [("stdout_left_out", "standard output"), ("stderr_left_out", "standard error")] {
         if let Some(count) = answer[field].as_u64().filter(|count| *count > 0) {
             follow::note(&format!(
-                "the job's {stream} is truncated: {count} bytes in the middle were not kept; write large output to a file"
+                "the job's {stream} is truncated: {count} bytes in the middle were not kept; with --keep-output, `scheduler fetch` gets all of it"
             ));
         }
     }

@@ -162,6 +162,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     // The supervisor must be forked before any file is opened or any thread is started.
     let isolation =
         if kind == NodeKind::Log { Isolation::default() } else { isolation::of_node(args, data, &tls)? };
+    let job_users = isolation.prepared_users();
     let supervisor = ProcessSupervisor::fork_with_isolation(1, isolation)?;
     let http = ports.bind(option, "http", SocketAddr::new(ip, me.http.port()), guard)?;
     // The TLS port of `scheduler up` belongs to its client page.
@@ -185,6 +186,8 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.listen = Some(http.into());
     settings.links = nodes.iter().map(|node| (machine::NodeId(node.id), node.link_address())).collect();
     settings.joined = registration.map(|registration| registration.members);
+    settings.data_dir = Some(data.clone());
+    settings.job_users = job_users;
     let mut plan = common.runtime("scheduler", settings, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.

@@ -5,6 +5,7 @@ use crate::api::{JOB_BYTES_MAX, http_config};
 use crate::client::ClientPageConfig;
 use crate::client::failover::OutgoingRequest;
 use crate::client::payload::Payload;
+use crate::download;
 use core::time::Duration;
 use machine::Context;
 use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Route, Tokens};
@@ -18,6 +19,7 @@ pub(super) enum Endpoint {
     SendPayload,
     /// The JSON interface of the nodes.
     Api,
+    Download,
     Updates,
     Log,
     /// Cancels or retries a job.
@@ -42,6 +44,8 @@ pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
         Route::post("/generate_payload", Endpoint::CreatePayload),
         Route::post("/send_payload", Endpoint::SendPayload),
         Route::get("/news", Endpoint::Updates).read_only(),
+        Route::get(download::ROUTES[0], Endpoint::Download).read_only(),
+        Route::get(download::ROUTES[1], Endpoint::Download).read_only(),
         Route::get("/logging", Endpoint::Log).read_only(),
         Route::post("/jobs/{id}/{act}", Endpoint::JobButton),
         Route::post("/nodes/{id}/stop", Endpoint::StopNode),
@@ -87,6 +91,7 @@ impl ClientPage {
                 self.return_to_page(id, cx);
             }
             Endpoint::Api => self.forward(request, cx),
+            Endpoint::Download => self.begin_download(request, cx),
             Endpoint::Updates => self.follow_updates(id, cx),
             Endpoint::Log => self.log_page.respond(request, "client", &self.log, &mut self.server, cx),
             Endpoint::JobButton => {

@@ -69,6 +69,8 @@ pub(in crate::scheduler) struct Submit {
     pipeline: PipelineOptions,
     #[command(flatten)]
     running: RunOptions,
+    #[command(flatten)]
+    files: super::files::FileOptions,
     /// Never start the job more than once
     #[arg(long)]
     at_most_once: bool,
@@ -98,11 +100,8 @@ pub(super) fn read(path: &Path) -> Result<String, ExitError> {
     };
     let refused = |why: &dyn Display| ExitError::misuse(format!("{}: {why}", path.display()));
     read.map_err(|error| refused(&error))?;
-    decode(bytes).ok_or_else(|| {
-        refused(
-            &"is not text in UTF-8 or UTF-16: save it as UTF-8, or have the job read it from a shared folder",
-        )
-    })
+    decode(bytes)
+        .ok_or_else(|| refused(&"is not text in UTF-8 or UTF-16: save it as UTF-8, or send it with --input"))
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it.
@@ -186,6 +185,7 @@ pub(in crate::scheduler) fn submit(options: &Submit) -> Result<(), ExitError> {
         }
     }
     options.running.add_to(&mut body);
+    options.files.add_to(&mut body, &options.server)?;
     let mut request = ClientRequest::post("/api/v1/jobs").json(&body);
     if let Some(key) = &options.key {
         request = request.header("Idempotency-Key", key);

@@ -1,0 +1,85 @@
+//! Deletes the chunks that the catalog does not list.
+//!
+//! A node first chooses candidates, then proposes a `Sweep`, and deletes the candidates after it has applied that entry.
+//! Any write that has counted one of these copies is by then in the catalog, or must count again in the new epoch. A
+//! chunk that is offered meanwhile stops being a candidate.
+
+use super::copies::Copies;
+use crate::file_set::Digest;
+use crate::state_machine::JobStore;
+use crate::state_machine::files::FileOperation;
+use core::time::Duration;
+use machine::{Context, Instant};
+use std::collections::BTreeSet;
+
+/// The bounds of the interval between searches for garbage. Between them, the interval is the lifetime of results.
+const SEARCH_EVERY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+
+/// The bounds of the time that a client has between uploading inputs and using them. Between them, the time is the
+/// lifetime of results.
+const UNUSED_KEPT_FOR: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(3600)];
+
+/// The maximum number of deletions per tick. Reads and writes wait behind them.
+const REMOVALS_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct Sweeper {
+    node: u16,
+    result_ttl: Duration,
+    next_search: Instant,
+    /// The token of the last sweep. It starts at a random value, so that no earlier process has used it.
+    token: u64,
+    is_pending: bool,
+    candidates: BTreeSet<Digest>,
+}
+
+impl Sweeper {
+    pub(super) fn new(node: u16, token: u64, result_ttl: Duration) -> Self {
+        Self {
+            node,
+            result_ttl,
+            next_search: Instant::ZERO,
+            token,
+            is_pending: false,
+            candidates: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn spare(&mut self, digest: Digest) {
+        self.candidates.remove(&digest);
+    }
+
+    /// Returns the operation to propose. `missing` is the number of the catalog's chunks that this node lacks.
+    pub(super) fn tick(
+        &mut self,
+        store: &JobStore,
+        (copies, missing): (&mut Copies, usize),
+        is_leader: bool,
+        cx: &mut impl Context,
+    ) -> Option<FileOperation> {
+        let catalog = &store.topics.files;
+        let is_garbage =
+            |digest, copies: &Copies| catalog.index_of(digest).is_none() && !copies.is_in_use(digest);
+        let keep_ms = self.result_ttl.clamp(UNUSED_KEPT_FOR[0], UNUSED_KEPT_FOR[1]).as_millis() as u64;
+        if !self.is_pending && self.candidates.is_empty() && cx.now() >= self.next_search {
+            self.next_search = cx.now() + self.result_ttl.clamp(SEARCH_EVERY[0], SEARCH_EVERY[1]);
+            if copies.present.len() + missing > catalog.chunk_count() {
+                self.candidates =
+                    copies.present.iter().copied().filter(|digest| is_garbage(*digest, copies)).collect();
+            }
+            let has_expired = || store.expired_files(cx.wall_time().millis(), keep_ms) != Default::default();
+            self.is_pending = !self.candidates.is_empty() || (is_leader && has_expired());
+            self.token = self.token.wrapping_add(1);
+        }
+        self.is_pending &= catalog.sweeps.get(&self.node) != Some(&self.token);
+        if self.is_pending {
+            return Some(FileOperation::Sweep { node: self.node, token: self.token, keep_ms });
+        }
+        for digest in core::iter::from_fn(|| self.candidates.pop_first()).take(REMOVALS_MAX) {
+            if is_garbage(digest, copies) {
+                copies.remove(digest, cx);
+            }
+        }
+        None
+    }
+}

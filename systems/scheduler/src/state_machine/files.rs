@@ -1,0 +1,373 @@
+//! The catalog of stored files. It lists the chunks of each file set, and never contains their bytes.
+//!
+//! A chunk enters the catalog after a majority of the nodes have stored it. Until then, it looks like garbage to those
+//! nodes. *Epochs* resolve this race without clocks. A node deletes chunks only after it has applied its own `Sweep`,
+//! which begins a new epoch. `Append` is ignored unless the copies were counted in the current epoch, and its proposer
+//! then counts them again.
+
+use super::{AppliedEntry, JobStore, Reply};
+use crate::file_set::{Digest, Manifest, SET_CHUNKS_MAX};
+use crate::job::{Job, JobId, JobSpec};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// An upload is dropped if it gains no chunk for this long.
+const UPLOAD_IDLE_MS: u64 = 15 * 60 * 1000;
+
+/// The maximum number of chunks in all sets and uploads, which makes 2 TiB. It bounds the catalog's memory.
+const REFERENCES_MAX: usize = 2 << 20;
+
+/// The maximum number of chunks in one part of a snapshot.
+const PART_CHUNKS_MAX: usize = 4096;
+
+/// A chunk's place in an upload. The uploader chooses the upload's ID at random.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UploadedChunk {
+    pub(crate) upload: u64,
+    pub(crate) number: u32,
+    pub(crate) is_index: bool,
+    pub(crate) digest: Digest,
+}
+
+/// The files that an attempt has produced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outputs {
+    pub(crate) job: JobId,
+    pub(crate) attempt: u32,
+    pub(crate) set: Digest,
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
+    /// The declared paths that exist.
+    pub(crate) paths: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum FileOperation {
+    Append {
+        chunk: UploadedChunk,
+        epoch: u64,
+    },
+    /// Turns a client's upload into a set. If the set exists, it is only protected from the next sweeps.
+    Seal {
+        upload: u64,
+        set: Digest,
+    },
+    /// Turns a worker's upload into the outputs of an attempt.
+    Attach {
+        upload: u64,
+        outputs: Outputs,
+    },
+    Abandon {
+        upload: u64,
+    },
+    /// Drops idle uploads, and the unused sets that no client has sealed within `keep_ms`.
+    Sweep {
+        node: u16,
+        token: u64,
+        keep_ms: u64,
+    },
+}
+
+/// A part of a snapshot. A large set or upload spans several parts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum FilePart {
+    Epoch(u64),
+    Chunks(Vec<(u64, Digest)>),
+    Set { id: Digest, sealed_ms: u64, is_index: bool, chunks: Vec<Digest> },
+    Upload { changed_ms: u64, chunks: Vec<UploadedChunk> },
+    Outputs(Arc<Outputs>),
+}
+
+#[derive(Clone, Debug, Default)]
+struct StoredSet {
+    manifest: Arc<Manifest>,
+    /// When a client last sealed the set, or 0.
+    sealed_ms: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Upload {
+    chunks: BTreeMap<u32, UploadedChunk>,
+    changed_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ChunkUse {
+    /// The index of the log entry that added the chunk.
+    index: u64,
+    references: u32,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Catalog {
+    pub(crate) epoch: u64,
+    /// The token of each node's last sweep. Snapshots omit it, so a node may repeat a sweep, which is harmless.
+    pub(crate) sweeps: BTreeMap<u16, u64>,
+    chunks: BTreeMap<Digest, ChunkUse>,
+    by_index: BTreeMap<u64, Digest>,
+    references: usize,
+    sets: BTreeMap<Digest, StoredSet>,
+    uploads: BTreeMap<u64, Upload>,
+    outputs: BTreeMap<JobId, Arc<Outputs>>,
+}
+
+impl Catalog {
+    pub(crate) fn chunk_count(&self) -> usize {
+        self.chunks.len()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.references >= REFERENCES_MAX
+    }
+
+    /// Returns the index of the log entry that added a chunk.
+    pub(crate) fn index_of(&self, digest: Digest) -> Option<u64> {
+        self.chunks.get(&digest).map(|chunk| chunk.index)
+    }
+
+    /// Returns the chunks that were added after the log entry at `index`, oldest first.
+    pub(crate) fn chunks_after(&self, index: u64) -> impl Iterator<Item = (u64, Digest)> {
+        self.by_index.range(index.saturating_add(1)..).map(|(index, digest)| (*index, *digest))
+    }
+
+    pub(crate) fn manifest(&self, set: Digest) -> Option<&Arc<Manifest>> {
+        self.sets.get(&set).map(|set| &set.manifest)
+    }
+
+    /// Whether an upload has a chunk with this number.
+    pub(crate) fn is_appended(&self, chunk: &UploadedChunk) -> bool {
+        self.uploads.get(&chunk.upload).is_some_and(|upload| upload.chunks.contains_key(&chunk.number))
+    }
+
+    pub(crate) fn uploaded_count(&self, upload: u64) -> usize {
+        self.uploads.get(&upload).map_or(0, |upload| upload.chunks.len())
+    }
+
+    /// Returns the files of a job's last attempt.
+    pub(crate) fn outputs(&self, job: &Job) -> Option<&Outputs> {
+        self.outputs.get(&job.id).map(Arc::as_ref).filter(|outputs| outputs.attempt == job.attempt)
+    }
+
+    pub(super) fn on_job_removed(&mut self, job: JobId) {
+        self.outputs.remove(&job);
+    }
+
+    /// Fails if a job names inputs that are not stored.
+    pub(crate) fn check_inputs(&self, spec: &JobSpec) -> Result<(), Reply> {
+        match spec.options().inputs.filter(|set| !self.sets.contains_key(set)) {
+            Some(set) => {
+                Err(Reply::error(422, format!("the inputs {set} are not stored: upload them again")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn append(&mut self, at: AppliedEntry, chunk: UploadedChunk) {
+        if !self.is_appended(&chunk) && (chunk.number as usize) < SET_CHUNKS_MAX {
+            let upload = self.uploads.entry(chunk.upload).or_default();
+            upload.chunks.insert(chunk.number, chunk);
+            upload.changed_ms = at.at_ms;
+            self.retain(chunk.digest, at.index);
+        }
+    }
+
+    fn retain(&mut self, digest: Digest, index: u64) {
+        let chunk = self.chunks.entry(digest).or_insert(ChunkUse { index, references: 0 });
+        chunk.references += 1;
+        self.by_index.insert(chunk.index, digest);
+        self.references += 1;
+    }
+
+    fn release(&mut self, digest: Digest) {
+        let chunk = self.chunks.get_mut(&digest).expect("every referenced chunk is counted");
+        chunk.references -= 1;
+        self.references -= 1;
+        if chunk.references == 0 {
+            self.by_index.remove(&chunk.index);
+            self.chunks.remove(&digest);
+        }
+    }
+
+    fn abandon(&mut self, upload: u64) {
+        for chunk in self.uploads.remove(&upload).unwrap_or_default().chunks.into_values() {
+            self.release(chunk.digest);
+        }
+    }
+
+    /// Ends an upload. Returns the set `id` if it existed already, or if the upload has exactly its chunks.
+    fn seal(&mut self, upload: u64, id: Digest) -> Option<&mut StoredSet> {
+        let mut manifest = Manifest::default();
+        for chunk in self.uploads.remove(&upload).unwrap_or_default().chunks.into_values() {
+            manifest.push(chunk.digest, chunk.is_index);
+        }
+        if !self.sets.contains_key(&id) && manifest.id() == id {
+            self.sets.insert(id, StoredSet { manifest: Arc::new(manifest), sealed_ms: 0 });
+        } else {
+            manifest.chunks().for_each(|digest| self.release(digest));
+        }
+        self.sets.get_mut(&id)
+    }
+
+    pub(super) fn parts(&self) -> Vec<FilePart> {
+        let mut parts = Vec::from_iter((self.epoch > 0).then_some(FilePart::Epoch(self.epoch)));
+        let all: Vec<_> = self.chunks_after(0).collect();
+        parts.extend(all.chunks(PART_CHUNKS_MAX).map(|chunks| FilePart::Chunks(chunks.to_vec())));
+        for (&id, &StoredSet { ref manifest, sealed_ms }) in &self.sets {
+            let part = |is_index, chunks: &[Digest]| FilePart::Set {
+                id,
+                sealed_ms,
+                is_index,
+                chunks: chunks.to_vec(),
+            };
+            parts.extend((manifest.len() == 0).then(|| part(true, &[])));
+            parts.extend(manifest.index.chunks(PART_CHUNKS_MAX).map(|chunks| part(true, chunks)));
+            parts.extend(manifest.data.chunks(PART_CHUNKS_MAX).map(|chunks| part(false, chunks)));
+        }
+        for upload in self.uploads.values() {
+            let all: Vec<_> = upload.chunks.values().copied().collect();
+            let part =
+                |chunks: &[_]| FilePart::Upload { changed_ms: upload.changed_ms, chunks: chunks.to_vec() };
+            parts.extend(all.chunks(PART_CHUNKS_MAX).map(part));
+        }
+        parts.extend(self.outputs.values().cloned().map(FilePart::Outputs));
+        parts
+    }
+
+    /// Restores the parts in their order. `Chunks` comes first, and has the log index of every chunk.
+    pub(super) fn restore(&mut self, part: FilePart) {
+        match part {
+            FilePart::Epoch(epoch) => self.epoch = epoch,
+            FilePart::Chunks(chunks) => {
+                self.chunks.extend(
+                    chunks.into_iter().map(|(index, digest)| (digest, ChunkUse { index, references: 0 })),
+                );
+            }
+            FilePart::Set { id, sealed_ms, is_index, chunks } => {
+                chunks.iter().for_each(|digest| self.retain(*digest, 0));
+                let set = self.sets.entry(id).or_default();
+                set.sealed_ms = sealed_ms;
+                chunks.into_iter().for_each(|digest| Arc::make_mut(&mut set.manifest).push(digest, is_index));
+            }
+            FilePart::Upload { changed_ms, chunks } => {
+                chunks
+                    .into_iter()
+                    .for_each(|chunk| self.append(AppliedEntry { index: 0, at_ms: changed_ms }, chunk));
+            }
+            FilePart::Outputs(outputs) => drop(self.outputs.insert(outputs.job, outputs)),
+        }
+    }
+}
+
+impl JobStore {
+    pub(super) fn apply_file_operation(&mut self, at: AppliedEntry, operation: FileOperation) -> Reply {
+        let catalog = &mut self.topics.files;
+        match operation {
+            FileOperation::Append { chunk, epoch } if epoch == catalog.epoch => catalog.append(at, chunk),
+            FileOperation::Append { .. } => {}
+            FileOperation::Seal { upload, set } => match catalog.seal(upload, set) {
+                Some(stored) => stored.sealed_ms = at.at_ms,
+                None => {
+                    return Reply::error(
+                        409,
+                        "the upload is incomplete or has expired: upload the files again",
+                    );
+                }
+            },
+            FileOperation::Attach { upload, outputs } => {
+                let is_current = |job: &Job| job.state.is_with_worker() && job.attempt == outputs.attempt;
+                if catalog.seal(upload, outputs.set).is_some()
+                    && self.job(outputs.job).is_some_and(is_current)
+                {
+                    self.topics.files.outputs.insert(outputs.job, Arc::new(outputs));
+                }
+            }
+            FileOperation::Abandon { upload } => catalog.abandon(upload),
+            FileOperation::Sweep { node, token, keep_ms } => {
+                let (uploads, sets) = self.expired_files(at.at_ms, keep_ms);
+                let catalog = &mut self.topics.files;
+                catalog.epoch += 1;
+                catalog.sweeps.insert(node, token);
+                uploads.into_iter().for_each(|upload| catalog.abandon(upload));
+                for id in sets {
+                    let set = catalog.sets.remove(&id).unwrap_or_default();
+                    set.manifest.chunks().for_each(|digest| catalog.release(digest));
+                }
+            }
+        }
+        Reply::ok(json!({}))
+    }
+
+    /// Returns the uploads and the sets that a sweep at this time would drop.
+    pub(crate) fn expired_files(&self, now_ms: u64, keep_ms: u64) -> (Vec<u64>, BTreeSet<Digest>) {
+        let catalog = &self.topics.files;
+        let idle =
+            catalog.uploads.iter().filter(|(_, upload)| now_ms.abs_diff(upload.changed_ms) >= UPLOAD_IDLE_MS);
+        let old = catalog.sets.iter().filter(|(_, set)| now_ms.abs_diff(set.sealed_ms) >= keep_ms);
+        let mut unused: BTreeSet<Digest> = old.map(|(id, _)| *id).collect();
+        // The elements of an array have the array's inputs.
+        let jobs = self.all_jobs().filter(|job| job.element().is_none()).map(|job| &job.spec);
+        let defined = self.definitions().files.values().flat_map(|file| file.contents.jobs.values());
+        let inputs = defined.map(|job| &job.spec).chain(jobs).filter_map(|spec| spec.options().inputs);
+        let mut used = catalog.outputs.values().map(|outputs| outputs.set).chain(inputs);
+        while !unused.is_empty()
+            && let Some(set) = used.next()
+        {
+            unused.remove(&set);
+        }
+        (idle.map(|(id, _)| *id).collect(), unused)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SWEEP: FileOperation = FileOperation::Sweep { node: 1, token: 1, keep_ms: 100 };
+
+    fn append(upload: u64, epoch: u64) -> FileOperation {
+        let chunk = UploadedChunk { upload, number: 0, is_index: true, digest: Digest::of(b"chunk") };
+        FileOperation::Append { chunk, epoch }
+    }
+
+    fn seal(upload: u64) -> FileOperation {
+        FileOperation::Seal {
+            upload,
+            set: Manifest { index: vec![Digest::of(b"chunk")], data: Vec::new() }.id(),
+        }
+    }
+
+    /// Applies each operation at its time, restores the catalog from a snapshot, and checks its number of chunks.
+    #[track_caller]
+    fn check(steps: &[(u64, FileOperation, usize)]) {
+        let mut store = JobStore::default();
+        for (index, (at_ms, operation, chunks)) in (1..).zip(steps.iter().cloned()) {
+            store.apply_file_operation(AppliedEntry { index, at_ms }, operation);
+            let parts = core::mem::take(&mut store.topics.files).parts();
+            parts.into_iter().for_each(|part| store.topics.files.restore(part));
+            assert_eq!(store.topics.files.chunks_after(0).count(), chunks, "after entry {index}");
+        }
+    }
+
+    #[test]
+    fn copies_counted_before_a_sweep_are_not_trusted() {
+        check(&[(0, SWEEP, 0), (0, append(1, 0), 0), (0, append(1, 1), 1)]);
+    }
+
+    #[test]
+    fn unused_set_expires_after_its_last_seal() {
+        check(&[(0, append(1, 0), 1), (0, seal(1), 1), (90, seal(2), 1), (189, SWEEP, 1), (190, SWEEP, 0)]);
+    }
+
+    #[test]
+    fn upload_keeps_a_chunk_of_an_expired_set_until_it_is_idle() {
+        check(&[
+            (0, append(1, 0), 1),
+            (0, seal(1), 1),
+            (0, append(2, 0), 1),
+            (500, SWEEP, 1),
+            (UPLOAD_IDLE_MS, SWEEP, 0),
+        ]);
+    }
+}

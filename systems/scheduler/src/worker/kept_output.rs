@@ -1,0 +1,27 @@
+//! The worker's side of `keep_output`: it passes a program's output to the attempt's workspace, and stops reading the
+//! program's pipes while the disk is behind.
+
+use machine::{ConnId, Context};
+
+/// A pipe is paused while this many of its bytes wait for the disk.
+const BUFFERED_MAX: usize = 1 << 20;
+
+/// The output of one stream that the workspace has not taken yet.
+#[derive(Debug, Default)]
+pub(super) struct KeptOutput {
+    pub(super) bytes: Vec<u8>,
+    is_paused: bool,
+}
+
+impl KeptOutput {
+    /// Pauses or resumes the stream's pipe. The pipe of a program that has ended is always read, because the worker waits
+    /// only briefly for its end.
+    pub(super) fn regulate(&mut self, pipe: Option<ConnId>, is_running: bool, cx: &mut impl Context) {
+        let must_pause = is_running && self.bytes.len() >= BUFFERED_MAX;
+        match (pipe, core::mem::replace(&mut self.is_paused, must_pause), must_pause) {
+            (Some(pipe), false, true) => cx.pause(pipe),
+            (Some(pipe), true, false) => cx.resume(pipe),
+            _ => {}
+        }
+    }
+}
