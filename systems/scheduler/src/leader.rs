@@ -34,8 +34,8 @@ const SKIPPED_MAX: usize = 64;
 /// A proposal or message that has had no effect is repeated after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(600);
 
-/// The interval between checks for expired results.
-const PURGE_EVERY: Duration = Duration::from_secs(10);
+/// The bounds of the interval between checks for expired results. Between them, the interval is the results' lifetime.
+const PURGE_EVERY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -95,6 +95,8 @@ pub(crate) struct Leader {
     /// has room for it, although some worker still has room for smaller jobs.
     passed_since: BTreeMap<Demand, Instant>,
     purge_at: Instant,
+    /// The store's clock, and when this leader first saw that value.
+    store_clock: (u64, Instant),
 }
 
 impl Leader {
@@ -115,6 +117,7 @@ impl Leader {
             backing_off: BTreeMap::new(),
             passed_since: BTreeMap::new(),
             purge_at: now,
+            store_clock: (0, now),
         }
     }
 
@@ -336,8 +339,13 @@ impl Leader {
         if now < self.purge_at {
             return;
         }
-        self.purge_at = now + PURGE_EVERY;
-        let before_ms = store.now_ms().saturating_sub(result_ttl.as_millis() as u64);
+        self.purge_at = now + result_ttl.clamp(PURGE_EVERY[0], PURGE_EVERY[1]);
+        // The store's clock advances only with log entries, but results must also expire in an idle cluster.
+        if self.store_clock.0 != store.now_ms() {
+            self.store_clock = (store.now_ms(), now);
+        }
+        let now_ms = store.now_ms() + now.since(self.store_clock.1).as_millis() as u64;
+        let before_ms = now_ms.saturating_sub(result_ttl.as_millis() as u64);
         if store.oldest_end_ms().is_some_and(|oldest| oldest < before_ms) {
             actions.push(Action::Propose(Change::Purged { before_ms }));
         }
