@@ -15,6 +15,8 @@ mod secrets;
 pub(crate) mod submission;
 mod views;
 
+pub use submission::check_job;
+
 use crate::config::Config;
 use crate::download::Downloads;
 use crate::job::JobId;

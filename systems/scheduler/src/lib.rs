@@ -41,6 +41,7 @@ pub mod state_machine;
 mod worker;
 mod workspace;
 
+pub use api::check_job;
 pub use client::{ClientPage, ClientPageConfig};
 pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
 pub use crash_point::CrashPoint;

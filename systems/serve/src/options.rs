@@ -11,6 +11,9 @@ mod redis_conf;
 #[cfg(feature = "balancer")]
 pub(crate) mod sections;
 
+#[cfg(feature = "scheduler")]
+pub(crate) use config_file::suggestion;
+
 use crate::values::{self, Cores};
 use crate::{logs, tls_options};
 use clap::parser::ValueSource;

@@ -52,6 +52,19 @@ enum Action {
     Log(Box<node::NodeOptions>),
     /// Run the client page
     Client(Box<up::ClientOptions>),
+    /// Store the jobs, dependencies and schedules of a TOML file in the cluster
+    Apply(commands::Apply),
+    /// Print a crontab as a file for `apply`
+    ImportCrontab(commands::ImportCrontab),
+    /// List, show or delete the applied files
+    Definitions(commands::Definitions),
+    /// List schedules with their next times, or show, pause, resume or run one
+    #[command(alias = "schedule")]
+    Schedules(commands::Schedules),
+    /// Run a schedule, an applied job or a whole applied file now
+    Run(commands::Run),
+    /// List runs, or show, cancel or retry one
+    Runs(commands::Runs),
     /// Submit a program as a job. The program is read from a file, or from standard input if the file name is -
     Submit(commands::Submit),
     /// List jobs, newest first
@@ -143,6 +156,12 @@ pub fn main() -> ! {
         Action::Node(args) => node::run(&args, scheduler::NodeKind::Server),
         Action::Log(args) => node::run(&args, scheduler::NodeKind::Log),
         Action::Client(args) => up::client(&args),
+        Action::Apply(args) => commands::apply(&args),
+        Action::ImportCrontab(args) => commands::import_crontab(&args),
+        Action::Definitions(args) => commands::definitions(&args),
+        Action::Schedules(args) => commands::schedules(&args),
+        Action::Run(args) => commands::run(&args),
+        Action::Runs(args) => commands::runs(&args),
         Action::Submit(args) => commands::submit(&args),
         Action::List(args) => commands::list(&args),
         Action::Result(args) => commands::result(&args),

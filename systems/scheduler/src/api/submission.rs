@@ -128,6 +128,14 @@ fn convert_durations(fields: &mut Map<String, Value>) -> Result<bool, String> {
     Ok(has_text)
 }
 
+/// Checks the JSON of a job as a node does. It does not look up the jobs, files and secrets that the job names.
+///
+/// # Errors
+/// Returns a message for the user if the job is invalid.
+pub fn check_job(job: &Value) -> Result<(), String> {
+    parse_value(job).map(drop)
+}
+
 fn check_field(name: &str, value: &Value) -> Result<(), String> {
     match FIELDS.iter().find(|(known, _)| *known == name) {
         Some((_, kind)) if kind.allows(value) => Ok(()),

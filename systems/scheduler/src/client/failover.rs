@@ -21,6 +21,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The overall timeout of a request, across all nodes.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
+/// The additional time for each KiB of a PUT body, because a node validates and replicates thousands of definitions.
+const PUT_TIME_PER_KIB: Duration = Duration::from_millis(10);
+
 /// The pause after every node has been tried, before the next round.
 const ROUND_PAUSE: Duration = Duration::from_millis(150);
 
@@ -61,6 +64,10 @@ impl<P> OutgoingRequest<P> {
         }
     }
 
+    fn extra_time(&self) -> Duration {
+        if self.method == "PUT" { PUT_TIME_PER_KIB * (self.body.len() / 1024) as u32 } else { Duration::ZERO }
+    }
+
     fn for_node(&self, node: &Address) -> ClientRequest {
         // A node refuses a host name that is not among its --host-name options, but always accepts IP addresses and `localhost`.
         let host = if let Address::Ip(at) = node { at.to_string() } else { "localhost".to_owned() };
@@ -68,7 +75,7 @@ impl<P> OutgoingRequest<P> {
         for (name, value) in &self.fields {
             request = request.header(name, value);
         }
-        request.body(&*self.body).connect_to(node.clone())
+        request.body(&*self.body).timeout(NODE_TIMEOUT + self.extra_time()).connect_to(node.clone())
     }
 }
 
@@ -181,7 +188,7 @@ impl<P> Failover<P> {
     /// Fails over to the next node. Pauses after each full round, and eventually gives up.
     fn try_next(&mut self, mut exchange: Exchange<P>, cx: &mut impl Context) {
         exchange.tried += 1;
-        let is_over = cx.now().since(exchange.began) >= TIMEOUT;
+        let is_over = cx.now().since(exchange.began) >= TIMEOUT + exchange.request.extra_time();
         if is_over || exchange.request.only_node.is_some() {
             return self.give_up(exchange, "no node answers");
         }

@@ -184,7 +184,7 @@ fn unknown(command: &Command, subcommand: &str, name: &str, lines: &Lines) -> St
 }
 
 /// Returns the end of a message with the similar option that clap suggests when it rejects this command line.
-pub(super) fn suggestion(command: &Command, args: &[&str]) -> String {
+pub(crate) fn suggestion(command: &Command, args: &[&str]) -> String {
     let refused = command.clone().try_get_matches_from(args).err();
     let nearest = refused.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg));
     match nearest {

@@ -1,19 +1,28 @@
 //! The client subcommands. Each sends one or more HTTP requests to a node or the client page, and prints the response
 //! in a readable form.
 
+mod apply;
+mod crontab;
 mod files;
 mod follow;
 mod job_options;
 mod late_options;
 mod lists;
+pub(super) mod nodes;
 mod pipelines;
+mod report;
+mod runs;
+mod schedules;
 mod secrets;
 mod submit;
 
-pub(super) mod nodes;
+pub(super) use apply::{Apply, Definitions, apply, definitions};
+pub(super) use crontab::{ImportCrontab, import_crontab};
 pub(super) use files::{Fetch, fetch};
 pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};
+pub(super) use runs::{Run, Runs, run, runs};
+pub(super) use schedules::{Schedules, schedules};
 pub(super) use secrets::{Secrets, Webhook, secrets, webhook};
 pub(super) use submit::{Submit, submit};
 
@@ -136,7 +145,9 @@ impl Server {
         };
         let stream =
             at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, TIMEOUT)).map_err(wrong)?;
-        stream.set_read_timeout(Some(TIMEOUT)).map_err(wrong)?;
+        let mut defaults = web::client::ClientConfig::default();
+        defaults.timeout = TIMEOUT;
+        stream.set_read_timeout(Some(request.effective_timeout(&defaults))).map_err(wrong)?;
         let stream = Stream::new(stream, host_of(at), credentials).map_err(wrong)?;
         if let Some(path) = &self.auth_file {
             let token = crate::auth::first_credentials(path)?.token;
@@ -192,6 +203,21 @@ fn job_path(id: &str) -> Result<String, ExitError> {
         return Err(ExitError::misuse("a job ID is required; `scheduler list` shows the IDs"));
     }
     Ok(format!("/api/v1/jobs/{}", percent_encode(id)))
+}
+
+/// Returns the API path of an item of `definitions`, `runs` or `schedules`.
+fn item_path(collection: &str, name: Option<&str>) -> Result<String, ExitError> {
+    let missing =
+        || ExitError::misuse(format!("name one of the {collection} that `scheduler {collection}` lists"));
+    let name = name.filter(|name| !name.is_empty()).ok_or_else(missing)?;
+    Ok(format!("/api/v1/{collection}/{}", percent_encode(name)))
+}
+
+/// Returns the request for a page of a collection, with those filters that have a value.
+fn list_request(collection: &str, limit: u32, filters: &[(&str, &Option<String>)]) -> ClientRequest {
+    let request = ClientRequest::get(format!("/api/v1/{collection}")).query("limit", limit);
+    let given = filters.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+    given.fold(request, |request, (name, value)| request.query(name, value))
 }
 
 /// Polls a job until it has ended, and returns it. Failed requests are retried, because the leader may be changing.

@@ -209,7 +209,7 @@ fn wrapped(text: &str) -> String {
 }
 
 /// Formats a duration in at most six columns: `0.3s`, `42s`, `12m`, `3h05m`.
-fn duration(ms: u64) -> String {
+pub(super) fn duration(ms: u64) -> String {
     match ms / 1000 {
         0..10 => format!("{}.{}s", ms / 1000, ms / 100 % 10),
         seconds @ 10..600 => format!("{seconds}s"),

@@ -83,7 +83,7 @@ pub(in crate::scheduler) struct Submit {
 }
 
 /// Refuses control characters, because the key is sent in an HTTP header.
-fn check_key(key: &str) -> Result<(), ExitError> {
+pub(super) fn check_key(key: &str) -> Result<(), ExitError> {
     if key.chars().any(char::is_control) {
         return Err(ExitError::misuse(format!(
             "--key {key:?} has control characters, which are not allowed"
@@ -92,16 +92,29 @@ fn check_key(key: &str) -> Result<(), ExitError> {
     Ok(())
 }
 
-pub(super) fn read(path: &Path) -> Result<String, ExitError> {
+fn unreadable(path: &Path, why: &dyn Display) -> ExitError {
+    ExitError::misuse(format!("{}: {why}", path.display()))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, ExitError> {
     let mut bytes = Vec::new();
     let read = match path.as_os_str() == "-" {
         true => std::io::stdin().read_to_end(&mut bytes),
         false => File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
     };
-    let refused = |why: &dyn Display| ExitError::misuse(format!("{}: {why}", path.display()));
-    read.map_err(|error| refused(&error))?;
-    decode(bytes)
-        .ok_or_else(|| refused(&"is not text in UTF-8 or UTF-16: save it as UTF-8, or send it with --input"))
+    read.map(|_| bytes).map_err(|error| unreadable(path, &error))
+}
+
+/// Reads a job file or a crontab, with the encodings and line endings of configuration files.
+pub(super) fn read_text(path: &Path) -> Result<String, ExitError> {
+    crate::options::config_text::decode(&read_bytes(path)?).map_err(|why| unreadable(path, &why))
+}
+
+/// Reads a program or its standard input.
+pub(super) fn read(path: &Path) -> Result<String, ExitError> {
+    decode(read_bytes(path)?).ok_or_else(|| {
+        unreadable(path, &"is not text in UTF-8 or UTF-16: save it as UTF-8, or send it with --input")
+    })
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it.
@@ -116,7 +129,7 @@ fn decode(bytes: Vec<u8>) -> Option<String> {
 }
 
 /// Returns the interpreter for the file's extension, unless the program has a `#!` line.
-fn interpreter(file: &Path, program: &str) -> Option<&'static str> {
+pub(super) fn interpreter(file: &Path, program: &str) -> Option<&'static str> {
     let extension = file.extension().filter(|_| !program.trim_start_matches('\u{feff}').starts_with("#!"))?;
     INTERPRETERS.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known)).map(|(_, command)| *command)
 }

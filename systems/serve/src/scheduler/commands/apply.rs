@@ -1,0 +1,189 @@
+//! `scheduler apply` stores the jobs and schedules of a file in the cluster. `scheduler definitions` lists, shows and
+//! deletes the files that were applied.
+
+mod document;
+mod expand;
+mod keys;
+
+use super::report::{items, print_reply, table, text, utc};
+use super::submit::read_text;
+use super::{Server, files, item_path};
+use clap::{Args, ValueEnum};
+use document::{Document, FileError, check_name};
+use reactor::ExitError;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use web::client::ClientRequest;
+
+/// How long `apply` waits for the cluster. It exceeds the time that the client page gives a node for the largest file.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(180);
+
+#[derive(Args)]
+pub(in crate::scheduler) struct Apply {
+    #[command(flatten)]
+    server: Server,
+    /// TOML file with tables such as `[job.NAME]`; - for standard input
+    file: PathBuf,
+    /// Name under which the file is stored. It replaces the file that was last applied under this name [default: the
+    /// key `name`, or else the file's name without its extension]
+    #[arg(long)]
+    name: Option<String>,
+    /// Show the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+pub(in crate::scheduler) struct Definitions {
+    #[command(flatten)]
+    server: Server,
+    /// Action to perform
+    #[arg(default_value = "list")]
+    action: Action,
+    /// Name of an applied file
+    name: Option<String>,
+    /// With delete: show the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Action {
+    /// List the applied files
+    List,
+    /// Print the stored jobs and schedules of a file
+    Show,
+    /// Delete the jobs and schedules of a file. Runs that have started continue
+    #[value(alias = "remove")]
+    Delete,
+}
+
+pub(in crate::scheduler) fn apply(args: &Apply) -> Result<(), ExitError> {
+    let file = args.file.display();
+    let source = read_text(&args.file)?;
+    let invalid = |error: FileError| ExitError::misuse(error.describe(&file, &source));
+    let document = Document::parse(&source).map_err(invalid)?;
+    if let Some(name) = document.top.get("name") {
+        check_name(name.text()).map_err(|why| invalid(name.origin.error(why)))?;
+    }
+    // A failed command that was redirected into the file leaves it empty. That must not delete every schedule.
+    if document.jobs.is_empty() && document.top.settings.is_empty() {
+        let advice = "to delete an applied file, use `scheduler definitions delete NAME`";
+        return Err(ExitError::misuse(format!("{file} has no table [job.NAME]; {advice}")));
+    }
+    let name = stored_name(args, &document)
+        .map_err(|why| ExitError::misuse(format!("{file}: {why}; set the key \"name\", or pass --name")))?;
+    let base = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    let mut body = document.expand(&name, base).map_err(invalid)?;
+    add_inputs(args, &document, base, &mut body)
+        .map_err(|(status, error)| ExitError { status, ..invalid(error) })?;
+    let request = ClientRequest::put(target(Some(&name), args.dry_run)?).json(&body).timeout(APPLY_TIMEOUT);
+    let reply = args.server.json(request).map_err(|error| match error.sentence.strip_prefix("400: ") {
+        Some(why) => {
+            locate(&document, why).map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid)
+        }
+        None if error.sentence.starts_with("503") => {
+            let advice = "The file may have been stored, and it is safe to apply it again.";
+            ExitError { sentence: format!("{}\n{advice}", error.sentence), ..error }
+        }
+        None => error,
+    })?;
+    print_reply(&reply, args.json, changes);
+    Ok(())
+}
+
+fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {
+    let given = args.name.as_deref().or_else(|| Some(document.top.get("name")?.text()));
+    // The name of a pipe, such as /dev/fd/63, would be the same for unrelated files.
+    let stem = args.file.file_stem().filter(|_| args.file.is_file()).map(|stem| stem.to_string_lossy());
+    let name = given.or(stem.as_deref()).ok_or("the input has no name")?;
+    check_name(name).map(|()| name.to_owned())
+}
+
+/// Uploads each distinct list of inputs, and adds its ID to the jobs. A dry run only computes the IDs. An error comes
+/// with its exit status.
+fn add_inputs(
+    args: &Apply,
+    document: &Document,
+    base: &Path,
+    body: &mut Value,
+) -> Result<(), (u8, FileError)> {
+    let mut ids = BTreeMap::new();
+    for (name, job) in &document.jobs {
+        let Some(inputs) = document.setting(job, "inputs") else { continue };
+        let paths: Vec<PathBuf> = inputs.texts().map(PathBuf::from).collect();
+        if paths.is_empty() {
+            continue;
+        }
+        let id = ids.entry(paths).or_insert_with_key(|paths| match args.dry_run {
+            true => files::set_id(base, paths),
+            false => files::upload(&args.server, base, paths),
+        });
+        let id = id.as_deref().map_err(|why| (why.status, inputs.origin.error(&why.sentence)))?;
+        body["jobs"][name]["inputs"] = id.into();
+    }
+    Ok(())
+}
+
+/// Finds the table to which an error of the cluster refers.
+fn locate(document: &Document, why: &str) -> Option<FileError> {
+    if let Some((_, last)) = why.rsplit_once(" after ") {
+        let in_cycle = document.jobs.get(last)?;
+        return Some(in_cycle.get("after").or(in_cycle.get("after-any"))?.origin.error(why));
+    }
+    let (subject, rest) = why.split_once("\": ")?;
+    let (kind, name) = subject.split_once(" \"")?;
+    let schedule = document.schedules.get(name).filter(|_| kind == "schedule");
+    Some(schedule.or(document.jobs.get(name))?.origin.error(rest))
+}
+
+fn target(name: Option<&str>, is_dry_run: bool) -> Result<String, ExitError> {
+    Ok(item_path("definitions", name)? + if is_dry_run { "?dry_run=1" } else { "" })
+}
+
+/// Formats one line for each change, and a summary.
+fn changes(reply: &Value) -> String {
+    let all = items(&reply["changes"]);
+    let line = |change: &Value| {
+        let [action, kind, name] = ["action", "kind", "name"].map(|field| text(&change[field]));
+        let fields = &change["fields"];
+        let fields = if items(fields).is_empty() { String::new() } else { format!(" ({})", text(fields)) };
+        format!("{action} {kind} {name}{fields}\n")
+    };
+    let [added, changed, removed] = ["add", "change", "remove"]
+        .map(|action| all.iter().filter(|change| change["action"] == action).count());
+    let unchanged = &reply["unchanged"];
+    let summary = if all.is_empty() {
+        "no changes".to_owned()
+    } else if reply["dry_run"] == true {
+        format!("{added} to add, {changed} to change, {removed} to remove, {unchanged} unchanged (dry run)")
+    } else {
+        format!("{added} added, {changed} changed, {removed} removed, {unchanged} unchanged")
+    };
+    format!("{}{}: {summary}\n", all.iter().map(line).collect::<String>(), text(&reply["name"]))
+}
+
+pub(in crate::scheduler) fn definitions(args: &Definitions) -> Result<(), ExitError> {
+    let Definitions { server, json, .. } = args;
+    let name = args.name.as_deref();
+    match args.action {
+        Action::List => print_reply(&server.get("/api/v1/definitions")?, *json, |reply| {
+            table(["NAME", "JOBS", "SCHEDULES", "APPLIED UTC"], &reply["definitions"], |file| {
+                [text(&file["name"]), text(&file["jobs"]), text(&file["schedules"]), utc(&file["applied_ms"])]
+            })
+        }),
+        Action::Show => crate::logs::print(&format!("{:#}\n", server.get(&target(name, false)?)?)),
+        Action::Delete => {
+            print_reply(&server.json(ClientRequest::delete(target(name, args.dry_run)?))?, *json, changes);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! `scheduler import-crontab` prints a crontab as a file for `scheduler apply`. It needs no cluster. This file collects
+//! the settings that cron takes from its machine.
+
+mod convert;
+mod names;
+mod syntax;
+
+use super::submit::read_text;
+use crate::logs::{self, Level, print};
+use clap::Args;
+use convert::{Remark, Source, convert};
+use names::slug;
+use reactor::ExitError;
+use std::fs::read_to_string;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use syntax::{Line, split_word};
+
+/// Cron's search path, unless /etc/environment or the crontab sets another.
+const PATH: &str = "/usr/bin:/bin";
+
+/// The maximum number of invalid lines that are reported.
+const ERRORS_MAX: usize = 20;
+
+#[derive(Args)]
+pub(in crate::scheduler) struct ImportCrontab {
+    /// The crontab; - for standard input, as in: crontab -l | scheduler import-crontab -
+    file: PathBuf,
+    /// Each line has a user before its command, as in /etc/crontab [default: detected]
+    #[arg(long)]
+    system: bool,
+    /// No line has a user before its command
+    #[arg(long, conflicts_with = "system")]
+    no_system: bool,
+    /// Host name of the machine that must run the jobs [default: this machine]
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
+    /// Time zone of the lines that have no `CRON_TZ`, such as Europe/Berlin [default: this machine's zone]
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+    /// User who runs the node on that machine [default: the current user]
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+}
+
+/// A line of /etc/passwd.
+struct Account<'a> {
+    name: &'a str,
+    uid: u32,
+    home: &'a str,
+}
+
+impl<'a> Account<'a> {
+    fn parse(line: &'a str) -> Option<Self> {
+        let mut fields = line.split(':');
+        Some(Self { name: fields.next()?, uid: fields.nth(1)?.parse().ok()?, home: fields.nth(2)? })
+    }
+}
+
+pub(in crate::scheduler) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
+    let text = read_text(&args.file)?;
+    let converted = convert(&text, &source(args, &text).map_err(ExitError::misuse)?);
+    let located = |(line, message): &Remark| format!("{} (line {line}): {message}", args.file.display());
+    if !converted.errors.is_empty() {
+        let errors: Vec<String> = converted.errors.iter().take(ERRORS_MAX).map(located).collect();
+        return Err(ExitError::misuse(errors.join("\n")));
+    }
+    for warning in &converted.warnings {
+        logs::say(Level::Warn, &located(warning));
+    }
+    print(&converted.file);
+    Ok(())
+}
+
+fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
+    // A failed `crontab -l` prints nothing. Applying the result would remove the jobs of an earlier import.
+    if text.trim().is_empty() {
+        return Err(format!("{}: the crontab is empty", args.file.display()));
+    }
+    let passwd = read_to_string("/etc/passwd").unwrap_or_default();
+    let accounts: Vec<Account<'_>> = passwd.lines().filter_map(Account::parse).collect();
+    let user = args.user.clone().or_else(|| current_user(&accounts));
+    let user = user.ok_or("the current user is unknown; pass --user")?;
+    let host = args.host.clone().or_else(|| read_trimmed("/proc/sys/kernel/hostname"));
+    let host = host.ok_or("this machine's name is unknown; pass --host")?;
+    let timezone = args.timezone.clone().or_else(machine_zone);
+    let timezone = timezone.ok_or("this machine's time zone has no name; pass --timezone")?;
+    scheduler::check_schedule("@daily", &timezone)?;
+    let has_user_column = !args.no_system && (args.system || detect_user_column(&args.file, text, &accounts));
+    let owner = if has_user_column { "system" } else { &user };
+    let with_home = accounts.iter().filter(|account| has_user_column && Path::new(account.home).is_dir());
+    Ok(Source {
+        name: stored_name(&args.file, owner, &host),
+        homes: with_home.map(|account| (account.name.to_owned(), account.home.to_owned())).collect(),
+        path: search_path(),
+        host,
+        timezone,
+        user,
+        has_user_column,
+    })
+}
+
+fn read_trimmed(path: &str) -> Option<String> {
+    Some(read_to_string(path).ok()?.trim().to_owned())
+}
+
+fn current_user(accounts: &[Account<'_>]) -> Option<String> {
+    let uid = std::fs::metadata("/proc/self").ok()?.uid();
+    let listed = accounts.iter().find(|account| account.uid == uid).map(|account| account.name.to_owned());
+    Some(listed.or_else(|| std::env::var("LOGNAME").ok()).unwrap_or_else(|| uid.to_string()))
+}
+
+fn machine_zone() -> Option<String> {
+    match jiff::tz::TimeZone::try_system() {
+        // The zone has no name if /etc/localtime is a copy instead of a link.
+        Ok(zone) => zone.iana_name().map(str::to_owned).or_else(|| read_trimmed("/etc/timezone")),
+        Err(_) => Some("UTC".to_owned()),
+    }
+}
+
+fn search_path() -> String {
+    let environment = read_to_string("/etc/environment").unwrap_or_default();
+    let path = environment.lines().rev().find_map(|line| match Line::parse(line) {
+        Ok(Line::Variable("PATH", path)) => Some(path),
+        _ => None,
+    });
+    path.unwrap_or(PATH).to_owned()
+}
+
+/// Returns a name that differs between users and machines, so that their crontabs do not replace each other.
+fn stored_name(file: &Path, owner: &str, host: &str) -> String {
+    let name = file.file_name().filter(|_| file.is_file()).unwrap_or_default().to_string_lossy();
+    let name = slug(name.trim_end_matches(".txt").trim_end_matches(".cron"));
+    let name = if matches!(name.as_str(), "" | "crontab" | "cron") { slug(owner) } else { name };
+    format!("{name}-{}", slug(host))
+}
+
+/// Recognizes a system crontab by its path or by its lines.
+fn detect_user_column(file: &Path, text: &str, accounts: &[Account<'_>]) -> bool {
+    let file = std::path::absolute(file).unwrap_or_default();
+    if file.ends_with("etc/crontab") || file.parent().is_some_and(|parent| parent.ends_with("cron.d")) {
+        return true;
+    }
+    let mut entries = text.lines().filter_map(|line| match Line::parse(line) {
+        Ok(Line::Entry(_, rest)) => Some(split_word(rest)),
+        _ => None,
+    });
+    let may_be_user = |(word, rest): (&str, &str)| {
+        !word.contains(['/', '=', '$']) && !rest.is_empty() && !rest.starts_with(['-', '>'])
+    };
+    // Some accounts, such as `mail` and `sync`, have the names of common commands.
+    let is_user = |(word, _): (&str, &str)| {
+        accounts.iter().any(|account| account.name == word)
+            && !["backup", "lp", "mail", "man", "sync", "halt", "shutdown"].contains(&word)
+    };
+    let has_users = entries.clone().all(may_be_user) && entries.any(is_user);
+    if has_users {
+        logs::say(
+            Level::Warn,
+            "the word before each command is read as a user; if it is not, pass --no-system",
+        );
+    }
+    has_users
+}
