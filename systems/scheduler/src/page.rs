@@ -16,6 +16,14 @@ pub(crate) const HTML: &str = "text/html; charset=utf-8";
 pub(crate) const ASSETS: &[Asset] = &[
     Asset::css("/scheduler.css", include_str!("page/scheduler.css")),
     Asset::js("/scheduler.js", include_str!("page/scheduler.js")),
+    Asset::js("/client.js", include_str!("page/client.js")),
+    Asset::js("/form.js", include_str!("page/form.js")),
+    Asset::js("/graph.js", include_str!("page/graph.js")),
+    Asset::js("/jobs.js", include_str!("page/jobs.js")),
+    Asset::js("/rows.js", include_str!("page/rows.js")),
+    Asset::js("/runs.js", include_str!("page/runs.js")),
+    Asset::js("/schedules.js", include_str!("page/schedules.js")),
+    Asset::js("/view.js", include_str!("page/view.js")),
 ];
 
 pub(crate) fn node_page(name: &str, overview: &Value, summary: &str) -> String {
@@ -52,10 +60,17 @@ pub(crate) fn client_page(
     fill(include_str!("page/client.html"), &places)
 }
 
+/// Renders a filtered list of jobs for the client page's script, in the format of an [`Update`].
+pub(crate) fn filtered_jobs(jobs: &Value) -> Value {
+    serde_json::json!({"jobs": tables::job_rows(list(jobs, "jobs"), true), "next": jobs["next"]})
+}
+
 /// The content that an open page's script inserts into the page.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Update {
     jobs: String,
+    /// The cursor of the next page of jobs.
+    next: Value,
     nodes: String,
     summary: String,
     limits: String,
@@ -65,6 +80,7 @@ impl Update {
     pub(crate) fn new(jobs: &Value, nodes: &Value, summary: &str, has_buttons: bool) -> Self {
         Self {
             jobs: tables::job_rows(list(jobs, "jobs"), has_buttons),
+            next: jobs["next"].clone(),
             nodes: tables::node_rows(list(nodes, "nodes"), has_buttons),
             summary: summary.to_owned(),
             limits: tables::memory_limit(list(nodes, "nodes")),
@@ -72,7 +88,7 @@ impl Update {
     }
 
     pub(crate) fn has_same_jobs(&self, other: &Self) -> bool {
-        self.jobs == other.jobs
+        self.jobs == other.jobs && self.next == other.next
     }
 
     /// Serializes the update for a page that currently shows `before`, if known. Updates are frequent, because the
@@ -82,6 +98,7 @@ impl Update {
             serde_json::json!({"nodes": self.nodes, "summary": self.summary, "limits": self.limits});
         if before.is_none_or(|before| !self.has_same_jobs(before)) {
             json["jobs"] = self.jobs.as_str().into();
+            json["next"] = self.next.clone();
         }
         json.to_string()
     }

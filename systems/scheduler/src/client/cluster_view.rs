@@ -76,7 +76,7 @@ impl ClusterView {
             .rev()
             .map(|payload| json!({"id": payload.id(), "state": "sending", "program": payload.program}));
         let known = self.jobs["jobs"].as_array().cloned().unwrap_or_default();
-        json!({"jobs": sent.chain(known).collect::<Vec<Value>>()})
+        json!({"jobs": sent.chain(known).collect::<Vec<Value>>(), "next": self.jobs["next"]})
     }
 
     fn summary(&self) -> String {

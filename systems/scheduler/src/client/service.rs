@@ -13,7 +13,7 @@ use super::payload::Payload;
 use crate::config::port;
 use crate::download::Downloads;
 use crate::event_log::EventLog;
-use crate::page::{HTML, LogPage, Update};
+use crate::page::{HTML, LogPage, Update, filtered_jobs};
 use core::time::Duration;
 use machine::{
     ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
@@ -44,6 +44,8 @@ enum Purpose {
     Download(ConnId, downloads::Piece),
     /// A button press, after which the browser is redirected to the page.
     Button(RequestId),
+    /// A filtered list of jobs, which is returned as the rows of a table.
+    JobRows(RequestId),
     PollJobs,
     PollNodes,
     Submit(Payload),
@@ -153,8 +155,12 @@ impl ClientPage {
         let NodeResponse { purpose, status, media, fields, body, node } = response;
         match purpose {
             Purpose::Button(request) if status < 400 => self.return_to_page(request, cx),
+            Purpose::JobRows(request) if status == 200 => {
+                let jobs = serde_json::from_slice(&body).unwrap_or_default();
+                self.server.respond_json(request, 200, &filtered_jobs(&jobs), cx);
+            }
             // If a button's action failed, forward the error so that the user sees why.
-            Purpose::Forward(request) | Purpose::Button(request) => {
+            Purpose::Forward(request) | Purpose::Button(request) | Purpose::JobRows(request) => {
                 let mut fields: Vec<(&str, &str)> =
                     fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
                 if status == 503 {

@@ -4,6 +4,7 @@ use super::{escape, list, text};
 use core::fmt::Write as _;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use web::client::percent_encode;
 
 /// The maximum bytes of a program or result shown in a row. The job's own page has the full text.
 const TEXT_MAX: usize = 600;
@@ -16,6 +17,8 @@ pub(crate) fn result_text(job: &Value) -> String {
     let last = || list(job, "history").last().map_or("", |event| text(event, "why"));
     let result = &job["result"];
     match text(job, "state") {
+        "skipped" => format!("skipped: {}", job["why"].as_str().unwrap_or_else(last)),
+        _ if job["array"].is_object() => format!("array {}", text(&job["array"], "indexes")),
         "finished" => text(result, "stdout").trim_end().to_owned(),
         "failed" => {
             let why = result["why"]
@@ -39,6 +42,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
         let id = escape(text(job, "id"));
         let state = escape(text(job, "state"));
         let progress = match state.as_str() {
+            _ if job["array"].is_object() => &element_counts(job, &id, has_buttons),
             "sending" | "accepted" | "assigned" => "<small>once a worker starts it</small>",
             // Only the client page can show live output, because only that page forwards requests to the node that has the output.
             "running" if has_buttons => "<pre class=\"live\"></pre>",
@@ -48,17 +52,54 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
             html,
             "<tr data-id=\"{id}\"><td class=\"job\">{}<a class=\"hash\" href=\"/api/v1/jobs/{id}\">{id}</a>{}</td>\
              <td class=\"standing\"><span class=\"state {state}\">{state}</span>{}{}</td>\
-             <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{progress}{}</td></tr>",
-            job["name"].as_str().map(|name| format!("<b>{}</b>", escape(name))).unwrap_or_default(),
+             <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{progress}{}{}</td></tr>",
+            title(job),
             times(job),
             placement(job),
-            if has_buttons { button(job, &id) } else { String::new() },
+            if has_buttons { run_link(job) + &button(job, &id) } else { String::new() },
             shortened(text(job, "program")),
             shortened(&result_text(job)),
+            file_links(job, &id),
             history(job, &id),
         );
     }
     html
+}
+
+/// Renders a job's name, and its index if it is an element of an array.
+fn title(job: &Value) -> String {
+    let index = job["index"].as_u64().map(|index| format!("[{index}]")).unwrap_or_default();
+    format!("<b>{}{index}</b>", escape(text(job, "name")))
+}
+
+fn run_link(job: &Value) -> String {
+    let link = |run| format!("<small><a href=\"?run={}\">show its run</a></small>", escape(run));
+    job["run"].as_str().map(link).unwrap_or_default()
+}
+
+/// Renders the number of an array's elements in each state. On the client page, each number links to those elements.
+fn element_counts(job: &Value, id: &str, has_links: bool) -> String {
+    let mut html = String::new();
+    for (state, count) in job["array"]["states"].as_object().into_iter().flatten() {
+        let state = escape(state);
+        let href = if has_links { format!(" href=\"?array={id}&amp;state={state}\"") } else { String::new() };
+        let _ = write!(html, "<a class=\"state {state}\"{href}>{count} {state}</a><br>");
+    }
+    html
+}
+
+fn file_links(job: &Value, id: &str) -> String {
+    let link = |path: &str| {
+        let target = path.split('/').map(percent_encode).collect::<Vec<_>>().join("/");
+        format!("<a download href=\"/api/v1/jobs/{id}/files/{target}\">{}</a>", escape(path))
+    };
+    let links: Vec<String> =
+        list(&job["files"], "paths").iter().filter_map(Value::as_str).map(link).collect();
+    if links.is_empty() {
+        String::new()
+    } else {
+        format!("<p class=\"files\">Files: {}</p>", links.join(", "))
+    }
 }
 
 /// Renders when a job was accepted, and how long its program ran or has been running.
@@ -124,8 +165,7 @@ fn button(job: &Value, id: &str) -> String {
 fn history(job: &Value, id: &str) -> String {
     let events = list(job, "history");
     let began = events.first().and_then(|event| event["at"].as_u64()).unwrap_or_default();
-    let entries = if events.len() == 1 { "entry" } else { "entries" };
-    let mut html = format!("<details id=\"t-{id}\"><summary>{} {entries}</summary><ol>", events.len());
+    let mut html = format!("<details id=\"t-{id}\"><summary>history ({})</summary><ol>", events.len());
     for event in events {
         let after = event["at"].as_u64().unwrap_or_default().saturating_sub(began);
         let worker = event["worker"].as_str().map(|name| format!(" on {}", escape(name))).unwrap_or_default();

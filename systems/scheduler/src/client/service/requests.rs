@@ -1,6 +1,6 @@
 //! Handles browser requests to the client page, and forwards JSON API requests to the nodes.
 
-use super::{ClientPage, Purpose};
+use super::{ClientPage, JOBS, Purpose};
 use crate::api::{JOB_BYTES_MAX, http_config};
 use crate::client::ClientPageConfig;
 use crate::client::failover::OutgoingRequest;
@@ -21,6 +21,8 @@ pub(super) enum Endpoint {
     Api,
     Download,
     Updates,
+    /// The table of jobs, for the filters in the query.
+    JobRows,
     Log,
     /// Cancels or retries a job.
     JobButton,
@@ -46,6 +48,7 @@ pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
         Route::get("/news", Endpoint::Updates).read_only(),
         Route::get(download::ROUTES[0], Endpoint::Download).read_only(),
         Route::get(download::ROUTES[1], Endpoint::Download).read_only(),
+        Route::get("/jobs", Endpoint::JobRows).read_only(),
         Route::get("/logging", Endpoint::Log).read_only(),
         Route::post("/jobs/{id}/{act}", Endpoint::JobButton),
         Route::post("/nodes/{id}/stop", Endpoint::StopNode),
@@ -93,6 +96,11 @@ impl ClientPage {
             Endpoint::Api => self.forward(request, cx),
             Endpoint::Download => self.begin_download(request, cx),
             Endpoint::Updates => self.follow_updates(id, cx),
+            Endpoint::JobRows => {
+                let filters = request.head.query().unwrap_or_default();
+                let target = format!("/api/v1/jobs?whole=1&limit={JOBS}&{filters}");
+                self.send_with_token(OutgoingRequest::new("GET", Purpose::JobRows(id), target), cx);
+            }
             Endpoint::Log => self.log_page.respond(request, "client", &self.log, &mut self.server, cx),
             Endpoint::JobButton => {
                 let action = request.parameters.get("act");
