@@ -29,8 +29,8 @@ pub(in crate::scheduler) struct List {
     /// Show only jobs whose last attempt was on this node
     #[arg(long, value_name = "NODE")]
     worker: Option<String>,
-    /// Show only jobs that were accepted within this time, such as 12h
-    #[arg(long, value_parser = crate::values::span)]
+    /// Show only jobs that were accepted within this time, such as 12h or 3d
+    #[arg(long, value_parser = scheduler::job::parse_duration)]
     since: Option<Duration>,
     /// Show the jobs of this run, prerequisites first
     #[arg(long, value_name = "ID", conflicts_with = "array")]
