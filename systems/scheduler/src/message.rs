@@ -21,8 +21,11 @@ impl<C: Context<Message = Message>> Cx for C {}
 pub enum Message {
     Raft(consensus::Message),
     Chunk(ChunkMessage),
-    /// Sent periodically to all nodes.
-    Heartbeat(Heartbeat),
+    /// Sent periodically to all nodes, with the sender's wall clock in Unix milliseconds.
+    Heartbeat {
+        heartbeat: Heartbeat,
+        wall_ms: u64,
+    },
     /// The leader's reply to a heartbeat. It renews the lease from the time at which that heartbeat was sent.
     HeartbeatAck {
         boot_id: u64,
@@ -73,10 +76,6 @@ pub enum Message {
         boot_id: u64,
         first: u64,
         lines: Vec<String>,
-    },
-    /// The sender's wall clock in Unix milliseconds. It accompanies each heartbeat.
-    Clock {
-        wall_ms: u64,
     },
 }
 

@@ -70,11 +70,9 @@ impl Node {
             }
             // Greet a foreign node again, to detect when it is no longer foreign.
             _ if self.raft.standing(from) == Standing::Foreign => self.raft.greet(from),
-            ArchivedMessage::Heartbeat(heartbeat) => {
+            ArchivedMessage::Heartbeat { heartbeat, wall_ms } => {
                 let heartbeat = rkyv::deserialize::<_, rkyv::rancor::Error>(heartbeat);
                 self.on_heartbeat(from, heartbeat.expect("deserializing a heartbeat cannot fail"), cx);
-            }
-            ArchivedMessage::Clock { wall_ms } => {
                 if let Some(peer) = self.peers.get_mut(&from.0) {
                     peer.clock = Some((cx.now(), wall_ms.to_native()));
                 }
@@ -153,11 +151,9 @@ impl Node {
                 worker.lease.on_heartbeat_ack(self.heartbeats, unconfirmed);
             }
         }
-        let message = Message::Heartbeat(heartbeat.clone());
-        let clock = Message::Clock { wall_ms: cx.clocks().wall.millis() };
+        let message = Message::Heartbeat { heartbeat: heartbeat.clone(), wall_ms: cx.clocks().wall.millis() };
         for node in self.peers.keys() {
             cx.send_to_node(NodeId(*node), CORE, &message);
-            cx.send_to_node(NodeId(*node), CORE, &clock);
         }
         self.notify_leader(cx.now(), self.me.node, heartbeat);
     }
