@@ -42,6 +42,17 @@ const UPDATE_EVERY: Duration = Duration::from_millis(250);
 /// The event stream that updates open pages.
 const UPDATES: u16 = 1;
 
+/// The routes of all topics.
+const TABLES: &[&[TopicRoute]] = &[
+    files::ROUTES,
+    listing::ROUTES,
+    nodes::ROUTES,
+    runs::ROUTES,
+    definitions::ROUTES,
+    schedules::ROUTES,
+    secrets::ROUTES,
+];
+
 const METRICS: Ticket = Ticket(1);
 
 /// The ticket of the work that handlers pass to the thread pool, and the limit above which requests get status 503.

@@ -23,10 +23,12 @@ mod entry;
 pub(crate) mod files;
 mod job_store;
 mod operation;
+mod origins;
 pub(crate) mod outbox;
 #[cfg(test)]
 mod pipeline_tests;
 mod queue;
+mod reply;
 mod retention;
 mod retries;
 mod runs;
@@ -39,8 +41,9 @@ pub(crate) mod workers;
 pub use apply_result::{ApplyResult, Rejection};
 pub(crate) use definitions::{DefinitionChange, DefinitionFile, JobDefinition, Schedule};
 pub use entry::{Change, Entry, Origin};
-pub use job_store::{Counts, JobStore};
-pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry, Reply};
+pub use job_store::Counts;
+pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry};
+pub(crate) use reply::Reply;
 pub(crate) use retention::UNFINISHED_BYTES_MAX;
 pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
 pub(crate) use runs::{RUN_JOBS_MAX, Run, RunState};
@@ -48,5 +51,46 @@ pub(crate) use snapshot::SnapshotParts;
 pub(crate) use topics::Operation;
 pub(crate) use transitions::{AppliedEntry, CANCELLED};
 
+use crate::job::{Job, JobId};
+use dependencies::Graph;
+use queue::Queue;
+use retention::Retention;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use topics::Topics;
+
 /// The maximum number of waiting and running jobs. Further submissions are rejected.
 pub const UNFINISHED_MAX: usize = 100_000;
+
+/// All jobs, and the rest of the replicated state. Only log entries change it.
+#[derive(Clone, Debug, Default)]
+pub struct JobStore {
+    /// The jobs are shared with any snapshot in progress, and are copied on write.
+    jobs: BTreeMap<JobId, Arc<Job>>,
+    waiting: Queue,
+    with_workers: BTreeSet<JobId>,
+    /// The number of waiting jobs that are not in the queue.
+    blocked: usize,
+    graph: Graph,
+    retention: Retention,
+    pub(crate) topics: Topics,
+    /// The jobs that [`settle`](Self::settle) has to examine. The list is empty between entries.
+    unsettled: VecDeque<JobId>,
+    /// All jobs except the elements of arrays, by the index of the entry that accepted them.
+    accepted: BTreeSet<(u64, JobId)>,
+    /// The jobs of `accepted` that have a name, by that name.
+    named: BTreeSet<(String, u64, JobId)>,
+    applied: u64,
+    now_ms: u64,
+    unfinished_bytes: usize,
+    /// The approximate size of the unfinished arrays once all their elements are stored.
+    planned_bytes: usize,
+    /// The jobs that have output from earlier attempts, by the index of the entry that accepted them.
+    with_earlier_output: BTreeSet<(u64, JobId)>,
+    earlier_output_bytes: usize,
+    late: u64,
+    /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this list, because
+    /// no change to a job depends on it. A leader that has lost the list learns of a shutdown again when the stopping
+    /// node returns a job.
+    stopping: Vec<(u16, u64)>,
+}

@@ -1,5 +1,6 @@
 //! Handles requests about jobs, and responds once the node knows their outcome.
 
+use super::parameters::idempotency_key;
 use super::{Api, Endpoint, submission, views};
 use crate::job::secrets::seal_webhook;
 use crate::job::{Job, JobId};
@@ -9,21 +10,10 @@ use machine::Context;
 use serde_json::json;
 use web::{RequestId, Response};
 
-/// The maximum length of an Idempotency-Key, in bytes.
-const KEY_MAX: usize = 256;
-
 /// The maximum size of `Api::results_sent`.
 const RESULTS_SENT_MAX: usize = 1000;
 
 type Request<'a> = web::Request<'a, Endpoint>;
-
-pub(super) fn idempotency_key(request: &Request<'_>) -> Result<Option<String>, String> {
-    match request.head.fields.get("idempotency-key").map(core::str::from_utf8) {
-        None => Ok(None),
-        Some(Ok(key)) if !key.is_empty() && key.len() <= KEY_MAX => Ok(Some(key.to_owned())),
-        Some(_) => Err(format!("an Idempotency-Key must have 1 to {KEY_MAX} bytes")),
-    }
-}
 
 impl Api {
     pub(super) fn submit(&mut self, request: &Request<'_>, node: &mut Node, cx: &mut impl Context) {

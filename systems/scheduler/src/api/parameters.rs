@@ -3,10 +3,21 @@
 
 use super::Endpoint;
 use serde_json::{Map, Value};
-use web::Query;
+use web::{Query, Request};
 
 /// The parameter that scripts add to bypass caches.
 const CACHE_BUSTER: &str = "_";
+
+/// The maximum length of an Idempotency-Key, in bytes.
+const KEY_MAX: usize = 256;
+
+pub(super) fn idempotency_key(request: &Request<'_, Endpoint>) -> Result<Option<String>, String> {
+    match request.head.fields.get("idempotency-key").map(core::str::from_utf8) {
+        None => Ok(None),
+        Some(Ok(key)) if !key.is_empty() && key.len() <= KEY_MAX => Ok(Some(key.to_owned())),
+        Some(_) => Err(format!("an Idempotency-Key must have 1 to {KEY_MAX} bytes")),
+    }
+}
 
 /// Returns an error message if the query or body has a parameter that the endpoint does not accept.
 pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<String> {

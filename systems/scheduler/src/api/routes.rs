@@ -3,7 +3,7 @@
 //! A handler runs once this node has applied everything that was committed before the request, so its reads are
 //! linearizable. It either replies, or proposes operations whose reply goes to the client.
 
-use super::{Api, Endpoint, jobs};
+use super::{Api, Endpoint, TABLES, parameters};
 use crate::node::Node;
 use crate::state_machine::{Operation, Reply};
 use core::str::FromStr;
@@ -11,18 +11,6 @@ use machine::{Context, Now, Parcel};
 use serde_json::Value;
 use std::vec::IntoIter;
 use web::{BodyRule, Method, Query, Request, RequestId, Route};
-
-/// The routes of all topics.
-#[rustfmt::skip]
-const TABLES: &[&[TopicRoute]] = &[
-    super::files::ROUTES,
-    super::listing::ROUTES,
-    super::nodes::ROUTES,
-    super::runs::ROUTES,
-    super::definitions::ROUTES,
-    super::schedules::ROUTES,
-    super::secrets::ROUTES,
-];
 
 /// The default limit on the size of a request's body, in bytes.
 const BODY_MAX: usize = 64 << 10;
@@ -149,7 +137,7 @@ impl Api {
         node: &mut Node,
         cx: &mut impl Context,
     ) {
-        let key = match jobs::idempotency_key(request) {
+        let key = match parameters::idempotency_key(request) {
             Ok(key) => key,
             Err(why) => return self.server.refuse(request.id, 400, &why, cx),
         };

@@ -1,53 +1,16 @@
-//! The store of all jobs. It indexes them by queue order, by end time, and by the order in which they were accepted.
+//! Applies changes to jobs, and indexes the jobs by queue order, by name, and by the order in which they were accepted.
 
 use super::arrays::Array;
-use super::dependencies::Graph;
-use super::queue::{Fitting, Queue};
-use super::retention::Retention;
-use super::topics::Topics;
+use super::queue::Fitting;
 use super::transitions::AppliedEntry;
-use super::{ApplyResult, Change, Entry, Rejection, UNFINISHED_MAX};
+use super::{ApplyResult, Change, Entry, JobStore, Rejection, UNFINISHED_MAX};
 use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. This limit is
 /// separate from the limits in `retention`, so that jobs that fail repeatedly do not displace results.
 const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
-
-/// All jobs. [`apply`](Self::apply) is the only way to change them.
-#[derive(Clone, Debug, Default)]
-pub struct JobStore {
-    /// The jobs are shared with any snapshot in progress, and are copied on write.
-    pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
-    waiting: Queue,
-    with_workers: BTreeSet<JobId>,
-    /// The number of waiting jobs that are not in the queue.
-    blocked: usize,
-    pub(super) graph: Graph,
-    pub(super) retention: Retention,
-    pub(crate) topics: Topics,
-    /// The jobs that [`settle`](Self::settle) has to examine. The list is empty between entries.
-    pub(super) unsettled: VecDeque<JobId>,
-    /// All jobs except the elements of arrays, by the index of the entry that accepted them.
-    accepted: BTreeSet<(u64, JobId)>,
-    /// The jobs of `accepted` that have a name, by that name.
-    named: BTreeSet<(String, u64, JobId)>,
-    applied: u64,
-    now_ms: u64,
-    unfinished_bytes: usize,
-    /// The approximate size of the unfinished arrays once all their elements are stored.
-    pub(super) planned_bytes: usize,
-    /// The jobs that have output from earlier attempts, by the index of the entry that accepted them.
-    with_earlier_output: BTreeSet<(u64, JobId)>,
-    earlier_output_bytes: usize,
-    late: u64,
-    /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this list, because
-    /// no change to a job depends on it. A leader that has lost the list learns of a shutdown again when the stopping
-    /// node returns a job.
-    stopping: Vec<(u16, u64)>,
-}
 
 /// The number of jobs in each stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

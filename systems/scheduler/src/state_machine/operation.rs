@@ -1,12 +1,12 @@
-//! Log entries that hold an [`Operation`], and the replies to them.
+//! Log entries that hold an [`Operation`].
 //!
 //! Such an entry consists of [`TAG`], a line of JSON with its origin and time, and the operation as JSON. The leader
 //! can therefore append an operation without parsing it.
 
-use super::{ApplyResult, JobStore, Operation, Origin, Rejection};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use std::collections::VecDeque;
+use super::origins::OriginFields;
+use super::{JobStore, Operation, Origin, Reply};
+use serde::Deserialize as _;
+use serde_json::json;
 
 /// The prefix of entries and snapshot parts that hold JSON. An archive starts with UTF-8 text or with numbers and their
 /// padding, so it cannot start with these bytes.
@@ -14,31 +14,6 @@ pub(super) const TAG: &[u8] = b"\xfe\xfe\xfe\xfejson";
 
 /// The maximum size of an operation as JSON, in bytes. With its header, it fits into a Raft entry.
 pub(crate) const OPERATION_BYTES_MAX: usize = (2 << 20) - 256;
-
-/// The number of operations within which a resent proposal is recognized.
-const ORIGINS_MAX: usize = 4096;
-
-/// The fields of an [`Origin`].
-type OriginFields = (u16, u64, u64);
-
-/// The origins of the latest operations. A node resends a proposal until it has applied it, so the log can contain the
-/// proposal twice. Unlike a `Change`, an operation need not be idempotent.
-#[derive(Serialize, Deserialize, Clone, Debug, Default)]
-pub(super) struct RecentOrigins(VecDeque<OriginFields>);
-
-impl RecentOrigins {
-    /// Records an origin, and returns whether it is new.
-    fn insert(&mut self, Origin { node, boot_id, number }: Origin) -> bool {
-        if self.0.contains(&(node, boot_id, number)) {
-            return false;
-        }
-        if self.0.len() >= ORIGINS_MAX {
-            self.0.pop_front();
-        }
-        self.0.push_back((node, boot_id, number));
-        true
-    }
-}
 
 impl Operation {
     pub(crate) fn to_json(&self) -> Vec<u8> {
@@ -67,60 +42,6 @@ impl OperationEntry {
             let operation = Operation::deserialize(&mut json)?;
             Ok(Self { origin: Origin { node, boot_id, number }, at_ms, operation })
         }))
-    }
-}
-
-/// The HTTP response to the request that proposed an operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reply {
-    pub(crate) status: u16,
-    pub(crate) body: Value,
-    /// Set if the operation submitted a job, which is then acknowledged like any other job.
-    pub(crate) submitted: Option<ApplyResult>,
-}
-
-impl Reply {
-    pub(crate) fn new(status: u16, body: Value) -> Self {
-        Self { status, body, submitted: None }
-    }
-
-    pub(crate) fn ok(body: Value) -> Self {
-        Self::new(200, body)
-    }
-
-    pub(crate) fn error(status: u16, sentence: impl Into<String>) -> Self {
-        Self::new(status, json!({ "error": sentence.into() }))
-    }
-
-    pub(super) fn submitted(result: ApplyResult) -> Self {
-        Self { submitted: Some(result), ..Self::new(201, Value::Null) }
-    }
-
-    pub(crate) fn is_error(&self) -> bool {
-        self.status >= 400
-    }
-
-    /// Returns the error message, which is empty after a success.
-    pub(crate) fn sentence(&self) -> &str {
-        self.body["error"].as_str().unwrap_or_default()
-    }
-}
-
-impl From<Result<Self, Self>> for Reply {
-    fn from(result: Result<Self, Self>) -> Self {
-        result.unwrap_or_else(|error| error)
-    }
-}
-
-impl From<Rejection> for Reply {
-    fn from(why: Rejection) -> Self {
-        let status = match why {
-            Rejection::KeyInUse => 422,
-            Rejection::NotFound => 404,
-            Rejection::AlreadyEnded(_) | Rejection::NotRetryable(_) | Rejection::StartedOnce => 409,
-            Rejection::Full => 429,
-        };
-        Self::error(status, why.to_string())
     }
 }
 

@@ -7,7 +7,7 @@
 use super::arrays::{Array, Arrays};
 use super::definitions::{DefinitionChange, Definitions, DefinitionsPart};
 use super::files::{Catalog, FileOperation, FilePart};
-use super::operation::RecentOrigins;
+use super::origins::RecentOrigins;
 use super::outbox::{Notification, Outbox, Totals};
 use super::runs::{Run, Runs};
 use super::secrets::{Secret, Secrets};

@@ -1,0 +1,30 @@
+//! Recognizes an operation that appears in the log twice.
+
+use super::Origin;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+/// The number of operations within which a resent proposal is recognized.
+const ORIGINS_MAX: usize = 4096;
+
+/// The fields of an [`Origin`].
+pub(super) type OriginFields = (u16, u64, u64);
+
+/// The origins of the latest operations. A node resends a proposal until it has applied it, so the log can contain the
+/// proposal twice. Unlike a `Change`, an operation need not be idempotent.
+#[derive(Serialize, Deserialize, Clone, Debug, Default)]
+pub(super) struct RecentOrigins(VecDeque<OriginFields>);
+
+impl RecentOrigins {
+    /// Records an origin, and returns whether it is new.
+    pub(super) fn insert(&mut self, Origin { node, boot_id, number }: Origin) -> bool {
+        if self.0.contains(&(node, boot_id, number)) {
+            return false;
+        }
+        if self.0.len() >= ORIGINS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((node, boot_id, number));
+        true
+    }
+}
