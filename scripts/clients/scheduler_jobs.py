@@ -44,7 +44,7 @@ def start_receiver(pair=None):
 
 def run(cluster, *words, stdin="", status=0):
     command = [sys.argv[1], *words, "--server", "{}:{}".format(*cluster.client)]
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+    done = subprocess.run(command, check=False, input=stdin, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.returncode == status, done
     return done.stderr if status else done.stdout
 

@@ -110,6 +110,8 @@ def worker_that_was_slow(scheduler, name):
     job = post(scheduler, PROGRAM.format(0) + "; time.sleep(1.5)", name, scheduler.nodes[0])
     worker = scheduler.wait(job, "running")["worker"]
     node = scheduler.node(worker)
+    output = f"/api/v1/jobs/{job}/output?stream=stdout"
+    until(lambda: f"{job} 1" in scheduler.ask("GET", output, at=address(node["address"]))[1], "the output")
     kill(node, signal.SIGSTOP)
     found = scheduler.wait(job)
     attempt_is(found, 2)

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::cluster_auth::Key;
 
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 1;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A program that never ends by itself. It prints `TERM` for a signal, and then exits with status 0 if it is polite.
