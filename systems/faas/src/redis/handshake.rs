@@ -124,7 +124,7 @@ impl Redis {
             _ => {
                 let name = self.url.master_name.as_deref().unwrap_or_default();
                 Err(Failure::Transient(format!(
-                    "knows no master named {name}; use redis+sentinel://HOST:PORT/MASTER_NAME"
+                    "knows no master named {name} (either a failover is in progress, or the name in the URL is wrong)"
                 )))
             }
         }
