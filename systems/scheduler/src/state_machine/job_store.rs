@@ -205,7 +205,10 @@ impl JobStore {
     pub(super) fn begin_entry(&mut self, index: u64, at_ms: u64) -> AppliedEntry {
         debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
-        if at_ms > self.now_ms || self.now_ms - at_ms > REWIND_AFTER_MS {
+        // The entries before the first operation may come from a release whose clock never decreased. They must get
+        // the same times again, because the times decide which jobs a purge removes.
+        let may_rewind = !self.topics.origins.is_empty();
+        if at_ms > self.now_ms || (may_rewind && self.now_ms - at_ms > REWIND_AFTER_MS) {
             self.now_ms = at_ms;
         }
         AppliedEntry { index, at_ms: self.now_ms }

@@ -16,6 +16,11 @@ pub(super) type OriginFields = (u16, u64, u64);
 pub(super) struct RecentOrigins(VecDeque<OriginFields>);
 
 impl RecentOrigins {
+    /// Whether no operation has ever been applied.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Records an origin, and returns whether it is new.
     pub(super) fn insert(&mut self, Origin { node, boot_id, number }: Origin) -> bool {
         if self.0.contains(&(node, boot_id, number)) {

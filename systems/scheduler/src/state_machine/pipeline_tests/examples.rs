@@ -137,3 +137,18 @@ fn array_with_too_much_output_evicts_ended_arrays_and_then_keeps_tails() {
     assert!(last.stdout.len() < 300 && last.stdout.ends_with("end"));
     assert_eq!(last.stdout_left_out, (1 << 20) + 3 - 256);
 }
+
+#[test]
+fn log_of_a_release_keeps_its_jobs_after_the_clock_was_set_back() {
+    let mut log = Log { now_ms: 9 * DAY_MS, ..Log::default() };
+    log.change(Change::Submitted { key: "a".into(), spec: spec(json!({})) });
+    log.now_ms = DAY_MS;
+    let failed = log.drain(|_| true)[0];
+    log.change(Change::Purged { before_ms: 8 * DAY_MS });
+    assert_eq!(log.retry(failed), ApplyResult::Changed(failed));
+
+    log.submit("b", json!({}));
+    log = log.restored();
+    log.drain(|_| false);
+    assert_eq!(log.store.now_ms(), DAY_MS);
+}
