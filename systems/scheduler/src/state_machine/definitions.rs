@@ -114,6 +114,13 @@ impl Definitions {
         self.files.get(file).map(|stored| stored.contents.clone()).unwrap_or_default()
     }
 
+    /// Returns all defined jobs, including those of incomplete uploads.
+    pub(super) fn job_specs(&self) -> impl Iterator<Item = &JobSpec> {
+        let stored = self.files.values().map(|file| &*file.contents);
+        let staged = self.uploads.values().map(|upload| &upload.contents);
+        stored.chain(staged).flat_map(|file| file.jobs.values()).map(|job| &job.spec)
+    }
+
     pub(crate) fn spec_of(&self, schedule: &Schedule) -> &Arc<ScheduleSpec> {
         let (file, name) = schedule.names();
         &self.files[file].contents.schedules[name]

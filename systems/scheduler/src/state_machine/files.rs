@@ -308,8 +308,7 @@ impl JobStore {
         let mut unused: BTreeSet<Digest> = old.map(|(id, _)| *id).collect();
         // The elements of an array have the array's inputs.
         let jobs = self.all_jobs().filter(|job| job.element().is_none()).map(|job| &job.spec);
-        let defined = self.definitions().files.values().flat_map(|file| file.contents.jobs.values());
-        let inputs = defined.map(|job| &job.spec).chain(jobs).filter_map(|spec| spec.options().inputs);
+        let inputs = self.definitions().job_specs().chain(jobs).filter_map(|spec| spec.options().inputs);
         let mut used = catalog.outputs.values().map(|outputs| outputs.set).chain(inputs);
         while !unused.is_empty()
             && let Some(set) = used.next()
@@ -335,6 +334,30 @@ mod tests {
         FileOperation::Seal {
             upload,
             set: Manifest { index: vec![Digest::of(b"chunk")], data: Vec::new() }.id(),
+        }
+    }
+
+    #[test]
+    fn sweep_keeps_the_inputs_of_staged_and_stored_definitions() {
+        use crate::state_machine::{DefinitionChange, DefinitionFile, JobDefinition};
+
+        let mut store = JobStore::default();
+        for operation in [append(1, 0), seal(1)] {
+            store.apply_file_operation(AppliedEntry { index: 1, at_ms: 0 }, operation);
+        }
+        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("the job should be valid");
+        let mut options = spec.options();
+        options.inputs = store.topics.files.sets.keys().next().copied();
+        spec.set_options(&options);
+        let mut first = DefinitionFile::default();
+        first.jobs.insert("job".into(), Arc::new(JobDefinition::new(spec, json!({}))));
+        let at = AppliedEntry { index: 2, at_ms: 1000 };
+        for (number, part) in (1..).zip([first, DefinitionFile::default()]) {
+            let upload =
+                DefinitionChange::Upload { key: "k".into(), file: "f".into(), number, count: 2, part };
+            store.change_definitions(at, upload);
+            store.apply_file_operation(at, SWEEP);
+            assert_eq!(store.topics.files.sets.len(), 1, "after part {number}");
         }
     }
 
