@@ -229,7 +229,7 @@ impl Leader {
             if self.assigning.contains_key(&job.id)
                 || self.is_backing_off(clocks, job)
                 || self.may_still_run(now, job, store)
-                || stopping.iter().any(|each| liveness::schedule_of(job) == Some(each))
+                || liveness::schedule_of(job, store).is_some_and(|name| stopping.contains(name))
             {
                 continue;
             }

@@ -7,6 +7,7 @@ use crate::message::Heartbeat;
 use crate::state_machine::{JobStore, NODE_STOPPED};
 use core::time::Duration;
 use machine::Instant;
+use std::collections::BTreeSet;
 
 /// The time that a worker's supervisor gets to kill the jobs after the worker's process has exited.
 const KILL_WITHIN: Duration = Duration::from_millis(100);
@@ -68,11 +69,11 @@ impl Leader {
     }
 
     /// Returns the schedules that have a cancelled job in its grace period. A run that replaces another must wait for it.
-    pub(super) fn stopping_schedules<'a>(&self, now: Instant, store: &'a JobStore) -> Vec<&'a str> {
+    pub(super) fn stopping_schedules<'a>(&self, now: Instant, store: &'a JobStore) -> BTreeSet<&'a str> {
         let attempts = self.workers.values().flat_map(|worker| &worker.heartbeat.attempts);
         let jobs = attempts.filter_map(|(id, _)| store.job(*id));
         jobs.filter(|job| job.state == JobState::Cancelled && self.may_still_run(now, job, store))
-            .filter_map(schedule_of)
+            .filter_map(|job| schedule_of(job, store))
             .collect()
     }
 
@@ -116,6 +117,7 @@ impl Leader {
     }
 }
 
-pub(super) fn schedule_of(job: &Job) -> Option<&str> {
-    job.spec.env.iter().find(|(name, _)| name == "SCHEDULE").map(|(_, schedule)| schedule.as_str())
+/// Returns the name of a job's run, which is the full name of the schedule for a scheduled run.
+pub(super) fn schedule_of<'a>(job: &Job, store: &'a JobStore) -> Option<&'a str> {
+    store.run(store.array_or_self(job).run()?).map(|run| run.name.as_str())
 }

@@ -242,18 +242,22 @@ fn a_retry_and_a_shutdown_wait_for_the_grace_period() {
 
 #[test]
 fn a_replacing_run_waits_for_the_grace_period() {
+    let mut job = endless("stubborn");
+    check_replacing_run(&job);
+    job["array"] = "1".into();
+    check_replacing_run(&job);
+}
+
+fn check_replacing_run(job: &Value) {
     let mut cluster = Cluster::new(1, Faults::none(), [1; 4]);
     let schedule = json!({"cron": "* * * * *", "overlap": "replace"});
-    cluster.ask(
-        "PUT",
-        "definitions/file",
-        &json!({"jobs": {"a": endless("stubborn")}, "schedules": {"s": schedule}}),
-    );
+    cluster.ask("PUT", "definitions/file", &json!({"jobs": {"a": job}, "schedules": {"s": schedule}}));
     cluster.ask("POST", "run/s", &Value::Null);
     cluster.until(|cluster| {
         assert!((0..NODES).map(|node| cluster.0.children_of(NodeId(node))).sum::<usize>() <= 1);
-        let states = cluster.node(0).store().newest().map(|job| job.state);
-        states.eq([JobState::Running, JobState::Cancelled]).then_some(())
+        let store = cluster.node(0).store();
+        let is_replaced = store.newest().skip(1).map(|job| job.state).eq([JobState::Cancelled]);
+        (is_replaced && store.with_workers().any(|job| job.state == JobState::Running)).then_some(())
     });
 }
 
