@@ -204,6 +204,7 @@ impl JobStore {
         run.unfinished += 1;
         if run.state != RunState::Running {
             let run = Run { state: RunState::Running, ended_ms: None, ..run.clone() };
+            self.topics.definitions.schedules.on_run_retried(&run.name, run.id);
             self.replace_run(run);
         }
     }

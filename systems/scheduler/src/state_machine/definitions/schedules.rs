@@ -17,7 +17,7 @@ pub(crate) struct Schedule {
     pub(crate) position: Position,
     /// The occurrences that wait for earlier runs to end, oldest first.
     pub(crate) queue: VecDeque<Occurrence>,
-    /// The newest run, and the runs that had not ended when it started.
+    /// The runs that may be unfinished. The newest run is the last.
     pub(super) runs: Vec<JobId>,
     /// The state in which the newest run ended. The schedule keeps it after the run itself has expired.
     pub(crate) last_outcome: Option<String>,
@@ -85,6 +85,13 @@ impl Schedules {
     pub(crate) fn on_run_ended(&mut self, id: &str, run: JobId, outcome: &str) {
         if let Some(schedule) = self.by_id.get_mut(id).filter(|schedule| schedule.runs.last() == Some(&run)) {
             Arc::make_mut(schedule).last_outcome = Some(outcome.into());
+        }
+    }
+
+    /// Records that a run of the schedule `id` is unfinished again, so that the overlap policy applies to it.
+    pub(crate) fn on_run_retried(&mut self, id: &str, run: JobId) {
+        if let Some(schedule) = self.by_id.get_mut(id).filter(|schedule| !schedule.runs.contains(&run)) {
+            Arc::make_mut(schedule).runs.insert(0, run);
         }
     }
 

@@ -73,3 +73,16 @@ fn schedules_and_timestamps_recover_after_all_clocks_were_a_year_ahead() {
     // Day 364 is the catch-up after the skipped time. Day 366 ran early, and does not run again.
     assert_eq!(cluster.started("s"), [1, 2, 364, 365, 366, 367].map(|day| day * DAY));
 }
+
+#[test]
+fn retry_of_an_older_run_counts_as_an_overlap() {
+    let mut cluster = cluster_with(&json!({"cron": "@hourly"}), 50_000);
+    let [older, _] = [(); 2].map(|()| {
+        let run = format!("runs/{}", cluster.call("POST", "run/s")["run"].as_str().unwrap_or_default());
+        cluster.call("POST", &format!("{run}/cancel"));
+        run
+    });
+    cluster.call("POST", &format!("{older}/retry"));
+    cluster.pass(HOUR);
+    assert_eq!(cluster.schedule("s")["counts"], json!({"started": 2, "skipped": 1, "missed": 0}));
+}
