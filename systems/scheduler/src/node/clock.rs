@@ -7,7 +7,7 @@ use super::Node;
 use core::time::Duration;
 use machine::Now;
 
-/// A peer's clock reading is ignored after this long. Peers send one with each heartbeat.
+/// A peer's clock reading only breaks ties after this long. Peers send one with each heartbeat.
 const READING_TTL: Duration = Duration::from_secs(3);
 
 /// A node uses its own clock if that is this close to the median, because the delays of messages blur the median.
@@ -19,17 +19,24 @@ impl Node {
         let own_ms = now.wall.millis();
         let members = self.config.members.iter().map(|member| member.node);
         let peers = members.filter(|node| *node != self.me.node && self.is_voter(*node));
-        let readings = peers.clone().filter_map(|node| {
+        let known = peers.clone().filter_map(|node| {
             let (received_at, wall_ms) = self.peers.get(&node.0)?.clock?;
             let age = now.at.since(received_at);
-            (age < READING_TTL).then(|| wall_ms.saturating_add(age.as_millis() as u64))
+            Some((age, wall_ms.saturating_add(age.as_millis() as u64)))
         });
-        let mut readings: Vec<u64> = readings.chain([own_ms]).collect();
+        let fresh = known.clone().filter(|(age, _)| *age < READING_TTL);
+        let mut readings: Vec<u64> = fresh.map(|(_, at_ms)| at_ms).chain([own_ms]).collect();
+        if 2 * readings.len() <= peers.count() + 1 {
+            return None;
+        }
+        if readings.len().is_multiple_of(2) {
+            // The last reading of a silent peer breaks the tie, so that its failure does not let a wrong clock win.
+            readings.extend(known.filter(|(age, _)| *age >= READING_TTL).min().map(|(_, at_ms)| at_ms));
+        }
         readings.sort_unstable();
         // Of two middle readings, the earlier is the safer, because a late run can be caught up.
         let median_ms = readings[(readings.len() - 1) / 2];
-        let time_ms = if own_ms.abs_diff(median_ms) <= TOLERANCE_MS { own_ms } else { median_ms };
-        (2 * readings.len() > peers.count() + 1).then_some(time_ms)
+        Some(if own_ms.abs_diff(median_ms) <= TOLERANCE_MS { own_ms } else { median_ms })
     }
 
     /// Returns the cluster's time in Unix milliseconds if it is known, and this node's time otherwise.

@@ -1,6 +1,6 @@
-//! Overlapping runs, pauses, manual runs, and clocks that are wrong on all nodes.
+//! Overlapping runs, pauses, manual runs, and wrong clocks.
 
-use super::harness::{DAY, EPOCH_MS, HOUR, Harness, MINUTE, job};
+use super::harness::{DAY, EPOCH_MS, HOUR, Harness, MINUTE, NODES, job};
 use serde_json::{Value, json};
 
 fn cluster_with(schedule: &Value, takes_ms: u64) -> Harness {
@@ -85,4 +85,16 @@ fn retry_of_an_older_run_counts_as_an_overlap() {
     cluster.call("POST", &format!("{older}/retry"));
     cluster.pass(HOUR);
     assert_eq!(cluster.schedule("s")["counts"], json!({"started": 2, "skipped": 1, "missed": 0}));
+}
+
+#[test]
+fn slow_clock_has_no_effect_after_another_node_has_failed() {
+    let mut cluster = cluster_with(&json!({"cron": "@hourly"}), 5);
+    cluster.set_clocks(HOUR - 10_000);
+    let [slow, failed] = [1, 2].map(|offset| NODES[usize::from(cluster.leader().0 + offset) % 3]);
+    cluster.simulation.move_wall(slow, -DAY * 1000);
+    cluster.run(2000);
+    cluster.simulation.kill(failed);
+    cluster.run(12_000);
+    assert_eq!(cluster.started("s"), [HOUR]);
 }
