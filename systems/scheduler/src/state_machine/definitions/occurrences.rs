@@ -19,7 +19,7 @@ const BACKLOG_MAX: usize = CATCH_UP_MAX;
 
 /// A log entry ends after the step that brings it to this many calendar searches and jobs. This keeps nodes responsive
 /// when thousands of schedules are due at once.
-const ENTRY_COST_MAX: usize = 1000;
+const ENTRY_COST_MAX: usize = 200;
 
 const BY_USER: &str = "a user requested it";
 
