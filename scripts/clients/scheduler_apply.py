@@ -96,10 +96,24 @@ def check_runs(scheduler, directory):
     (directory / "fixed").touch()
     assert outputs(scheduler, reply(scheduler, "runs", "retry", "--wait", failed["id"]))["load"] == "a,b\n1,2"
 
-    command(scheduler, "apply", "-", text="name = 'slow'\njob.nap.command = 'sleep 600'")
+    command(scheduler, "apply", "-", text="name = 'slow'\njob.nap.command = 'sleep 600'\njob.nap.outputs = ['out']")
     started = command(scheduler, "run", "--key", "once", "nap")
     assert command(scheduler, "run", "--key", "once", "nap") == started
+    [nap] = reply(scheduler, "runs", "show", started.strip())["jobs"]
+    assert "fetch --wait" in command(scheduler, "fetch", nap["id"], status=1)
     assert "cancelled" in command(scheduler, "runs", "cancel", "--wait", started.strip())
+
+
+def check_unknown_names(scheduler):
+    for mistake, listing in [
+        ("result load", "list"),
+        ("logs load", "list"),
+        ("runs retry nightly", "runs"),
+        ("run nightly.toml", "definitions"),
+        ("definitions delete nightly.toml", "definitions"),
+        ("schedules pause nightly", "schedules"),
+    ]:
+        assert f"`scheduler {listing}`" in command(scheduler, *mistake.split(), status=1), mistake
 
 
 def check_schedules(scheduler):
@@ -138,6 +152,7 @@ def test_files_are_applied_and_run():
         directory = pathlib.Path(name).resolve()
         check_apply(scheduler, directory)
         check_runs(scheduler, directory)
+        check_unknown_names(scheduler)
         check_schedules(scheduler)
         check_crontab(scheduler, directory)
 

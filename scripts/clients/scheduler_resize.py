@@ -8,6 +8,7 @@ With --full, a node also joins from a snapshot of 200 MB.
 import concurrent.futures
 import contextlib
 import json
+import os
 import pathlib
 import shutil
 import subprocess
@@ -18,6 +19,7 @@ import threading
 import urllib.request
 from collections.abc import Iterator
 from typing import Any, Self
+from unittest import mock
 
 from _balancer import until
 from _scheduler import PATIENCE_SECONDS
@@ -78,7 +80,7 @@ class Machines:
         shutil.rmtree(self.root)
 
     def start(self, name: str, *words: str) -> str:
-        line = [pathlib.Path(sys.argv[1]).resolve(), *self.words.setdefault(name, words)]
+        line = [str(pathlib.Path(sys.argv[1]).resolve()), *self.words.setdefault(name, words)]
         with (self.root / f"{name}.txt").open("w") as log:
             self.processes[name] = subprocess.Popen(line, stdout=subprocess.PIPE, stderr=log, text=True, cwd=self.root)
         self.address[name] = ready(self.processes[name], "scheduler")[name]
@@ -216,6 +218,14 @@ def test_up_grows_from_released_data_and_restarts_on_other_ports() -> None:
         wait_for_members(page, size)
         wait_for_members(new, size)
         assert "finished" in output("list", "--server", new)
+
+
+def test_up_warns_that_another_number_of_workers_is_another_cluster() -> None:
+    with tempfile.TemporaryDirectory() as state, mock.patch.dict(os.environ, XDG_STATE_HOME=state):
+        pathlib.Path(state, "ringwise/scheduler-3").mkdir(parents=True)
+        # A dangling link ends the start-up before the nodes bind their fixed ports.
+        pathlib.Path(state, "ringwise/scheduler-4").symlink_to("absent")
+        assert_refused(5, "`scheduler up --workers 3`", "up", "--workers=4", f"--port={free_ports(1)[0]}")
 
 
 if "--full" in sys.argv:

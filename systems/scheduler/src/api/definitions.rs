@@ -52,7 +52,12 @@ fn delete(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
 fn existing(call: &Call, node: &Node) -> Result<Arc<DefinitionFile>, Reply> {
     let name = call.parameter("file");
     let file = node.store().definitions().files.get(name).map(|file| file.contents.clone());
-    file.ok_or_else(|| Reply::error(404, format!("no definitions are stored under the name {name:?}")))
+    file.ok_or_else(|| {
+        Reply::error(
+            404,
+            format!("no definitions are stored under the name {name:?}; see `scheduler definitions`"),
+        )
+    })
 }
 
 /// Replaces a file by the result of `read`. A dry run, or a file without changes, writes nothing to the log.

@@ -66,9 +66,13 @@ fn outputs_of(id: JobId, store: &JobStore) -> Result<(&Arc<Manifest>, u64), Repl
         _ if options.array.is_some() && job.element().is_none() => {
             (404, format!("the files of an array belong to its elements: use {id}.INDEX"))
         }
-        _ if !job.state.is_final() => {
-            (409, format!("the job is {}: its files are available once it has ended", job.state_name()))
-        }
+        _ if !job.state.is_final() => (
+            409,
+            format!(
+                "the job is {}: its files are available once it has ended; use `scheduler fetch --wait`",
+                job.state_name()
+            ),
+        ),
         Some(manifest) => return Ok((manifest, job.ended_ms)),
         None => (404, format!("the job is {} and has left no files", job.state_name())),
     };

@@ -13,6 +13,8 @@ use web::{RequestId, Response};
 /// The maximum size of `Api::results_sent`.
 const RESULTS_SENT_MAX: usize = 1000;
 
+pub(super) const NO_SUCH_JOB: &str = "there is no such job: use a complete ID from `scheduler list`";
+
 type Request<'a> = web::Request<'a, Endpoint>;
 
 impl Api {
@@ -53,7 +55,7 @@ impl Api {
 
     pub(super) fn on_job_request(&mut self, request: &Request<'_>, node: &mut Node, cx: &mut impl Context) {
         let Some(id) = JobId::parse_reference(&request.parameters.get("id")) else {
-            return self.server.refuse(request.id, 404, "there is no such job", cx);
+            return self.server.refuse(request.id, 404, NO_SUCH_JOB, cx);
         };
         let kind = match request.to {
             Endpoint::Cancel => return node.request_change(cx.now(), request.id, Change::Cancelled { id }),

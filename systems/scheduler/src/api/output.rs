@@ -5,6 +5,7 @@
 //! program has ended, every node has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes,
 //! which need not be text.
 
+use super::jobs::NO_SUCH_JOB;
 use super::views::base64_unless_text;
 use super::{Api, Endpoint};
 use crate::job::output::{OutputPart, gap_line};
@@ -23,7 +24,7 @@ impl Api {
         let Some(job) = job.as_deref() else {
             return match node.incomplete_reason(cx.now()) {
                 Some(why) => self.server.refuse(request.id, 503, &why, cx),
-                None => self.server.refuse(request.id, 404, "there is no such job", cx),
+                None => self.server.refuse(request.id, 404, NO_SUCH_JOB, cx),
             };
         };
         let query = request.query();

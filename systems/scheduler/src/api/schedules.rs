@@ -145,7 +145,9 @@ fn run(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         None => {
             return Err(Reply::error(
                 404,
-                format!("no schedule, job or file named {name:?} has been applied"),
+                format!(
+                    "no schedule, job or file named {name:?} has been applied; see `scheduler definitions`"
+                ),
             ));
         }
     };
@@ -159,7 +161,8 @@ fn propose(change: DefinitionChange) -> Answer {
 
 fn named_schedule<'a>(call: &Call, store: &'a JobStore) -> Result<&'a Schedule, Reply> {
     let name = call.parameter("name");
-    find_schedule(name, store)?.ok_or_else(|| Reply::error(404, format!("there is no schedule {name:?}")))
+    find_schedule(name, store)?
+        .ok_or_else(|| Reply::error(404, format!("there is no schedule {name:?}; see `scheduler schedules`")))
 }
 
 fn find_schedule<'a>(name: &str, store: &'a JobStore) -> Result<Option<&'a Schedule>, Reply> {

@@ -90,10 +90,12 @@ impl Node {
     /// Logs each change in the standing of this node, and each peer that turns out to be foreign. A foreign peer has
     /// another cluster's data or a different member list.
     pub(super) fn log_standing(&mut self, now: Instant) {
+        // A leaving node loses its vote shortly before it exits, which does not mean that it lacks data.
+        let is_leaving = self.is_leaving(self.me.node);
         let reason = self.joining_reason(now);
         // Do not log the brief period before a new cluster has formed.
         let is_lasting = self.raft.leader().is_some() || self.minority_reason(now).is_some();
-        if reason != self.logged_joining_reason && (is_lasting || reason.is_none()) {
+        if !is_leaving && reason != self.logged_joining_reason && (is_lasting || reason.is_none()) {
             self.log(reason.as_deref().unwrap_or("Has joined the cluster as a voter"));
             self.logged_joining_reason = reason;
         }

@@ -217,6 +217,9 @@ impl JobStore {
 
 impl Reply {
     pub(crate) fn no_such_run() -> Self {
-        Self::error(404, "there is no such run, or it ended so long ago that it was removed")
+        Self::error(
+            404,
+            "there is no such run, or it ended so long ago that it was removed; `scheduler runs` lists the IDs",
+        )
     }
 }

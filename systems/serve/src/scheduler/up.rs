@@ -27,6 +27,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use web::Tokens;
 
+/// The name of the default data directory is this prefix followed by the number of workers.
+const DATA_PREFIX: &str = "scheduler-";
+
 /// The time that is added to the shutdown timeout of `up`, because the nodes that it started must exit first.
 const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 
@@ -155,10 +158,11 @@ impl DataDirectory {
                 (folder.path().to_owned(), Some(folder))
             }
             (None, false) => {
-                let state = options::usual_data(&format!("scheduler-{}", args.workers));
+                let state = options::usual_data(&format!("{DATA_PREFIX}{}", args.workers));
                 let state = state.ok_or_else(|| {
                     ExitError::misuse("there is no home directory for the jobs: set --data DIR")
                 })?;
+                warn_of_other_cluster(&state);
                 (state, None)
             }
         };
@@ -209,6 +213,24 @@ impl DataDirectory {
             Err(_) => std::fs::write(&path, wanted)
                 .map_err(|error| ExitError::unreadable(format!("{}: {error}", path.display()))),
         }
+    }
+}
+
+/// Warns if the default data directory `own` is new, but one exists for another number of workers. A user who raises
+/// `--workers` to grow a cluster would otherwise not notice that its schedules no longer run.
+fn warn_of_other_cluster(own: &Path) {
+    if own.exists() {
+        return;
+    }
+    let Some(Ok(siblings)) = own.parent().map(std::fs::read_dir) else { return };
+    let workers = siblings
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.strip_prefix(DATA_PREFIX)?.parse::<u16>().ok());
+    if let Some(workers) = workers.min() {
+        let warning = format!(
+            "this is a new cluster, without the jobs and schedules of `scheduler up --workers {workers}`; \
+             to resize that cluster, start it and use `scheduler nodes add` or `remove`"
+        );
+        logs::say(logs::Level::Warn, &warning);
     }
 }
 
