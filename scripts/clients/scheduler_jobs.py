@@ -1,7 +1,11 @@
-"""Grace periods, frozen workers, directories, labels, secrets and webhooks of the scheduler, with real processes."""
+"""Grace periods, frozen workers, directories, labels, secrets and webhooks of the scheduler, with real processes.
+
+With --full, it also stalls a process supervisor for longer than a lease.
+"""
 
 import http.server
 import json
+import os
 import queue
 import signal
 import socket
@@ -10,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from pathlib import Path
 
 from _balancer import until
@@ -85,6 +90,24 @@ def lost_worker_has_stopped_its_job(cluster, folder):
         cluster.settled()
 
 
+def parent_of(pid):
+    return int(Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()[1])
+
+
+def job_survives_a_supervisor_that_is_behind(cluster, folder):
+    program = "echo $PPID > draft; mv draft watcher; until [ -e done ]; do sleep 0.1; done; echo $ATTEMPT"
+    job = shell(cluster, program, "--timeout", "1h", "--directory", folder)
+    until((folder / "watcher").exists, "the job's start")
+    supervisor = parent_of(int((folder / "watcher").read_text()))
+    # The first renewals in the supervisor's socket have expired by the time that it reads them.
+    os.kill(supervisor, signal.SIGSTOP)
+    time.sleep(6)
+    os.kill(supervisor, signal.SIGCONT)
+    time.sleep(0.5)
+    (folder / "done").touch()
+    assert outcome(cluster.wait(job)) == ("finished", "1\n")
+
+
 def secret_reaches_only_jobs_that_name_it(cluster, folder):
     assert "scheduler secrets set PASSWORD" in shell(cluster, "", "--secret", "PASSWORD", status=1)
     assert VALUE not in run(cluster, "secrets", "set", "PASSWORD", VALUE, status=2)
@@ -132,6 +155,7 @@ def main():
         for test in (
             cron_job_has_its_directory_and_no_limits,
             grace_covers_a_process_that_outlives_its_shell,
+            *([job_survives_a_supervisor_that_is_behind] if "--full" in sys.argv else []),
             lost_worker_has_stopped_its_job,
             secret_reaches_only_jobs_that_name_it,
         ):

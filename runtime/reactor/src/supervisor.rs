@@ -17,6 +17,7 @@ pub(crate) mod children;
 mod client;
 mod core_io;
 mod exec;
+mod inbox;
 mod isolation;
 mod lease;
 mod memory;

@@ -120,9 +120,15 @@ impl SupervisorClient {
         }
     }
 
-    /// Renews the lease of this client's children.
+    /// Renews the lease of this client's children. The renewal overtakes all unsent requests, and replaces an unsent
+    /// renewal.
     pub(super) fn lease(&mut self, until: machine::Instant) {
-        self.queue(ChildId(0), protocol::write_lease(until));
+        if self.unsent.front().is_some_and(|(_, bytes)| protocol::is_lease(bytes)) {
+            self.unsent[0].1 = protocol::write_lease(until);
+        } else {
+            self.queue(ChildId(0), protocol::write_lease(until));
+            self.unsent.rotate_right(1);
+        }
     }
 
     /// Sends as many queued requests as possible without blocking.

@@ -3,6 +3,7 @@
 //! It never blocks on a client. Reports for a slow client are queued, and that client's requests are not read while its
 //! queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
+use super::inbox::Inbox;
 use super::isolation::{remove_folder, remove_now};
 use super::lease::ChildLease;
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
@@ -49,13 +50,17 @@ struct Supervisor {
 struct Client {
     socket: OwnedFd,
     reports: VecDeque<(Vec<u8>, Vec<OwnedFd>)>,
-    /// The end of the lease of this client's children.
-    lease: machine::Instant,
+    inbox: Inbox,
 }
 
 impl Client {
     fn new(socket: OwnedFd) -> Self {
-        Self { socket, reports: VecDeque::new(), lease: machine::Instant::ZERO }
+        Self { socket, reports: VecDeque::new(), inbox: Inbox::default() }
+    }
+
+    /// Whether requests that were read ahead can be handled now. The socket's readiness does not show them.
+    fn is_backlog_due(&self) -> bool {
+        self.inbox.has_backlog() && self.reports.len() < REPORTS_MAX
     }
 }
 
@@ -159,14 +164,15 @@ impl Supervisor {
         let mut is_sending_stuck = false;
         while self.clients.iter().any(Option::is_some) {
             let until_watch = self.watch_memory().into_iter().chain(self.watch_leases()).min().unwrap_or(-1);
-            let ready =
-                self.poll(if is_sending_stuck { RETRY_MS } else { until_watch }, !is_sending_stuck)?;
+            let wait_ms = if is_sending_stuck { RETRY_MS } else { until_watch };
+            let has_backlog = self.clients.iter().flatten().any(Client::is_backlog_due);
+            let ready = self.poll(if has_backlog { 0 } else { wait_ms }, !is_sending_stuck)?;
             if ready[0] {
                 self.drain_child_signals();
             }
             self.reap();
             for index in 0..self.clients.len() {
-                if ready[index + 1] {
+                if ready[index + 1] || self.clients[index].as_ref().is_some_and(Client::is_backlog_due) {
                     self.take_requests(index);
                 }
             }
@@ -202,8 +208,12 @@ impl Supervisor {
     /// Signals children whose lease has expired. Returns the milliseconds until the next signal may be due.
     fn watch_leases(&mut self) -> Option<libc::c_int> {
         let now = clock::instant();
+        for client in self.clients.iter_mut().flatten() {
+            client.inbox.refresh_lease(now, &client.socket, &mut self.buffer);
+        }
         let deadlines = self.children.iter_mut().filter_map(|(pid, owned)| {
-            let until = self.clients[*owned.owners.first()?].as_ref()?.lease;
+            let until =
+                self.clients[*owned.owners.first()?].as_ref()?.inbox.lease.unwrap_or(machine::Instant::ZERO);
             if let Some(signal) = owned.lease.as_mut()?.take_signal(until, now) {
                 owned.signal(*pid, signal);
             }
@@ -250,18 +260,14 @@ impl Supervisor {
     fn take_requests(&mut self, index: usize) {
         for _ in 0..REQUESTS_PER_ROUND {
             let Some(client) = &mut self.clients[index] else { return };
-            let (length, descriptors) = match packet_socket::receive(&client.socket, &mut self.buffer) {
-                Ok(packet) => (packet.length, packet.descriptors),
-                Err(error) => match error.kind() {
-                    io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => return,
-                    _ => (0, Vec::new()),
-                },
+            let Some((request, descriptors)) = client.inbox.take(&client.socket, &mut self.buffer) else {
+                return;
             };
-            match protocol::read_request(&self.buffer[..length]) {
+            match request {
                 Some(Request::Spawn(child, command)) => self.start(index, child, &command),
                 Some(Request::Signal(child, signal)) => self.signal(child, signal),
                 Some(Request::Adopt(child)) => self.adopt(index, child),
-                Some(Request::Lease(until)) => client.lease = until,
+                Some(Request::Lease(until)) => client.inbox.lease = Some(until),
                 Some(Request::AddClient) => {
                     descriptors.into_iter().for_each(|socket| self.add_client(socket))
                 }
@@ -272,8 +278,10 @@ impl Supervisor {
 
     fn start(&mut self, index: usize, child: ChildId, command: &Command) {
         let lease = lease_grace(command).map(|grace| ChildLease::Held { grace });
-        let has_expired = |client: &Client| client.lease <= clock::instant();
-        let started = if lease.is_some() && self.clients[index].as_ref().is_none_or(has_expired) {
+        let has_expired = |client: &mut Client| {
+            !client.inbox.refresh_lease(clock::instant(), &client.socket, &mut self.buffer)
+        };
+        let started = if lease.is_some() && self.clients[index].as_mut().is_none_or(has_expired) {
             Err(LEASE_EXPIRED.into())
         } else if self.children.len() < CHILDREN_MAX {
             spawn::spawn(child, command, &mut self.defaults)

@@ -104,6 +104,10 @@ pub(super) fn write_lease(until: Instant) -> Vec<u8> {
     [&begin(LEASE, ChildId(0))[..], &until.nanos().to_le_bytes()].concat()
 }
 
+pub(super) fn is_lease(request: &[u8]) -> bool {
+    request.first() == Some(&LEASE)
+}
+
 pub(super) fn read_request(bytes: &[u8]) -> Option<Request> {
     let mut reader = Reader { rest: bytes };
     let kind = reader.read_u8()?;
