@@ -125,8 +125,8 @@ def webhooks_receive_failures(cluster, authority):
     own_url, own = start_receiver()
     run(cluster, "webhook", "set", stdin=default_url + "\n")
     for options, bodies in [([], default), (["--notify", own_url], own)]:
-        job = shell(cluster, "exit 3", "--name", "backup", *options)
-        assert bodies.get(timeout=PATIENCE_SECONDS)["text"] == f"Job backup ({job}) failed: exit status 3"
+        job = shell(cluster, "exit 3", "--name", "<db>", *options)
+        assert bodies.get(timeout=PATIENCE_SECONDS)["text"] == f"Job &lt;db&gt; ({job}) failed: exit status 3"
         assert TOKEN not in json.dumps(cluster.job(job))
 
 

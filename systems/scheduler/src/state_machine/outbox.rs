@@ -127,7 +127,7 @@ impl JobStore {
         let place = run_name.map(|run| format!(" of {run}")).unwrap_or_default();
         let body = json!({
             "event": "failed",
-            "text": format!("Job {subject}{place} failed: {why}"),
+            "text": escape_markup(&format!("Job {subject}{place} failed: {why}")),
             "job": id.to_string(),
             "name": name,
             "state": job.state.name(),
@@ -150,7 +150,7 @@ impl JobStore {
         let runs = if count == 1 { "run" } else { "runs" };
         let body = json!({
             "event": "missed",
-            "text": format!("Schedule {schedule} missed {count} {runs}: {why}"),
+            "text": escape_markup(&format!("Schedule {schedule} missed {count} {runs}: {why}")),
             "schedule": schedule,
             "count": count,
             "first_ms": first_ms,
@@ -165,6 +165,11 @@ impl JobStore {
     pub(super) fn notify_test(&mut self) {
         self.notify(None, json!({ "event": "test", "text": "This is a test of the scheduler's webhook." }));
     }
+}
+
+/// Escapes the field `text` as Slack requires, so that the name of a job or a file cannot become a mention or a link.
+fn escape_markup(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 #[cfg(test)]
