@@ -1,7 +1,7 @@
 //! Converts the lines of a crontab into a job file whose jobs behave as they did under cron.
 
 use super::names::job_names;
-use super::syntax::{Line, split_input, split_word};
+use super::syntax::{Line, split_input, split_word, starts_background};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -164,9 +164,12 @@ impl<'a> Converter<'a> {
         if !input.is_empty() && command.trim_end_matches(['"', '\'']).ends_with('+') {
             self.warn("as under cron, the command ends at its first %; a date format needs \\% in a crontab");
         }
-        if command.ends_with('&') && !command.ends_with("\\&") {
+        if starts_background(&command, self.variable("SHELL").unwrap_or_default()) {
             self.warn("\"wait\" was added, because background processes are killed when their job ends");
-            command += " wait";
+            command += match command.ends_with('&') && !command.contains('#') {
+                true => " wait",
+                false => "\nexit_status=$?; wait; exit $exit_status",
+            };
         }
         let variables = self.variables.clone();
         let mut job =

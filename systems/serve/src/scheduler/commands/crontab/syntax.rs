@@ -94,6 +94,31 @@ pub(super) fn split_input(text: &str) -> (String, String) {
     (command, input)
 }
 
+/// Whether a command line has an `&` that starts a background process. This includes the common `&>/dev/null`, unless the
+/// shell reads `&>` as a redirection. Debian's `/bin/sh` does not.
+pub(super) fn starts_background(command: &str, shell: &str) -> bool {
+    let redirects_both = shell.ends_with("bash") || shell.ends_with("zsh");
+    let mut letters = command.chars().peekable();
+    let mut quote = None;
+    let mut previous = ' ';
+    while let Some(letter) = letters.next() {
+        match (quote, letter) {
+            (None | Some('"'), '\\') => _ = letters.next(),
+            (Some(open), _) if letter == open => quote = None,
+            (None, '"' | '\'') => quote = Some(letter),
+            (None, '#') if previous.is_whitespace() => break,
+            (None, '&') if !"<>|&".contains(previous) => match letters.peek() {
+                Some('&') => {}
+                Some('>') if redirects_both => {}
+                _ => return true,
+            },
+            _ => {}
+        }
+        previous = letter;
+    }
+    false
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,6 +139,16 @@ mod tests {
         }
         for line in ["export A=1", "A=\"", "=1", "* * * * run", "@daily", "0 0 * * * 1-5 run"] {
             assert!(Line::parse(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn background_operator_is_found_anywhere_in_the_line() {
+        for command in ["a &", "a & b", "a & # note", "a &>/dev/null", r"a '\' 2>&1 &"] {
+            assert!(starts_background(command, "/bin/sh"), "{command}");
+        }
+        for command in ["a && b 2>&1", "a 'b&c'", r#"a "\"&" \&"#, "a # R&D", "a &>log", "a |& b"] {
+            assert!(!starts_background(command, "/bin/bash"), "{command}");
         }
     }
 
