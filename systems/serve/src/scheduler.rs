@@ -66,7 +66,7 @@ enum Action {
     /// List runs, or show, cancel or retry one
     Runs(commands::Runs),
     /// Submit a program as a job. The program is read from a file, or from standard input if the file name is -
-    Submit(commands::Submit),
+    Submit(Box<commands::Submit>),
     /// List jobs, newest first
     List(commands::List),
     /// Print the result of a job, or follow its output

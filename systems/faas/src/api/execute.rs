@@ -16,7 +16,7 @@ use web::Request;
 /// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
 pub(super) const BATCH_PREFIX: &[u8] = b"batch ";
 
-/// What the limits apply to, in the sentence of a refusal.
+/// The scope of the limits, as an error message names it.
 const LIMIT_SCOPE: &str = "for each core";
 
 /// The longest idempotency key, in bytes.

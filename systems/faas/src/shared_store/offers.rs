@@ -20,7 +20,7 @@ pub(super) struct Offer {
     reserve: u32,
 }
 
-/// What the last claim revealed about the ready tasks for a kind of worker.
+/// The state of the ready tasks for a kind of worker, as of the last claim.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Backlog {
     /// No task is ready. The store publishes a notice when that changes.

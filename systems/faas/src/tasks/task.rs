@@ -338,7 +338,7 @@ pub(crate) enum LeaseHolder {
     Absent,
 }
 
-/// The keeper of a task's state, which receives the outcome of each attempt.
+/// The component that stores a task's state and receives the outcome of each attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     Core(CoreId),

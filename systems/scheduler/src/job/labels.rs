@@ -14,7 +14,7 @@ const TEXT_BYTES_MAX: usize = 255;
 /// Label values by name.
 pub(crate) type Labels = BTreeMap<String, String>;
 
-/// What a job requires of its worker. Jobs with equal demands fit the same workers.
+/// A job's requirements for its worker. Jobs with equal demands fit the same workers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Demand {
     pub(crate) size: Size,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 const MISSED_AFTER_S: u64 = 60;
 const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
 
-/// What happens to an occurrence while an earlier run of its schedule has not ended.
+/// The policy for an occurrence that is due while an earlier run of its schedule has not ended.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum OverlapPolicy {

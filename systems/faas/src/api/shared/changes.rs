@@ -12,7 +12,7 @@ use core::time::Duration;
 use machine::{Instant, Rng};
 use web::Request;
 
-/// What the limits apply to, in the sentence of a refusal.
+/// The scope of the limits, as an error message names it.
 const LIMIT_SCOPE: &str = "for the whole store";
 
 /// The maximum number of inputs of all calls in a request. The store serves nobody else while it links them.

@@ -14,7 +14,7 @@ use web::RequestId;
 /// The maximum number of reads in flight. Any number of clients may wait for the same large result.
 const READS_MAX: usize = 64;
 
-/// What a client waits for.
+/// The event that a client waits for.
 #[derive(Debug)]
 pub(super) enum Subject {
     Result(Uuid),
