@@ -1,7 +1,7 @@
 """Runs five dependent jobs with files as an ordinary user. Meanwhile, the leader and a worker are killed, and the cluster
 grows from three nodes to five and then loses two of its original nodes.
 
-Usage: scheduler_pipeline.py PATH-OF-SCHEDULER [--full]
+Usage: scheduler_scenario.py PATH-OF-SCHEDULER [--full]
 
 The input has 6 MB, or 500 MB with --full. Each job waits at a gate after its work, so that every fault hits the running
 pipeline at any speed.
