@@ -200,12 +200,16 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
     # The pause before a second concurrent poll is started. A poll that is in flight may return during the pause, and
     # the next poll can then cover both the tasks that are still unfinished and the new tasks.
     pause_seconds = 0.002
+    # The cost of a poll grows with its IDs, even if it returns few results. After a poll that has left tasks unfinished,
+    # the next one therefore waits this long for each of its IDs, so that results can accumulate.
+    pause_seconds_per_id = 0.00002
 
     def __init__(self, service: Service, resubmit: Callable[[TaskFuture[Any]], bool]) -> None:
         super().__init__(service)
         self.resubmit = resubmit
         self.warnings = StallWarnings()
         self.polls = 0
+        self.partial_poll_at = 0.0
         self.has_batches = True
 
     def take(self) -> list[TaskFuture[Any]]:
@@ -241,6 +245,7 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
         reports = {result["task_id"]: result for result in ended}
         found = [(future, reports[future.task_id]) for future in pending if future.task_id in reports]
         if unfinished := [future for future in pending if future.task_id not in reports]:
+            self.partial_poll_at = time.monotonic()
             # Tasks end roughly in the order of submission. If some tasks of this batch have ended, the rest are likely
             # to end next, so put them at the front of the queue.
             self.put(unfinished, first=bool(found) and self.has_batches)
@@ -261,6 +266,8 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
 
     def _ended(self, futures: dict[str, TaskFuture[Any]], connection: Connection) -> list[dict[str, Any]]:
         """Waits for the first result, and returns all that are available."""
+        if (pause := self.partial_poll_at + len(futures) * self.pause_seconds_per_id - time.monotonic()) > 0:
+            time.sleep(pause)
         wait = self.wait_seconds_max if self.polls < self.threads_max else self.wait_seconds_last
         try:
             return self._poll(futures, connection, wait, away_max=0.0)
