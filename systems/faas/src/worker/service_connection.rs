@@ -35,8 +35,8 @@ const IDLE_FACTOR: u32 = 3;
 /// The service is considered lost after this many heartbeat intervals without a reply.
 const MISSED_MAX: u32 = 3;
 
-/// The number of extra tasks that a worker queues while tasks are quick.
-pub(super) const WINDOW: u16 = 64;
+/// The maximum number of extra tasks that a worker queues while tasks are quick. The service also limits their run time.
+pub(super) const WINDOW: u16 = 256;
 
 /// The worker stops requesting tasks while its unacknowledged reports exceed this many bytes.
 const UNACKED_BYTES_MAX: usize = 64 * 1024 * 1024;
