@@ -128,6 +128,8 @@ class Calls:
 
     def _first_result(self) -> Any:
         future = self.futures[0]
+        if self.progress:
+            self.progress.draw()
         if self.progress and not future.done():
             began_at = future._begin_wait()
             while self._seconds_left() > 0 and not future._is_done_within(min(DRAW_SECONDS, self._seconds_left())):
