@@ -8,6 +8,7 @@ import inspect
 import os
 import pathlib
 import shutil
+import signal
 import subprocess
 import sys
 import threading
@@ -113,6 +114,12 @@ def unshared(*kinds):
         assert shutil.which("ip"), "needs ip: apt-get install iproute2"
         os.environ["RINGWISE_UNSHARED"] = "1"
         os.execvp("unshare", ["unshare", "--net", *kinds, sys.executable, *sys.argv])
+
+
+def freeze(process):
+    """Sends SIGSTOP to a child and waits for it to stop, because its other threads keep running for a moment."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED)
 
 
 def run(module):

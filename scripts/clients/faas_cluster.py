@@ -1,7 +1,6 @@
 """Tests faas processes around a shared store: roles, credentials, TLS, outages, failovers and the cluster scenario."""
 
 import contextlib
-import signal
 import socket
 import subprocess
 import sys
@@ -13,7 +12,7 @@ from _faas import Faas, pickled, sum_of
 from _faas_cluster import Process, fetch, until
 from _ports import claim
 from _redis_server import Redis, installed
-from _server import address, run
+from _server import address, freeze, run
 from _tls_programs import AUTHORITY, DIAL, SERVER, TRUST, finished
 
 PASSWORD = "s3cr@t/ +x"
@@ -200,7 +199,7 @@ def test_an_outage_causes_503_and_loses_nothing():
         function = api.register(abs)
         task = api.execute(function, -1)
         call = {"function_id": function, "payload": pickled(((-2,), {}))}
-        server.process.send_signal(signal.SIGSTOP)
+        freeze(server.process)
         try:
             silent = api.post("/execute_function", json=call)
         finally:

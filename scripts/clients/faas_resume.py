@@ -16,7 +16,7 @@ import time
 from _dispatcher import Worker
 from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch
 from _redis_server import Redis
-from _server import free_ports, run
+from _server import free_ports, freeze, run
 from redis import Redis as RedisClient
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "systems/faas/client/src"))
@@ -103,7 +103,7 @@ def test_tasks_and_results_survive_kill_and_sigterm():
         large, large_gate = rig.start_task(faas, LARGE)
         long, long_gate = rig.start_task(faas)
 
-        faas.process.send_signal(signal.SIGSTOP)
+        freeze(faas.process)
         finish(unread_gate)
         faas.kill()
         finish(large_gate)
@@ -133,7 +133,7 @@ def test_worker_stops_tasks_that_were_cancelled_or_forgotten():
             faas = rig.service(store)
             worker = rig.worker(dispatch(faas), slots=1, mode="--push")
             task, gate = rig.start_task(faas)
-            worker.process.send_signal(signal.SIGSTOP)
+            freeze(worker.process)
             faas.kill()
             assert faas.start().delete(f"/task/{task}").status_code == status
             worker.process.send_signal(signal.SIGCONT)

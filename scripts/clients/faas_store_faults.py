@@ -16,7 +16,7 @@ import time
 import uuid
 
 from _faas import WAIT_SECONDS_MAX, eventually, pickled, sum_of
-from _server import run
+from _server import freeze, run
 from faas_cluster import Site, check_works
 from faas_pipelines import Call, submit, value, worker
 
@@ -169,7 +169,7 @@ def test_a_paused_service_commits_no_second_result():
         server = site.redis()
         paused = ManualWorker(site, server.at, "--store-lease", "1s")
         task = paused.start_task()
-        paused.service.program.process.send_signal(signal.SIGSTOP)
+        freeze(paused.service.program.process)
         try:
             paused.finish(task, 1, "stale")
             other = ManualWorker(site, server.at, "--store-lease", "1s")
