@@ -23,6 +23,13 @@ pub(crate) struct Handshake {
     theirs: Option<Hello<'static>>,
 }
 
+/// Returns whether `bytes` begin with a hello that names `system`. The rest of the hello need not have arrived.
+pub(crate) fn is_hello_for(system: &str, bytes: &[u8]) -> bool {
+    // No hello has an empty name, so this one is refused as soon as its name is complete.
+    let nameless = Hello { system: "", version: 0, node: 0, core: 0, challenge: None };
+    matches!(link::read_hello(bytes, &nameless), Outcome::Fault(Refusal::OtherSystem { theirs, .. }) if theirs == system)
+}
+
 impl Handshake {
     /// Begins a handshake. The dialler's hello is appended to `output`.
     pub(crate) fn begin(

@@ -146,6 +146,22 @@ impl Peers {
         self.links.remove(&conn).map(|link| link.address)
     }
 
+    /// Returns whether the first bytes of a connection begin a hello for this component's system. With [`release`](Self::release),
+    /// this lets two components share a port.
+    #[must_use]
+    pub fn is_addressed_by(&self, bytes: &[u8]) -> bool {
+        handshake::is_hello_for(self.system, bytes)
+    }
+
+    /// Returns the links that this node has dialled to addresses that have since been removed.
+    #[must_use]
+    pub fn unwanted(&self) -> Vec<ConnId> {
+        let is_unwanted = |link: &Link| {
+            link.end == End::Dialler && !self.targets.contains_key(&(link.address.clone(), link.purpose))
+        };
+        self.links.iter().filter(|(_, link)| is_unwanted(link)).map(|(conn, _)| *conn).collect()
+    }
+
     /// Restarts the silence timeout of a link. Call it when the other node is known to be running.
     pub fn keep_alive(&mut self, link: ConnId) {
         self.links.get_mut(&link).into_iter().for_each(|link| link.silent_ticks = 0);

@@ -41,6 +41,7 @@ pub(crate) mod server_command;
 pub(crate) mod server_replication;
 mod set_options;
 mod sets;
+mod sharding;
 mod sort;
 mod sorted_sets;
 pub(crate) mod stateless;

@@ -350,6 +350,7 @@ impl Engine {
             Shipment::Topic(change) => self.on_topic_change(from, change),
             Shipment::Event(_)
             | Shipment::Tracking(_)
+            | Shipment::Topology(_)
             | Shipment::Export(..)
             | Shipment::Blocked(..)
             | Shipment::Acl(_) => {

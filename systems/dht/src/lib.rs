@@ -12,7 +12,7 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `values`,
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `shard_map`, `values`,
 //! `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows
 //! about sockets, threads, clocks or files.
 
@@ -33,6 +33,7 @@ mod protocol;
 pub mod rdb;
 mod replication;
 mod service;
+mod shard_map;
 mod stats;
 mod timer;
 mod values;

@@ -5,6 +5,7 @@ use crate::acl::log::AclLogEntry;
 use crate::commands::server_command::Query;
 use crate::membership::view::View;
 use crate::protocol::errors::StorageError;
+use crate::shard_map::request::ShardRequest;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::LatencySeries;
@@ -34,6 +35,11 @@ pub enum Message {
     ToSequencer(ToSequencer),
     FromSequencer(FromSequencer),
     ToReplica(ToReplica),
+    /// A request to the coordinator, which core 0 answers with `QueryDone`.
+    ChangeShards {
+        id: u64,
+        request: ShardRequest,
+    },
     /// A request about the sender's export with this number.
     Export {
         number: u64,
@@ -54,6 +60,8 @@ pub enum ExportRequest {
 pub enum QueryResult {
     Count(u64),
     Text(String),
+    /// The error reply to the whole query.
+    Error(String),
     Stats(Box<CoreStats>),
     Slowlog(Vec<SlowEvent>),
     Latency(Vec<LatencySeries>),

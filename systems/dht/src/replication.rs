@@ -24,6 +24,7 @@ mod progress;
 mod protocol;
 mod raft_effects;
 mod reconfiguration;
+pub(crate) mod shards;
 mod transfer;
 mod views;
 
@@ -50,6 +51,7 @@ use leases::Leases;
 use links::Links;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
 use protocol::Control;
+use shards::Shards;
 use std::collections::BTreeMap;
 use transfer::Transfer;
 
@@ -73,6 +75,7 @@ pub(crate) struct Replica {
     entries: EntryReader,
     links: Links,
     joining: Joining,
+    shards: Shards,
     /// Present from the moment when this node has applied all entries of earlier leaders, until it stops being the leader.
     leadership: Option<Leadership>,
     leases: Leases,
@@ -95,8 +98,8 @@ pub(crate) struct Replica {
     next_tick: Instant,
     /// An event of this turn may have given the group something to do.
     has_work: bool,
-    /// After the operator has requested a recovery, the log position that must be durable before the restart.
-    recovery_at: Option<LogPosition>,
+    /// The position of a new membership record that must be durable before the node restarts, and the reason for the restart.
+    restart_at: Option<(LogPosition, &'static str)>,
     /// The number of cores that have drained during a shutdown.
     drained: u16,
     /// The node is restarting or exiting, and no longer takes part in the cluster.
@@ -125,6 +128,7 @@ impl Replica {
             entries,
             links: Links::new(config, &replication),
             joining: Joining::new(&replication, recovered.has_data),
+            shards: Shards::new(&replication),
             leadership: None,
             leases: Leases::default(),
             directives: Directives::default(),
@@ -142,13 +146,15 @@ impl Replica {
             last_leader_term: 0,
             next_tick: cx.now(),
             has_work: true,
-            recovery_at: None,
+            restart_at: None,
             drained: 0,
             has_ended: false,
             config: replication,
         };
         replica.apply_effects(&[]);
+        replica.on_placement_stored(cx);
         replica.dial_members(cx);
+        replica.publish_view(cx);
         replica
     }
 
@@ -183,11 +189,15 @@ impl Replica {
     }
 
     pub(crate) fn owns(&self, conn: ConnId) -> bool {
-        self.links.peers.owns(conn)
+        self.links.peers.owns(conn) || self.shards.owns(conn)
     }
 
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         self.has_work = true;
+        self.claim_shard_link(conn, input.bytes(), cx);
+        if self.shards.owns(conn) {
+            return self.on_shard_bytes(conn, input, cx);
+        }
         while let Some(event) = self.links.peers.read(conn, input, cx) {
             match event {
                 _ if self.has_ended => {}
@@ -196,6 +206,7 @@ impl Replica {
                     self.on_raft_message(conn, message, cx)
                 }
                 peers::Event::Message([protocol::BUSY, process @ ..]) => self.on_busy(process, cx),
+                peers::Event::Message([protocol::RELAY, relay @ ..]) => self.on_relay(conn, relay, cx),
                 peers::Event::Message(message) => match Control::decode(message) {
                     Some(control) => self.on_control(conn, control, cx),
                     None => self.close_link(conn, cx),
@@ -228,6 +239,9 @@ impl Replica {
     /// Closes a link, or handles its end.
     pub(crate) fn close_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         self.has_work = true;
+        if self.shards.owns(conn) {
+            return self.close_shard_link(conn, cx);
+        }
         if self.links.peers.awaits_proof(conn) {
             self.on_dial_with_other_key();
         }
@@ -286,10 +300,9 @@ impl Replica {
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
         self.has_work = true;
         match event {
-            StorageEvent::LogDurable(position) if self.recovery_at.is_some_and(|at| at <= position) => cx
-                .restart(
-                    "the operator has requested a recovery, so the node starts a new cluster with its data",
-                ),
+            StorageEvent::LogDurable(position) if self.restart_at.is_some_and(|(at, _)| at <= position) => {
+                self.restart_at.iter().for_each(|(_, why)| cx.restart(why))
+            }
             StorageEvent::LogDurable(position) => {
                 self.group.on_logged(cx.now(), position);
                 self.set_disk_full(false, cx);
@@ -329,6 +342,7 @@ impl Replica {
             self.close_link(silent, cx);
         }
         self.tick_joining(cx);
+        self.tick_shards(cx);
         self.tick_transfers(cx);
         self.tick_checks(cx);
         self.reconfigure(cx);
@@ -342,6 +356,7 @@ impl Replica {
             return;
         }
         let mut wake_at = self.next_tick;
+        self.refresh_shards(cx);
         if !self.is_suspended() {
             self.group.on_timer(cx.now());
             // This first call to `drive` reports commits, which allow further proposals.
@@ -359,6 +374,9 @@ impl Replica {
         if self.continue_install(cx) {
             wake_at = wake_at.min(cx.now() + Duration::from_millis(1));
         }
+        if self.shards.has_work() {
+            wake_at = cx.now();
+        }
         cx.set_timer_at(Timer::Replica.id(), wake_at);
     }
 
@@ -375,6 +393,7 @@ impl Replica {
         // A snapshot in progress may include writes that are not in the log.
         self.snapshots.interrupt(cx);
         self.publish_view(cx);
+        self.refresh_shards(cx);
         if self.drained == cx.shard().cores {
             self.links.close_all(cx);
             cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped));
@@ -386,6 +405,12 @@ impl Replica {
         if !self.has_ended && self.drained == 0 {
             cx.restart(&format!("{why}, so the node reloads its data from disk"));
         }
+        self.end(cx);
+    }
+
+    /// Logs a membership record that replaces this node's group, and restarts once the record is durable.
+    fn restart_after(&mut self, record: &[u8], why: &'static str, cx: &mut impl DhtContext) {
+        self.restart_at = Some((cx.append_record(record), why));
         self.end(cx);
     }
 

@@ -23,6 +23,7 @@ mod routing;
 mod scripts;
 mod sentinel;
 mod server_commands;
+mod shards;
 mod shutdown;
 mod snapshots;
 mod tracking;
@@ -256,6 +257,7 @@ impl Service for Dht {
             self.clients.resume_all(cx);
         }
         self.resume_export(conn, cx);
+        self.engine.replica.iter_mut().for_each(|replica| replica.on_writable(conn));
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
@@ -294,6 +296,11 @@ impl Service for Dht {
             Message::ToReplica(message) => {
                 self.engine.replica.iter_mut().for_each(|replica| replica.on_message(message))
             }
+            Message::ChangeShards { id, request } => {
+                if let Some(replica) = &mut self.engine.replica {
+                    replica.on_shard_request(from, id, request, cx);
+                }
+            }
             Message::FromSequencer(message) => self.on_sequencer_message(message, cx),
             Message::Export { number, request } => {
                 self.engine.on_export_request(ExportId { home: from, number }, request, cx)
@@ -321,6 +328,7 @@ impl Service for Dht {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
+        self.handle_shard_events(cx);
         self.engine.limit_tracked_keys();
         self.end_abandoned_tracking();
         self.deliver_own_shipments(cx);

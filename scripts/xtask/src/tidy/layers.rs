@@ -28,6 +28,7 @@ const TABLE: &[Layers] = &[
             "acl",
             "config",
             "membership",
+            "shard_map",
             "values",
             "keyspace",
             "rdb",

@@ -106,6 +106,22 @@ pub(super) const REPLICATION: &[&str] = &[
     "    Prints this help.",
 ];
 
+pub(super) const SHARDING: &[&str] = &[
+    "SHARDING <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "STATUS",
+    "    Return this node's view of the shards as JSON.",
+    "REBALANCE [INCLUDE <drained-shard>] [RATE <bytes-per-second>] [CONFIRM] [DRYRUN]",
+    "    Begin to give all shards equal shares of the slots, and return the plan.",
+    "DRAIN <shard> [RATE <bytes-per-second>] [CONFIRM] [DRYRUN]",
+    "    Begin to move all slots away from a shard, and return the plan.",
+    "CANCEL",
+    "    Cancel the rebalance or the drain. Slots that have moved stay where they are.",
+    "REMOVE <shard>",
+    "    Remove a shard without slots. Its nodes stop.",
+    "HELP",
+    "    Prints this help.",
+];
+
 pub(super) const SLOWLOG: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "GET [<count>]",

@@ -79,6 +79,9 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         | "replconf" => (Need::Nothing, Change::Setting),
         "acl|dryrun" | "acl|load" | "acl|save" => (Need::Lease, Change::None),
         "config|set" if new_password(&words[2..]).is_some() => (Need::Lease, Change::None),
+        "sharding|rebalance" | "sharding|drain" | "sharding|cancel" | "sharding|remove" => {
+            (Need::Lease, Change::None)
+        }
         "sync" => (Need::RecentData, Change::None),
         "multi" => (Need::Leader, Change::Multi),
         "exec" => (Need::Lease, Change::EndOfMulti),

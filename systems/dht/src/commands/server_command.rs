@@ -5,6 +5,8 @@ use crate::commands::tracking::TrackingCommand;
 use crate::config::parameters::ConfigChange;
 use crate::keyspace::directory::TopicKind;
 use crate::membership::discovery::SentinelQuery;
+use crate::shard_map::request::ShardRequest;
+use crate::shard_map::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::{Version, Writer};
 
@@ -63,6 +65,9 @@ pub(crate) enum ServerCommand<'r> {
         saves: Option<bool>,
     },
     Query(Query),
+    /// SHARDING STATUS.
+    ShardStatus,
+    ChangeShards(ShardRequest),
     /// CLIENT PAUSE.
     Pause {
         timeout_ms: u64,
@@ -268,6 +273,8 @@ pub enum Query {
     ClusterStatus,
     /// Core 0 begins the change, or answers with the reason why it cannot.
     ChangeCluster(ClusterChange),
+    /// The number of keys in these slots, for the plan of a rebalance or a drain.
+    CountKeys(SlotRanges),
     /// ROLE, which only core 0 answers.
     Role,
     /// The newest entries of the ACL LOG, at most this many.

@@ -3,8 +3,8 @@
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB, REPLICATED};
 use crate::commands::{
     acl, bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys,
-    lcs, lists, pubsub, restore, scan, scripts, sentinel, server, sets, sort, sorted_sets, streams, strings,
-    transactions,
+    lcs, lists, pubsub, restore, scan, scripts, sentinel, server, sets, sharding, sort, sorted_sets, streams,
+    strings, transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
@@ -30,6 +30,7 @@ const FAMILIES: &[Family] = &[
     pubsub::FAMILY,
     connection::FAMILY,
     cluster::FAMILY,
+    sharding::FAMILY,
     acl::FAMILY,
     server::FAMILY,
     sentinel::FAMILY,

@@ -27,6 +27,11 @@ pub struct Replication {
     pub(crate) tls_address: TlsAddress,
     /// The link addresses of nodes whose cluster this node joins. If the list is empty, a node without a cluster creates one.
     pub join: Vec<Address>,
+    /// The name of this node's shard, which must not be empty. A joining node creates the shard if the cluster has none with this name. With
+    /// `None`, a node joins the shard of the node in `join`, and a new cluster's shard is named `main`.
+    pub shard: Option<Box<str>>,
+    /// The address on which this node accepts cluster clients.
+    pub cluster_client_port: Option<SocketAddr>,
     /// A follower starts an election when it has received nothing from the leader for between one and two times this duration. All nodes
     /// must use the same value. The default is 250 ms.
     pub election_timeout: Duration,
@@ -56,6 +61,8 @@ impl Replication {
             host: None,
             tls_address: TlsAddress::default(),
             join: Vec::new(),
+            shard: None,
+            cluster_client_port: None,
             election_timeout: Duration::from_millis(250),
             tail_bytes: 64 * 1024 * 1024,
             check_interval: Duration::from_secs(3600),

@@ -16,6 +16,7 @@ use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::ReplyTo;
 use crate::replication::directive::Directive;
+use crate::shard_map::topology::Topology;
 use machine::{ConnId, CoreId, Parcel, ShardInfo, WallTime};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ pub(crate) enum Shipment {
     Acl(Box<AclEvent>),
     Log(LogInput),
     Directive(Directive),
+    Topology(Arc<Topology>),
     /// The leader's checksum includes the effects of all earlier batches, and of no later batch.
     CheckPoint {
         cutoff: WallTime,
@@ -169,6 +171,7 @@ impl Shipment {
                 | Self::EndStrictOrder
                 | Self::CheckPoint { .. }
                 | Self::Tracking(_)
+                | Self::Topology(_)
                 | Self::Blocked(..)
                 | Self::LongScript(_)
                 | Self::Export(..)
@@ -246,7 +249,7 @@ impl Outbox {
         destination.replies = replies;
     }
 
-    pub(super) fn ship(&mut self, core: CoreId, shipment: Shipment) {
+    pub(crate) fn ship(&mut self, core: CoreId, shipment: Shipment) {
         let destination = self.to(core);
         destination.close_requests();
         destination.shipments.push_back(shipment);

@@ -14,8 +14,11 @@ use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
 use crate::protocol::errors::StorageError;
 use crate::replication::directive::{Directive, STALENESS_MAX};
+use crate::shard_map::slot_ranges::SlotRanges;
+use crate::shard_map::topology::Topology;
 use core::time::Duration;
 use machine::Instant;
+use state::Slot;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -28,6 +31,8 @@ const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(crate) struct Replicated {
     pub(crate) view: View,
+    /// `None` until the node knows its shard.
+    topology: Option<Arc<Topology>>,
     role: Role,
     lease: Lease,
     /// The state of the log, as the replica has reported it. It applies only while this core leads.
@@ -148,6 +153,33 @@ impl Engine {
             store.users.is_replicated = true;
         }
         self.apply_role();
+    }
+
+    /// Returns the shards of the cluster, or `None` if this node is not replicated or is still joining.
+    #[inline]
+    pub(crate) fn topology(&self) -> Option<&Arc<Topology>> {
+        self.replicated.as_ref()?.topology.as_ref()
+    }
+
+    pub(crate) fn set_topology(&mut self, topology: Arc<Topology>) {
+        if let Some(state) = &mut self.replicated {
+            state.topology = Some(topology);
+            state.has_changed = true;
+        }
+    }
+
+    /// Returns the number of this core's keys in some of its shard's slots. While a transaction has borrowed the store, the result is an
+    /// estimate.
+    pub(crate) fn count_keys_in(&self, slots: &SlotRanges) -> u64 {
+        let Some(store) = self.store() else {
+            let own = self.topology().and_then(|topology| topology.map.shard(topology.own));
+            let keys: u64 = self.lent_stats.databases.iter().map(|(keys, _)| keys).sum();
+            return keys * slots.len() as u64 / own.map_or(1, |own| own.slots.len().max(1) as u64);
+        };
+        let tables = store.databases.iter().map(|(_, table)| table).filter(|table| !table.is_empty());
+        tables
+            .flat_map(|table| slots.iter().filter_map(Slot::new).map(|slot| table.slot_len(slot) as u64))
+            .sum()
     }
 
     /// Handles a new view. Returns whether this node has stopped being the leader.

@@ -16,6 +16,10 @@ pub(crate) const MEMBERSHIP: u8 = 134;
 /// These two kinds appear only inside an entry of the Raft group.
 pub(crate) const MEMBER_LIST: u8 = 135;
 pub(crate) const CHECK: u8 = 136;
+/// A shard map inside an entry of the Raft group, or in a snapshot transfer.
+pub(crate) const PLACEMENT: u8 = 137;
+/// This kind replaces `MEMBERSHIP` once the node has a shard map.
+pub(crate) const PLACED_MEMBERSHIP: u8 = 138;
 
 /// A record without effects.
 pub(crate) const EMPTY: &[u8] = &[WHOLE];

@@ -6,8 +6,7 @@ use crate::keyspace::store::Store;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Stored};
-use crate::protocol::archive;
-use machine::Recovered;
+use machine::{Recovered, WallTime};
 
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
@@ -54,7 +53,7 @@ impl Recovery {
         }
         self.finish_legacy(store);
         match bytes {
-            [record::MEMBERSHIP, membership @ ..] => self.read_membership(membership, store),
+            [record::MEMBERSHIP | record::PLACED_MEMBERSHIP, ..] => self.read_membership(bytes, store),
             [record::GROUP, record @ ..] => {
                 let is_read =
                     self.replicated.as_mut().is_some_and(|stored| stored.group.push(record).is_ok());
@@ -86,14 +85,30 @@ impl Recovery {
     }
 
     /// Reads a membership record. If the node already has a group, the record means that the operator has replaced the cluster after it
-    /// lost its majority. The new cluster keeps every entry of the old one.
+    /// lost its majority. The new cluster keeps every entry of the old one. A record without a member number means that the node has given
+    /// up a shard in which it never held keys.
     fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
         self.apply_all_entries(store);
-        let membership = archive::decode::<Membership>(bytes);
-        self.summary.unreadable += u64::from(membership.is_none());
-        self.replicated = membership.map(|membership| Stored {
+        let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);
+        let Some((membership, mut placement)) = Membership::read(bytes) else {
+            self.summary.unreadable += 1;
+            return;
+        };
+        if membership.node == 0 {
+            self.summary.has_data = false;
+            return store.clear();
+        }
+        // The entries that were not known to be committed may include a newer map.
+        if let Some(earlier) = earlier {
+            let time = WallTime::from_micros(membership.checkpoint.time_us);
+            let placement = placement.get_or_insert_with(|| earlier.clone().next_generation(time));
+            if earlier.map.epoch > placement.map.epoch {
+                placement.map = earlier.map;
+            }
+        }
+        self.replicated = Some(Stored {
             group: membership.initial_group(),
-            entries: EntryReader::new(membership, core::mem::take(&mut self.reader)),
+            entries: EntryReader::new(membership, placement, core::mem::take(&mut self.reader)),
         });
     }
 

@@ -1,15 +1,19 @@
 //! The log of a replicated node.
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group begins with the leader's wall-clock time
-//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, or a marker that starts a checksum. A
-//! snapshot has a membership record and the state of the group, in addition to the data.
+//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, a new shard map, or a marker that
+//! starts a checksum. A snapshot has a membership record and the state of the group, in addition to the data.
 
-use crate::log::record::{CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, Record, RecordReader};
+use crate::log::record::{
+    CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, PLACED_MEMBERSHIP, PLACEMENT, Record, RecordReader,
+};
 use crate::membership::member_list::{FOUNDER, MemberList};
 use crate::protocol::archive;
+use crate::shard_map::{ShardId, ShardMap};
 use consensus::Replay;
 use machine::{NodeId, WallTime};
 use rkyv::{Archive, Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The replicated state, apart from the data.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -34,9 +38,47 @@ pub(crate) struct Membership {
     pub(crate) checkpoint: Checkpoint,
 }
 
-impl Membership {
+/// The shard map, and the place of this node's Raft group in it.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub(crate) struct Placement {
+    pub(crate) shard: ShardId,
+    /// The group's [generation](crate::shard_map::Shard::generation), which the map may not have yet.
+    pub(crate) generation: u64,
+    pub(crate) map: Arc<ShardMap>,
+}
+
+impl Placement {
     pub(crate) fn record(&self) -> Vec<u8> {
-        [&[MEMBERSHIP][..], &archive::encode(self)].concat()
+        [&[PLACEMENT][..], &archive::encode(self)].concat()
+    }
+
+    /// Returns the placement of a group that replaces this one. The generation is a time, so that the later of two recoveries from the same
+    /// group prevails.
+    pub(crate) fn next_generation(self, now: WallTime) -> Self {
+        Self { generation: now.micros().max(self.generation + 1), ..self }
+    }
+}
+
+impl Membership {
+    /// The placement is in the same record, because a member without one would take itself for the owner of all slots.
+    pub(crate) fn record(&self, placement: Option<&Placement>) -> Vec<u8> {
+        match placement {
+            Some(placement) => {
+                [&[PLACED_MEMBERSHIP][..], &archive::encode(&(self.clone(), placement.clone()))].concat()
+            }
+            None => [&[MEMBERSHIP][..], &archive::encode(self)].concat(),
+        }
+    }
+
+    /// Returns `None` if the record is invalid.
+    pub(crate) fn read(record: &[u8]) -> Option<(Self, Option<Placement>)> {
+        match record {
+            [MEMBERSHIP, bytes @ ..] => Some((archive::decode(bytes)?, None)),
+            [PLACED_MEMBERSHIP, bytes @ ..] => {
+                archive::decode(bytes).map(|(membership, placement)| (membership, Some(placement)))
+            }
+            _ => None,
+        }
     }
 
     /// Returns the state of the group before its first record.
@@ -67,6 +109,7 @@ pub(crate) fn check_entry(now: WallTime, cutoff: WallTime) -> Vec<u8> {
 pub(crate) enum Committed<'a> {
     Effects(&'a [u8]),
     MemberList,
+    Placement,
     /// The nodes compute checksums of their data as of this entry.
     Check {
         cutoff: WallTime,
@@ -79,15 +122,17 @@ pub(crate) enum Committed<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct EntryReader {
     pub(crate) membership: Membership,
+    /// `None` until the cluster has a named shard or a second shard.
+    pub(crate) placement: Option<Placement>,
     pieces: RecordReader,
 }
 
 impl EntryReader {
     /// Creates a reader that continues from `membership`. If `membership` comes from a snapshot, `records` must be the reader that has read
     /// that snapshot, because it may hold the pieces of an incomplete record.
-    pub(crate) fn new(membership: Membership, records: RecordReader) -> Self {
+    pub(crate) fn new(membership: Membership, placement: Option<Placement>, records: RecordReader) -> Self {
         let pieces = membership.checkpoint.incomplete_in.map(|_| records).unwrap_or_default();
-        Self { membership, pieces }
+        Self { membership, placement, pieces }
     }
 
     /// Returns the pieces of the incomplete record, if there is one.
@@ -109,6 +154,10 @@ impl EntryReader {
         if let [MEMBER_LIST, member_list @ ..] = record {
             state.member_list = archive::decode(member_list)?;
             return Some(Committed::MemberList);
+        }
+        if let [PLACEMENT, placement @ ..] = record {
+            self.placement = Some(archive::decode(placement)?);
+            return Some(Committed::Placement);
         }
         if index <= state.data_index {
             return Some(Committed::Nothing);

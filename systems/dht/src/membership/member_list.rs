@@ -3,6 +3,7 @@
 //! The member list defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft
 //! group until they match it. These types are stored on disk and sent to other nodes, so their layout never changes.
 
+use crate::config::tls::TlsAddress;
 use core::fmt;
 use machine::Address;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -32,6 +33,15 @@ impl Endpoint {
         listener
             .filter(|_| self.host.is_empty())
             .map_or_else(|| self.host.clone(), |at| at.ip().to_canonical().to_string())
+    }
+
+    /// Returns the node's address for TLS clients.
+    pub(crate) fn for_tls(&self, tls: &TlsAddress) -> Self {
+        Self {
+            host: tls.host.as_ref().unwrap_or(&self.host).clone(),
+            port: tls.port.unwrap_or(self.port),
+            link_port: self.link_port,
+        }
     }
 
     pub(crate) fn link_address(&self) -> Address {

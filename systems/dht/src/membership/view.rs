@@ -67,11 +67,7 @@ pub enum Standing {
 impl MemberView {
     /// Returns the member's address for TLS clients.
     pub(crate) fn tls_endpoint(&self) -> Endpoint {
-        Endpoint {
-            host: self.tls_address.host.as_ref().unwrap_or(&self.endpoint.host).clone(),
-            port: self.tls_address.port.unwrap_or(self.endpoint.port),
-            link_port: self.endpoint.link_port,
-        }
+        self.endpoint.for_tls(&self.tls_address)
     }
 }
 

@@ -17,7 +17,7 @@ impl Replica {
             ClusterChange::Transfer(Some(node)) if node == self.me() && self.leadership.is_some() => Ok(()),
             ClusterChange::Transfer(to) => self.begin_handover(to, cx),
             ClusterChange::Remove(node) => self.remove(node, cx),
-            ClusterChange::Recover => self.recover(cx),
+            ClusterChange::Recover => self.recover_lost_shard(cx).unwrap_or_else(|| self.recover(cx)),
         }
     }
 
@@ -75,8 +75,8 @@ impl Replica {
             ));
         }
         let membership = self.new_cluster(Some(self.member_list().cluster), cx);
-        self.recovery_at = Some(cx.append_record(&membership.record()));
-        self.end(cx);
+        let why = "the operator has requested a recovery, so the node starts a new cluster with its data";
+        self.restart_after(&membership.record(self.recovered_placement(cx).as_ref()), why, cx);
         Ok(())
     }
 }

@@ -5,8 +5,9 @@
 
 use super::Replica;
 use crate::log::record::{self, Record, RecordReader};
-use crate::log::replicated::{self, Checkpoint, EntryReader, Membership};
+use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement};
 use crate::message::DhtContext;
+use crate::protocol::archive;
 use crate::replication::directive::Directive;
 use crate::replication::protocol::{Control, SnapshotPart};
 use consensus::SnapshotPosition;
@@ -26,6 +27,7 @@ pub(super) struct Install {
     number: u64,
     position: SnapshotPosition,
     checkpoint: Checkpoint,
+    placement: Option<Placement>,
     records: RecordReader,
     /// The bytes of records that were received, and those that were reported to the leader.
     received: u64,
@@ -69,6 +71,7 @@ impl Replica {
                     number,
                     position,
                     checkpoint,
+                    placement: None,
                     records,
                     received: 0,
                     reported: 0,
@@ -79,6 +82,12 @@ impl Replica {
                 }
             }
             (_, None) => {}
+            (SnapshotPart::Record(bytes), Some(install)) if bytes.first() == Some(&record::PLACEMENT) => {
+                match archive::decode(&bytes[1..]) {
+                    Some(placement) => install.placement = Some(placement),
+                    None => self.close_link(link, cx),
+                }
+            }
             (SnapshotPart::Record(bytes), Some(install)) => {
                 install.received += bytes.len() as u64;
                 cx.write_snapshot(&bytes);
@@ -152,7 +161,7 @@ impl Replica {
             return self.abort_install("the log has caught up with it", cx);
         };
         let membership = Membership { checkpoint: install.checkpoint.clone(), ..self.entries.membership };
-        cx.write_snapshot(&membership.record());
+        cx.write_snapshot(&membership.record(install.placement.as_ref()));
         cx.write_snapshot(&replicated::group_record(&restoration));
         install.stage = Stage::AwaitingLog(cx.append_record(record::EMPTY));
     }
@@ -176,7 +185,8 @@ impl Replica {
     fn finish_install(&mut self, cx: &mut impl DhtContext) {
         let Some(install) = self.install.take() else { return };
         let membership = Membership { checkpoint: install.checkpoint, ..self.entries.membership };
-        self.entries = EntryReader::new(membership, install.records);
+        self.entries = EntryReader::new(membership, install.placement, install.records);
+        self.on_placement_stored(cx);
         self.group.restore_streamed(NodeId(install.leader), install.position);
         self.snapshots.on_installed(install.received);
         self.apply_effects(&[]);

@@ -4,11 +4,13 @@
 //! expects a member at this address. The second case occurs when a member's disk was wiped. Otherwise the node creates a cluster, but first
 //! waits long enough for such a dial. A node whose data cannot belong to the cluster around it stops with an error, and leaves its data
 //! unchanged.
+//!
+//! In this file, a cluster is one Raft group. A node with `--shard` first [finds the group](super::shards) of its shard.
 
 use super::{Replica, start_group};
 use crate::config::replication::Replication;
 use crate::log::record::RecordReader;
-use crate::log::replicated::{Checkpoint, EntryReader, Membership};
+use crate::log::replicated::{Checkpoint, EntryReader, Membership, Placement};
 use crate::membership::member_list::{FOUNDER, MemberList};
 use crate::message::DhtContext;
 use crate::replication::links::{Link, process_id};
@@ -38,11 +40,11 @@ pub const TO_JOIN_AGAIN: &str =
 #[derive(Debug)]
 pub(super) struct Joining {
     /// The addresses of `--join`, except those that have turned out to be this node's own.
-    seeds: Vec<Address>,
+    pub(super) seeds: Vec<Address>,
     /// The newest member list that another node has sent, if this node belongs to that cluster or is joining it.
     seen: MemberList,
     /// Whether the node has data from before it was replicated.
-    has_data: bool,
+    pub(super) has_data: bool,
     ticks: u64,
     /// The tick at which this node creates a cluster, if it has no cluster and was started without `--join`.
     founds_at: u64,
@@ -70,7 +72,29 @@ impl Replica {
     }
 
     fn is_joining(&self) -> bool {
-        self.member_list().is_empty() && !(self.joining.seeds.is_empty() && self.joining.seen.is_empty())
+        self.member_list().is_empty()
+            && (!self.joining.seeds.is_empty() || !self.joining.seen.is_empty() || self.is_claimed_by_shard())
+    }
+
+    /// Whether this node has had enough time to contact the others.
+    pub(super) fn is_past_start_up(&self) -> bool {
+        self.joining.ticks >= PATIENCE_TICKS
+    }
+
+    /// Stops joining any cluster but this one.
+    pub(super) fn forget_other_cluster(&mut self, cluster: u64) {
+        if self.joining.seen.cluster != cluster {
+            self.joining.seen = MemberList::default();
+        }
+    }
+
+    /// Sets the host of a node that listens on a wildcard address, unless it is already known.
+    pub(super) fn learn_host(&mut self, host: Option<String>, cx: &mut impl DhtContext) {
+        if let Some(host) = host.filter(|_| self.links.endpoint.host.is_empty()) {
+            self.links.endpoint.host = host;
+            self.send_status_to_all(cx);
+            self.publish_view(cx);
+        }
     }
 
     pub(super) fn tick_joining(&mut self, cx: &mut impl DhtContext) {
@@ -90,20 +114,24 @@ impl Replica {
         }
         if self.is_joining() && self.joining.has_data {
             self.refuse_own_data(cx);
-        } else if self.is_joining() && ticks >= PATIENCE_TICKS {
-            let why = if self.joining.seen.is_empty() {
+        } else if self.is_joining() && self.is_past_start_up() {
+            let why = if !self.joining.seen.is_empty() {
+                "no leader has admitted it".to_owned()
+            } else if let Some(why) = self.explain_search() {
+                why
+            } else {
+                let version =
+                    if self.are_seeds_members() { "" } else { ", or it runs a version without shards" };
                 let addresses: Vec<_> = self.joining.seeds.iter().map(Address::to_string).collect();
                 format!(
-                    "no node with a cluster answers at the link address of --join ({})",
+                    "no node with a cluster answers at the link address of --join ({}){version}",
                     addresses.join(", ")
                 )
-            } else {
-                "no leader has admitted it".to_owned()
             };
             self.warn_once(format!("this node is still waiting to join, because {why}"));
         } else if self.member_list().is_empty() && !self.is_joining() && ticks >= self.joining.founds_at {
             let membership = self.new_cluster(None, cx);
-            self.enter(membership, cx);
+            self.enter(membership, None, cx);
             self.inform("created a cluster with this node as its only member");
         }
         // The only voter need not wait for an election timeout.
@@ -115,8 +143,13 @@ impl Replica {
         }
     }
 
+    /// Returns the number of the cluster that this run of the process would create.
+    pub(super) fn new_cluster_id(&self, cx: &impl DhtContext) -> u64 {
+        cx.seed().derive("cluster", process_id(&self.config)).stream("id").next_u64()
+    }
+
     pub(super) fn new_cluster(&self, predecessor: Option<u64>, cx: &impl DhtContext) -> Membership {
-        let cluster = cx.seed().derive("cluster", process_id(&self.config)).stream("id").next_u64();
+        let cluster = self.new_cluster_id(cx);
         let disk = self.entries.membership.disk;
         let member_list = MemberList::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
         Membership {
@@ -132,10 +165,16 @@ impl Replica {
     }
 
     /// Becomes a member. The record precedes all records of the group, so the node never votes without having stored its identity.
-    fn enter(&mut self, membership: Membership, cx: &mut impl DhtContext) {
-        cx.append_record(&membership.record());
+    pub(super) fn enter(
+        &mut self,
+        membership: Membership,
+        placement: Option<Placement>,
+        cx: &mut impl DhtContext,
+    ) {
+        cx.append_record(&membership.record(placement.as_ref()));
         self.group = start_group(membership.node, membership.initial_group(), &self.config, cx);
-        self.entries = EntryReader::new(membership, RecordReader::default());
+        self.entries = EntryReader::new(membership, placement, RecordReader::default());
+        self.on_placement_stored(cx);
         self.on_member_list_changed(cx);
     }
 
@@ -178,7 +217,9 @@ impl Replica {
             let old = me.endpoint.link_address();
             return self.links.peers.set_addresses(&[old], cx);
         }
-        let addresses: Vec<_> = self.member_addresses().chain(self.joining.seeds.iter().cloned()).collect();
+        let seeds = self.joining.seeds.iter().filter(|_| self.are_seeds_members());
+        let addresses: Vec<_> =
+            self.member_addresses().chain(seeds.chain(self.found_member()).cloned()).collect();
         self.links.peers.set_addresses(&addresses, cx);
     }
 
@@ -207,8 +248,7 @@ impl Replica {
         if self.links.endpoint.host.is_empty()
             && let Some(local) = cx.local_address(conn).filter(|_| self.dialled_address(conn).is_none())
         {
-            self.links.endpoint.host = local.ip().to_canonical().to_string();
-            return self.send_status_to_all(cx);
+            return self.learn_host(Some(local.ip().to_canonical().to_string()), cx);
         }
         self.send_status(conn, cx);
     }
@@ -233,23 +273,21 @@ impl Replica {
                 member.node != self.me() && !member.is_leaving && member.endpoint.link_address() == *address
             })
         };
+        // Another shard may dial this address for a former member, and must not admit this node.
+        let theirs = self.links.up.get(&conn).and_then(|link| link.status.as_ref());
+        let is_chosen = theirs.is_some_and(|status| status.member_list.cluster == self.joining.seen.cluster);
         let status = Status {
             process: process_id(&self.config),
             disk: self.entries.membership.disk,
             endpoint: self.links.endpoint.clone(),
             member_list: self.member_list().clone(),
-            is_joining: self.is_joining() && !self.joining.has_data,
+            is_joining: is_chosen && self.is_joining() && !self.joining.has_data,
             last_node_seen: self.last_node_seen(conn),
             expects_member: dialled.is_some_and(is_other_member),
             seen_from,
             is_disk_full: self.is_disk_full,
             election_timeout_us: self.config.election_timeout.as_micros() as u64,
-            options: self
-                .options
-                .iter()
-                .cloned()
-                .chain(Status::tls_options(&self.config.tls_address))
-                .collect(),
+            options: self.options.iter().cloned().chain(Status::own_options(&self.config)).collect(),
             applied: self.group.applied(),
             log_end: (self.group.last_term(), self.group.last_index()),
             checksum: self.checks.result,
@@ -273,10 +311,7 @@ impl Replica {
             self.joining.seeds.retain(|seed| Some(seed) != dialled.as_ref());
             return self.dial_members(cx);
         }
-        if let Some(host) = status.seen_from.as_ref().filter(|_| self.links.endpoint.host.is_empty()) {
-            self.links.endpoint.host = host.clone();
-            self.send_status_to_all(cx);
-        }
+        self.learn_host(status.seen_from.clone(), cx);
         // Links to the previous run of a node may still look alive after its machine has lost power.
         let is_outdated = |link: &Link| {
             link.status.as_ref().is_some_and(|old| old.disk == status.disk && old.process != status.process)
@@ -284,7 +319,8 @@ impl Replica {
         let outdated: Vec<_> =
             self.links.up.iter().filter(|(_, link)| is_outdated(link)).map(|(conn, _)| *conn).collect();
         outdated.into_iter().for_each(|conn| self.close_link(conn, cx));
-        let is_seed = dialled.is_some_and(|address| self.joining.seeds.contains(&address));
+        let is_seed =
+            self.are_seeds_members() && dialled.is_some_and(|address| self.joining.seeds.contains(&address));
         let has_new_member = status.member_list.last_node > self.last_node_seen(conn);
         self.links.up.get_mut(&conn).into_iter().for_each(|link| link.status = Some(status.clone()));
         if status.member_list.is_empty() {
@@ -292,6 +328,7 @@ impl Replica {
             self.on_status_without_cluster(status, is_seed, cx);
         } else if status.member_list.cluster == self.member_list().cluster {
             self.compare_options(&status);
+            self.note_shard_name(&status);
             self.on_member_status(status, cx);
         } else {
             self.on_foreign_status(&status, is_seed, cx);
@@ -308,6 +345,7 @@ impl Replica {
         let seen = &self.joining.seen;
         // A node that has --join ignores other clusters that dial it.
         let is_wanted = match seen.is_empty() {
+            true if self.found_group().is_some() => self.found_group() == Some(status.member_list.cluster),
             true => is_seed || (status.expects_member && self.joining.seeds.is_empty()),
             false => status.member_list.cluster == seen.cluster && status.member_list.version > seen.version,
         };
@@ -320,6 +358,7 @@ impl Replica {
                     disk,
                     checkpoint: Checkpoint { member_list: status.member_list, ..Checkpoint::default() },
                 },
+                None,
                 cx,
             );
         } else if is_wanted && self.joining.has_data {
@@ -379,7 +418,9 @@ impl Replica {
             && self.joining.ticks >= FOUNDING_TICKS
             && self.elections == 0
             && self.links.up.values().all(|link| link.node.is_none());
-        if is_expected && (is_alone || is_stray) {
+        // A node of another shard may dial this address for a former member.
+        let may_be_other_shard = !self.are_seeds_members();
+        if is_expected && (is_alone || is_stray) && !may_be_other_shard {
             self.fail(&format!("the data directory belongs to another cluster than that of the node at {at}; {TO_JOIN_AGAIN}"), cx);
         } else {
             self.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));

@@ -33,8 +33,8 @@ pub(super) struct Leadership {
     proposed: VecDeque<Proposed>,
     /// The bytes in `queued` and `proposed`.
     bytes: usize,
-    /// The index of the last member list that was proposed.
-    pub(super) member_list_index: u64,
+    /// The index of the last member list or shard map that was proposed.
+    pub(super) configuration_index: u64,
     pub(super) handover: Option<Handover>,
     /// The commit index at the last step of reconfiguration. A learner must reach this index before it becomes a voter.
     pub(super) earlier_commit: u64,

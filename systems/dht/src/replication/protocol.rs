@@ -3,6 +3,7 @@
 //! The layout of an archive is fixed within a protocol version. A release that changes a layout adds a version to [`VERSIONS`], and keeps
 //! using the old layout on links that have agreed on the old version.
 
+use crate::config::replication::Replication;
 use crate::config::tls::TlsAddress;
 use crate::log::replicated::Checkpoint;
 use crate::membership::member_list::{Endpoint, MemberList};
@@ -20,6 +21,8 @@ pub(super) const RAFT: u8 = 1;
 pub(super) const CONTROL: u8 = 2;
 /// The kind of the message that a node sends while its core 0 is busy with a long command. It is followed by the node's process number.
 pub(super) const BUSY: u8 = 3;
+/// The kind of a leader's message about other shards. It is sent only to members that support shards.
+pub(super) const RELAY: u8 = 4;
 
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) enum Control {
@@ -53,7 +56,7 @@ pub(super) enum SnapshotPart {
         position: SnapshotPosition,
         checkpoint: Checkpoint,
     },
-    /// A [record](crate::log::record) of effects, or a piece of one.
+    /// A [record](crate::log::record) of effects, a piece of one, or the shard map.
     Record(Vec<u8>),
     /// The snapshot is complete, and all writes that it includes are committed.
     End,
@@ -80,7 +83,7 @@ pub(super) struct Status {
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
     pub(super) election_timeout_us: u64,
-    /// The names and values of the options that all nodes should share, and the sender's address for TLS clients. A receiver ignores
+    /// The names and values of the options that all nodes should share, and the sender's own options. A receiver ignores
     /// names that it does not know.
     pub(super) options: Vec<(String, String)>,
     pub(super) applied: u64,
@@ -93,23 +96,38 @@ pub(super) struct Status {
 impl Status {
     const TLS_HOST: &str = "tls-host";
     const TLS_PORT: &str = "tls-port";
+    const CLUSTER_CLIENT_PORT: &str = "cluster-client-port";
+    const SHARD: &str = "shard";
 
-    /// Returns the entries of `options` that hold an address for TLS clients.
-    pub(super) fn tls_options(address: &TlsAddress) -> impl Iterator<Item = (String, String)> {
+    /// Returns the entries of `options` that describe only this node.
+    pub(super) fn own_options(config: &Replication) -> impl Iterator<Item = (String, String)> {
         let parts = [
-            (Self::TLS_HOST, address.host.clone()),
-            (Self::TLS_PORT, address.port.map(|port| port.to_string())),
+            (Self::TLS_HOST, config.tls_address.host.clone()),
+            (Self::TLS_PORT, config.tls_address.port.map(|port| port.to_string())),
+            (Self::CLUSTER_CLIENT_PORT, config.cluster_client_port.map(|at| at.port().to_string())),
+            (Self::SHARD, Some(config.shard.as_deref().unwrap_or_default().to_owned())),
         ];
         parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
     }
 
+    fn option(&self, wanted: &str) -> Option<&str> {
+        self.options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
+    }
+
     /// Returns the sender's address for TLS clients.
     pub(super) fn tls_address(&self) -> TlsAddress {
-        let option =
-            |wanted: &str| self.options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
         TlsAddress::new(
-            option(Self::TLS_HOST).cloned(),
-            option(Self::TLS_PORT).and_then(|port| port.parse().ok()),
+            self.option(Self::TLS_HOST).map(str::to_owned),
+            self.option(Self::TLS_PORT).and_then(|port| port.parse().ok()),
         )
+    }
+
+    pub(super) fn cluster_client_port(&self) -> Option<u16> {
+        self.option(Self::CLUSTER_CLIENT_PORT)?.parse().ok()
+    }
+
+    /// Returns the sender's `--shard`, which is empty if it has none. Returns `None` if the sender runs a version without shards.
+    pub(super) fn shard_name(&self) -> Option<&str> {
+        self.option(Self::SHARD)
     }
 }

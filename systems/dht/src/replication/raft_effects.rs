@@ -76,6 +76,7 @@ impl Replica {
             }
             Some(Committed::Check { cutoff }) => self.on_check_entry(cutoff, cx.now()),
             Some(Committed::MemberList) => self.on_member_list_changed(cx),
+            Some(Committed::Placement) => self.on_placement_stored(cx),
             Some(Committed::Nothing) => {}
             None => self.fail(
                 "the leader has sent a log entry that this version does not recognize: upgrade this node",

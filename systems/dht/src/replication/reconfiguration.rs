@@ -14,11 +14,11 @@ use machine::NodeId;
 const MEMBERS_MAX: usize = 9;
 
 impl Replica {
-    /// Whether this node is the leader, and no earlier change of the member list or of the leader is in progress.
+    /// Whether this node is the leader, and no earlier change of the member list, the shard map or the leader is in progress.
     pub(super) fn may_reconfigure(&self) -> bool {
         let leadership = self.leadership.as_ref().filter(|_| !self.has_ended);
         leadership.is_some_and(|leadership| {
-            leadership.handover.is_none() && leadership.member_list_index <= self.group.applied()
+            leadership.handover.is_none() && leadership.configuration_index <= self.group.applied()
         })
     }
 
@@ -41,11 +41,15 @@ impl Replica {
 
     pub(super) fn propose_member_list(&mut self, mut member_list: MemberList, cx: &impl DhtContext) -> bool {
         member_list.version += 1;
-        let is_proposed =
-            self.group.propose(cx.now(), replicated::member_list_entry(cx.wall_time(), &member_list)).is_ok();
+        self.propose_configuration(replicated::member_list_entry(cx.wall_time(), &member_list), cx)
+    }
+
+    /// Proposes a member list or a shard map. Returns false if the group has refused the entry.
+    pub(super) fn propose_configuration(&mut self, entry: Vec<u8>, cx: &impl DhtContext) -> bool {
+        let is_proposed = self.group.propose(cx.now(), entry).is_ok();
         self.leadership
             .iter_mut()
-            .for_each(|leadership| leadership.member_list_index = self.group.last_index());
+            .for_each(|leadership| leadership.configuration_index = self.group.last_index());
         is_proposed
     }
 
@@ -66,10 +70,19 @@ impl Replica {
         }
         let newcomers =
             self.links.statuses().filter(|status| status.is_joining && !status.endpoint.host.is_empty());
-        let newcomers: Vec<_> =
-            newcomers.map(|status| (status.disk, status.endpoint.clone(), status.last_node_seen)).collect();
-        for (disk, endpoint, last_node_seen) in newcomers {
+        let newcomers: Vec<_> = newcomers
+            .map(|status| {
+                (status.disk, status.endpoint.clone(), status.last_node_seen, status.shard_name().is_some())
+            })
+            .collect();
+        for (disk, endpoint, last_node_seen, supports_shards) in newcomers {
             if member_list.member_with_disk(disk).is_some() {
+                continue;
+            }
+            if !supports_shards && self.stored_map().is_some() {
+                self.warn_once(format!(
+                    "the node at {endpoint} cannot join, because it runs a version without shards: upgrade it"
+                ));
                 continue;
             }
             let is_full =

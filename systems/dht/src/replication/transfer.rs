@@ -147,6 +147,10 @@ impl Replica {
                 checkpoint: self.entries.membership.checkpoint.clone(),
             };
             self.links.send(link, &Control::Snapshot { number, part }, cx);
+            if let Some(placement) = &self.entries.placement {
+                let part = SnapshotPart::Record(placement.record());
+                self.links.send(link, &Control::Snapshot { number, part }, cx);
+            }
             self.transfers_begun += 1;
             self.inform(&format!("sending a snapshot to node {node}"));
         }

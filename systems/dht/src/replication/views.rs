@@ -76,6 +76,7 @@ impl Replica {
         if view != self.published {
             cx.send_to_all_cores(Message::FromSequencer(FromSequencer::View(Box::new(view.clone()))));
             self.published = view;
+            self.shards.is_stale = true;
         }
     }
 

@@ -17,6 +17,7 @@ impl Dht {
                 self.clients.on_blocked_late(conn, waiter, cx);
                 return self.check_blocked_permission(conn, cx);
             }
+            Shipment::Topology(topology) => return self.on_topology(topology, cx),
             Shipment::Acl(event) => return self.on_acl_event(*event, cx),
             Shipment::Event(event) => {
                 self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;

@@ -7,10 +7,13 @@ use crate::clients::session::Session;
 use crate::commands::permissions::allows_on_all_keys;
 use crate::commands::server_command::{LatencyQuery, Query};
 use crate::commands::table::{COMMANDS, id_of};
+use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, Message, QueryResult};
-use crate::protocol::errors::Result;
+use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyTo};
+use crate::shard_map::request::ShardRequest;
+use crate::shard_map::slot_ranges::SlotRanges;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo, SnapshotInfo};
 use crate::stats::key_survey::KeyReport;
@@ -23,6 +26,8 @@ use machine::{CoreId, Instant, Ticket};
 use web::RequestId;
 
 const SCAN: usize = id_of("scan");
+pub(super) const NOT_REPLICATED: Error =
+    Error::new("ERR this server is not replicated: start it with --key-file");
 
 /// A query that waits for results.
 #[derive(Debug)]
@@ -36,6 +41,8 @@ pub(super) struct PendingQuery {
 enum Asker {
     Client(ReplyTo),
     StatusPage(RequestId),
+    /// The coordinator, with its number for the key count.
+    Coordinator(u64),
 }
 
 /// A query with the results that have arrived, in any order.
@@ -45,6 +52,7 @@ struct Results {
     server: ServerInfo,
     count: u64,
     text: String,
+    error: Option<String>,
     cores: Vec<CoreStats>,
     slowlog: Vec<SlowEvent>,
     acl_log: Vec<AclLogEntry>,
@@ -61,6 +69,7 @@ impl Results {
             server,
             count: 0,
             text: String::new(),
+            error: None,
             cores: Vec::new(),
             slowlog: Vec::new(),
             acl_log: Vec::new(),
@@ -74,6 +83,7 @@ impl Results {
         match result {
             QueryResult::Count(count) => self.count += count,
             QueryResult::Text(text) => self.text.push_str(&text),
+            QueryResult::Error(error) => self.error = Some(error),
             QueryResult::Stats(stats) => self.cores.push(*stats),
             QueryResult::Slowlog(events) => self.slowlog.extend(events),
             QueryResult::AclLog(entries) => self.acl_log.extend(entries),
@@ -88,6 +98,9 @@ impl Results {
     }
 
     fn write(self, reply: &mut Reply<'_>) -> Result {
+        if let Some(error) = self.error {
+            return Err(error.into());
+        }
         match &self.query {
             Query::Info(sections) => {
                 reply.resp().verbatim(*b"txt", info::text(sections, &self.server, self.cores).as_bytes())
@@ -120,7 +133,7 @@ impl Results {
                 let view = self.view.as_ref().map(|view| view.for_client(self.server.is_tls));
                 replication::write_role(view.as_deref(), &mut reply.resp());
             }
-            Query::KeySurvey => unreachable!("only the status page asks for a survey"),
+            Query::KeySurvey | Query::CountKeys(_) => unreachable!("no client sends this query"),
         }
         Ok(())
     }
@@ -140,7 +153,7 @@ impl Dht {
             return Err(format!("ERR No such user '{user}'").into());
         }
         if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_)) && self.replication.is_none() {
-            return Err("ERR this server is not replicated: start it with --key-file".into());
+            return Err(NOT_REPLICATED);
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
         results.server.is_sentinel = session.info.purpose == Purpose::Sentinel;
@@ -186,12 +199,33 @@ impl Dht {
 
     /// Responds to a request of the status page, once all cores have answered its query.
     pub(super) fn query_for_page(&mut self, query: Query, request: RequestId, cx: &mut impl DhtContext) {
+        self.query_for(Asker::StatusPage(request), query, cx);
+    }
+
+    pub(super) fn count_keys_for_plan(&mut self, number: u64, slots: SlotRanges, cx: &mut impl DhtContext) {
+        self.query_for(Asker::Coordinator(number), Query::CountKeys(slots), cx);
+    }
+
+    /// Passes a request to the replica on core 0. Its answer is JSON, like that to REPLICATION STATUS.
+    pub(super) fn change_shards(
+        &mut self,
+        session: &mut Session,
+        request: ShardRequest,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        self.replication.as_ref().ok_or(NOT_REPLICATED)?;
+        let results = Results::new(Query::ClusterStatus, self.server_info(false, cx.now()));
+        let asker = Asker::Client(session.reserve_reply());
+        let id = self.queries.insert(PendingQuery { asker, missing: 1, results }).to_bits();
+        session.is_at_barrier = true;
+        cx.send_to_core(SEQUENCER, Message::ChangeShards { id, request });
+        Ok(())
+    }
+
+    fn query_for(&mut self, asker: Asker, query: Query, cx: &mut impl DhtContext) {
         let results = Results::new(query.clone(), self.server_info(false, cx.now()));
         let missing = usize::from(self.shard.cores);
-        let id = self
-            .queries
-            .insert(PendingQuery { asker: Asker::StatusPage(request), missing, results })
-            .to_bits();
+        let id = self.queries.insert(PendingQuery { asker, missing, results }).to_bits();
         self.shard
             .other_cores()
             .for_each(|core| cx.send_to_core(core, Message::Query { id, query: query.clone() }));
@@ -218,6 +252,11 @@ impl Dht {
         let Some(PendingQuery { asker, results, .. }) = self.queries.remove(key) else { return };
         match asker {
             Asker::Client(to) => self.clients.reply_late(to, |reply| results.write(reply), cx),
+            Asker::Coordinator(number) => self
+                .engine
+                .replica
+                .iter_mut()
+                .for_each(|replica| replica.report_key_count(number, results.count, cx)),
             Asker::StatusPage(request) if results.query == Query::ClusterStatus => {
                 // A node without replication has no status, and responds with `null`.
                 let json: serde_json::Value = serde_json::from_str(&results.text).unwrap_or_default();
@@ -254,6 +293,7 @@ impl Dht {
                 return QueryResult::Latency(stats.latency.reset(events));
             }
             Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
+            Query::CountKeys(slots) => return QueryResult::Count(self.engine.count_keys_in(slots)),
             Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
             Query::ClusterStatus => {
                 return QueryResult::Text(

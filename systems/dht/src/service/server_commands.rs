@@ -88,6 +88,8 @@ impl Dht {
             ServerCommand::Exec => return self.exec(session, cx),
             ServerCommand::Hello(hello) => return self.hello(session, hello, cx),
             ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
+            ServerCommand::ChangeShards(request) => return self.change_shards(session, request, cx),
+            ServerCommand::ShardStatus => return self.reply_shard_status(session),
             ServerCommand::Pause { timeout_ms, is_all } => {
                 let until_ns = cx.now().nanos().saturating_add(timeout_ms.saturating_mul(1_000_000));
                 return self.query_every_core(session, Query::Pause(Some(Pause { until_ns, is_all })), cx);

@@ -142,7 +142,7 @@ impl ProgramStats {
 /// The part of the statistics that a store keeps. Its counters are never reset.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreStats {
-    pub(super) databases: Vec<(u64, u64)>,
+    pub(crate) databases: Vec<(u64, u64)>,
     pub(crate) bytes: u64,
     pub(super) counters: Counters,
     pub(super) tracking_keys: u64,

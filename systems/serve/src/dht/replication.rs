@@ -23,6 +23,9 @@ const ELECTION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..
 /// The smallest value of `--replication-backlog`. The backlog must hold several log entries of the largest size.
 const BACKLOG_MIN: usize = 1 << 20;
 
+/// The maximum length of a shard's name, in bytes.
+const SHARD_NAME_MAX: usize = 63;
+
 #[derive(Args)]
 pub(super) struct ReplicationOptions {
     /// Replicate the data among the nodes that have this secret key. The first node creates the file if it is missing.
@@ -33,6 +36,10 @@ pub(super) struct ReplicationOptions {
     /// this option, a new node creates a cluster. Repeatable
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
     join: Vec<Address>,
+    /// Name of this node's shard. With --join, the node joins that shard, or creates it without slots [default: the shard of
+    /// the node in --join, or main for a new cluster]
+    #[arg(long, env = "RINGWISE_SHARD", value_name = "NAME", value_parser = shard_name)]
+    shard: Option<Box<str>>,
     /// Port for links from the other nodes of a replicated cluster [default: --port plus 10000]
     #[arg(long, env = "RINGWISE_LINK_PORT", value_name = "PORT")]
     pub(super) link_port: Option<u16>,
@@ -88,6 +95,7 @@ impl ReplicationOptions {
         let Some(path) = &self.key_file else {
             let given = [
                 ("--join", self.joins()),
+                ("--shard", self.shard.is_some()),
                 ("--link-port", self.link_port.is_some()),
                 ("--advertise", self.advertise.is_some()),
                 ("--job-queues", !self.job_queues.is_empty()),
@@ -141,6 +149,7 @@ impl ReplicationOptions {
         config.host = self.advertise.clone();
         config.link_tls = self.links.mode();
         config.join = self.join.clone();
+        config.shard = self.shard.clone();
         config.election_timeout = self.election_timeout;
         config.tail_bytes = self.replication_backlog;
         config.check_interval = self.checksum_interval;
@@ -200,6 +209,16 @@ fn sentinel_name(text: &str) -> Result<Box<str>, String> {
     is_valid
         .then(|| text.into())
         .ok_or_else(|| "it must consist of printable ASCII characters, without spaces".to_owned())
+}
+
+/// A shard's name appears in command lines, tables and labels of metrics, so it must need no quoting.
+fn shard_name(text: &str) -> Result<Box<str>, String> {
+    let is_valid = text.len() <= SHARD_NAME_MAX
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    is_valid.then(|| text.into()).ok_or_else(|| {
+        format!("a name has 1 to {SHARD_NAME_MAX} ASCII letters, digits, '-', '_' or '.', and begins with a letter or a digit")
+    })
 }
 
 fn election_timeout(text: &str) -> Result<Duration, String> {

@@ -1,0 +1,285 @@
+//! This node's part in a cluster of shards. This file holds the state, and routes the messages of other shards.
+//!
+//! Events only record what has been learned and mark the state as stale. [`Replica::refresh_shards`] then derives the rest: which nodes to
+//! dial, which links connect two leaders, and the topology for the cores.
+
+mod coordinator;
+mod founding;
+mod maps;
+mod mesh;
+pub(crate) mod protocol;
+mod requests;
+mod states;
+
+use super::Replica;
+use crate::config::replication::Replication;
+use crate::log::replicated::Placement;
+use crate::message::DhtContext;
+use crate::protocol::archive;
+use crate::shard_map::slot_ranges::SlotRanges;
+use crate::shard_map::topology::Topology;
+use crate::shard_map::{ShardId, ShardMap};
+use coordinator::Coordination;
+use founding::Search;
+use machine::{ConnId, Input};
+use mesh::Mesh;
+use protocol::{Channel, LeaderMessage, NodeMessage};
+use requests::Requests;
+use states::States;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// A node that has had no leader for this many ticks contacts the other shards itself.
+const LEADERLESS_TICKS: u64 = 10;
+
+/// An event that the service of core 0 must handle. The service takes all events in every turn.
+#[derive(Debug)]
+pub(crate) enum ShardEvent {
+    /// The cores need this new topology.
+    Topology(Arc<Topology>),
+    /// This leader has a link to the leader of the shard. Messages arrive in order and without gaps until `Down`.
+    Up(ShardId),
+    /// The link was lost, or one of the two leaders has changed.
+    Down(ShardId),
+    /// The link accepts more output.
+    Writable(ShardId),
+    Message {
+        from: ShardId,
+        channel: Channel,
+        bytes: Vec<u8>,
+    },
+    /// This node has begun to lead, or it leads and its log has committed a newer map.
+    MapStored,
+    /// The cores are to count their keys in these slots, for [`Replica::report_key_count`].
+    CountKeys {
+        number: u64,
+        slots: SlotRanges,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Shards {
+    /// This node's shard. A new member learns it from its leader.
+    own: Option<ShardId>,
+    /// The generation of this node's Raft group.
+    generation: u64,
+    /// The newest map that this node knows. The coordinator has committed it, but this node's log may not have it yet.
+    map: Option<Arc<ShardMap>>,
+    /// The tick until which this node waits for a map that it has requested.
+    awaits_map_until: u64,
+    /// The log has committed a map that has not been reported to the service.
+    has_stored_map: bool,
+    /// The `--shard` of each member whose last status showed that it supports shards. It is empty if the member has no `--shard`.
+    member_names: BTreeMap<u16, String>,
+    /// The term in which this node acts as its shard's leader towards other shards.
+    leads_in: Option<u64>,
+    mesh: Mesh,
+    states: States,
+    search: Search,
+    coordination: Coordination,
+    requests: Requests,
+    events: VecDeque<ShardEvent>,
+    ticks: u64,
+    leaderless_ticks: u64,
+    pub(super) is_stale: bool,
+}
+
+impl Shards {
+    pub(super) fn new(config: &Replication) -> Self {
+        Self {
+            own: None,
+            generation: 0,
+            map: None,
+            awaits_map_until: 0,
+            has_stored_map: false,
+            member_names: BTreeMap::new(),
+            leads_in: None,
+            mesh: Mesh::new(config),
+            states: States::default(),
+            search: Search::default(),
+            coordination: Coordination::default(),
+            requests: Requests::default(),
+            events: VecDeque::new(),
+            ticks: 0,
+            leaderless_ticks: 0,
+            is_stale: true,
+        }
+    }
+
+    pub(super) fn owns(&self, conn: ConnId) -> bool {
+        self.mesh.peers.owns(conn)
+    }
+
+    /// Whether another turn must follow at once.
+    pub(super) fn has_work(&self) -> bool {
+        self.is_stale || !self.events.is_empty()
+    }
+
+    /// Whether the cluster has ever had a second shard.
+    pub(super) fn has_grown(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| map.has_grown())
+    }
+
+    /// Returns this node's shard with the newest map, unless the cluster has never stored a map.
+    fn placement(&self) -> Option<Placement> {
+        let map = self.map.clone().filter(|map| map.epoch > 0)?;
+        Some(Placement { shard: self.own?, generation: self.generation, map })
+    }
+}
+
+impl Replica {
+    pub(crate) fn own_shard(&self) -> Option<ShardId> {
+        self.shards.own
+    }
+
+    #[inline]
+    pub(crate) fn next_shard_event(&mut self) -> Option<ShardEvent> {
+        let event = self.shards.events.pop_front()?;
+        // A link is usable only once the service knows of it, so a message that was meant for its predecessor cannot travel on it.
+        if let ShardEvent::Up(shard) = event
+            && !self.shards.events.iter().any(|later| matches!(later, ShardEvent::Down(id) if *id == shard))
+        {
+            self.shards.mesh.announced.insert(shard);
+        }
+        Some(event)
+    }
+
+    /// Whether this node gets the states of other shards from them, and not from its leader.
+    fn contacts_shards(&self) -> bool {
+        self.shards.leads_in.is_some() || self.member_list().is_empty() || self.is_leaderless()
+    }
+
+    fn is_leaderless(&self) -> bool {
+        self.shards.leaderless_ticks >= LEADERLESS_TICKS
+    }
+
+    /// Makes the end of this turn refresh the state.
+    fn wake_shards(&mut self) {
+        self.has_work = true;
+        self.shards.is_stale = true;
+    }
+
+    pub(super) fn tick_shards(&mut self, cx: &mut impl DhtContext) {
+        let is_leaderless = self.group.leader().is_none() && !self.member_list().is_empty();
+        self.shards.leaderless_ticks = if is_leaderless { self.shards.leaderless_ticks + 1 } else { 0 };
+        self.shards.ticks += 1;
+        self.shards.is_stale = true;
+        for silent in self.shards.mesh.peers.tick(cx) {
+            self.close_shard_link(silent, cx);
+        }
+        self.repeat_map_version(cx);
+    }
+
+    #[inline]
+    pub(super) fn refresh_shards(&mut self, cx: &mut impl DhtContext) {
+        let leads_in = self.leadership.as_ref().and_then(|leadership| {
+            let has_begun =
+                self.shards.leads_in == Some(leadership.term) || leadership.is_settled(self.cores);
+            (has_begun && !self.has_ended).then_some(leadership.term)
+        });
+        if core::mem::take(&mut self.shards.is_stale) || leads_in != self.shards.leads_in {
+            self.derive_shard_state(leads_in, cx);
+        }
+    }
+
+    fn derive_shard_state(&mut self, leads_in: Option<u64>, cx: &mut impl DhtContext) {
+        let has_new_role = core::mem::replace(&mut self.shards.leads_in, leads_in) != leads_in;
+        if has_new_role {
+            self.close_leader_links(cx);
+            self.shards.states.forget_followers();
+            self.shards.coordination = Coordination::new(self.shards.ticks);
+            self.refuse_requests(cx);
+        }
+        self.continue_search(cx);
+        if self.has_ended {
+            return;
+        }
+        let own_state = self.own_state();
+        self.derive_first_map(&own_state);
+        let contacts = self.best_contacts();
+        self.update_states(own_state, &contacts);
+        self.send_hellos(cx);
+        self.link_leaders(&contacts, cx);
+        self.dial_shards(&contacts, cx);
+        self.request_newer_map(cx);
+        if leads_in.is_some() {
+            self.announce_stored_map(has_new_role);
+            self.inform_followers(cx);
+            self.store_newest_map(cx);
+            self.send_progress(cx);
+            self.serve_requests(cx);
+            self.coordinate(cx);
+        }
+    }
+
+    pub(super) fn on_shard_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
+        while let Some(event) = self.shards.mesh.peers.read(conn, input, cx) {
+            match event {
+                _ if self.has_ended => {}
+                peers::Event::Up { .. } => self.on_shard_link_up(conn, cx),
+                peers::Event::Message([kind, bytes @ ..]) => {
+                    let outcome = self.on_shard_message(conn, *kind, bytes, cx);
+                    if outcome.is_none() {
+                        self.close_shard_link(conn, cx);
+                    }
+                }
+                peers::Event::Refused { peer, why } => {
+                    self.on_refused(&peer, &why, cx);
+                    self.close_shard_link(conn, cx);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns `None` if the message is malformed.
+    fn on_shard_message(
+        &mut self,
+        conn: ConnId,
+        kind: u8,
+        bytes: &[u8],
+        cx: &mut impl DhtContext,
+    ) -> Option<()> {
+        if kind == protocol::NODE {
+            self.on_node_message(conn, archive::decode(bytes)?, cx);
+        } else if let Some(from) = self.sending_leader(conn, cx) {
+            if kind == protocol::LEADER {
+                self.on_leader_message(archive::decode(bytes)?);
+            } else {
+                let channel = Channel::of(kind)?;
+                self.shards.events.push_back(ShardEvent::Message { from, channel, bytes: bytes.to_vec() });
+            }
+        }
+        Some(())
+    }
+
+    fn on_node_message(&mut self, conn: ConnId, message: NodeMessage, cx: &mut impl DhtContext) {
+        let Some(link) = self.shards.mesh.links.get_mut(&conn) else { return };
+        match message {
+            NodeMessage::Greeting(greeting) => self.on_greeting(conn, greeting, cx),
+            NodeMessage::Hello(hello) => link.hello = *hello,
+            NodeMessage::Version(version) => {
+                link.version = Some(version);
+                // All leaders repeat their versions to each other, so these messages wait for the next tick.
+                if link.leader_of.is_some() {
+                    return;
+                }
+            }
+            NodeMessage::WantMap => return self.send_map(&[conn], cx),
+            NodeMessage::Map(map) => self.on_map(conn, map, cx),
+            NodeMessage::Refusal(why) => self.shards.search.refusal = Some(why),
+        }
+        self.wake_shards();
+    }
+
+    fn on_leader_message(&mut self, message: LeaderMessage) {
+        match message {
+            LeaderMessage::Progress(progress) => self.on_move_progress(progress),
+            LeaderMessage::CountKeys { number, slots } => {
+                self.shards.events.push_back(ShardEvent::CountKeys { number, slots })
+            }
+            LeaderMessage::KeyCount { number, keys } => self.shards.requests.on_key_count(number, keys),
+        }
+        self.wake_shards();
+    }
+}

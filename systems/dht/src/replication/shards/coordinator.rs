@@ -1,0 +1,229 @@
+//! The changes that the coordinator's leader makes to the map by itself: new shards, changed members, the progress of moves, and the
+//! handover of its role.
+//!
+//! The leader compares the map with the last reports on its links, and proposes one new map at a time. Nodes repeat their reports on every
+//! new link, so a new leader continues where its predecessor stopped.
+
+use super::protocol::{Application, Hello, LeaderMessage, NodeMessage};
+use crate::message::DhtContext;
+use crate::replication::Replica;
+use crate::shard_map::operation::MoveProgress;
+use crate::shard_map::{ShardId, ShardMap, Usage};
+use core::cmp::Reverse;
+use machine::ConnId;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// A shard without keys counts as abandoned if it has had no leader for this many ticks, plus [`ABANDONED_ELECTIONS`] election timeouts.
+const ABANDONED_TICKS: u64 = 30;
+const ABANDONED_ELECTIONS: u32 = 8;
+/// Every node stores every map. Progress and changed members are therefore recorded at most once per tick, and each further group of this
+/// many shards adds a tick.
+const SHARDS_PER_TICK: usize = 10;
+/// A recovered coordinator skips this many epochs, so that its maps replace any map of its predecessor that an absent node still has.
+const RECOVERY_EPOCHS: u64 = 1_000_000;
+
+/// The state of one leadership.
+#[derive(Debug, Default)]
+pub(super) struct Coordination {
+    /// The tick at which the leadership began.
+    pub(super) leads_since: u64,
+    /// This shard's last report as the source of a move.
+    own_progress: Option<MoveProgress>,
+    /// The coordinator and the link to which `own_progress` was sent.
+    reported_to: Option<(ShardId, Option<ConnId>)>,
+    /// On the coordinator, the last report about the running move, until the map has it.
+    progress: Option<MoveProgress>,
+    confirmed_successor: Option<ShardId>,
+    /// The tick from which changes that are not urgent may be recorded again.
+    next_update: u64,
+}
+
+impl Coordination {
+    pub(super) fn new(leads_since: u64) -> Self {
+        Self { leads_since, ..Self::default() }
+    }
+}
+
+impl Replica {
+    /// Reports the progress of a move whose source is this leader's shard. The report is repeated until the coordinator has it.
+    pub(crate) fn report_move(&mut self, progress: MoveProgress) {
+        let coordination = &mut self.shards.coordination;
+        if coordination.own_progress.as_ref() != Some(&progress) {
+            coordination.own_progress = Some(progress);
+            coordination.reported_to = None;
+            self.wake_shards();
+        }
+    }
+
+    /// Allows the coordinator to hand over its role to the successor in the map.
+    pub(crate) fn confirm_successor(&mut self, successor: ShardId) {
+        self.shards.coordination.confirmed_successor = Some(successor);
+        self.wake_shards();
+    }
+
+    pub(super) fn send_progress(&mut self, cx: &mut impl DhtContext) {
+        let Some(coordinator) = self.shards.map.as_ref().map(|map| map.coordinator) else { return };
+        let route = (coordinator, self.shards.mesh.leaders.get(&coordinator).copied());
+        let coordination = &mut self.shards.coordination;
+        if coordination.reported_to.replace(route) != Some(route)
+            && let Some(progress) = coordination.own_progress.clone()
+        {
+            self.send_to_leader(coordinator, LeaderMessage::Progress(progress), cx);
+        }
+    }
+
+    pub(super) fn on_move_progress(&mut self, progress: MoveProgress) {
+        // The sources of earlier moves repeat their last reports too.
+        let pending = &mut self.shards.coordination.progress;
+        if pending.as_ref().is_none_or(|pending| pending.id <= progress.id) {
+            *pending = Some(progress);
+        }
+    }
+
+    /// Whether this node is the leader of the coordinator.
+    pub(super) fn is_coordinating(&self) -> bool {
+        self.shards.leads_in.is_some()
+            && self.shards.map.as_ref().is_some_and(|map| Some(map.coordinator) == self.shards.own)
+    }
+
+    /// Returns the map if this node may propose its successor now.
+    pub(super) fn changeable_map(&self) -> Option<Arc<ShardMap>> {
+        let is_ready = self.is_coordinating() && self.may_reconfigure() && self.has_stored_newest_map();
+        self.shards.map.clone().filter(|_| is_ready)
+    }
+
+    /// Whether `dht cluster recover` has replaced this node's Raft group, and the map does not show that yet.
+    pub(super) fn is_recovering(&self, map: &ShardMap) -> bool {
+        self.shards
+            .own
+            .and_then(|own| map.shard(own))
+            .is_some_and(|own| own.generation < self.shards.generation)
+    }
+
+    /// Proposes a changed map as the next epoch. Returns false if the Raft group has refused it.
+    pub(super) fn propose_change(&mut self, mut map: ShardMap, cx: &impl DhtContext) -> bool {
+        map.epoch += 1;
+        self.shards.coordination.next_update =
+            self.shards.ticks + 1 + (map.shards.len() / SHARDS_PER_TICK) as u64;
+        self.propose_map(Arc::new(map), cx)
+    }
+
+    pub(super) fn coordinate(&mut self, cx: &mut impl DhtContext) {
+        let Some(old) = self.changeable_map().filter(|_| !self.shards.requests.is_planning()) else { return };
+        let mut map = Cow::Borrowed(&*old);
+        if self.is_recovering(&old) {
+            if !self.has_collected_maps(&old) {
+                return;
+            }
+            map.to_mut().epoch += RECOVERY_EPOCHS;
+            self.record_members(&mut map);
+        }
+        let is_due = self.shards.ticks >= self.shards.coordination.next_update;
+        let progress = self.shards.coordination.progress.take_if(|progress| is_due || progress.has_ended);
+        progress.iter().for_each(|progress| map.to_mut().record_progress(progress));
+        if is_due {
+            self.record_members(&mut map);
+            self.register_founders(&mut map, cx);
+        }
+        self.continue_succession(&mut map);
+        let must_store_name =
+            old.epoch == 0 && self.proposed_name().is_some() && self.member_without_shards().is_none();
+        let has_changed = matches!(&map, Cow::Owned(new) if *new != *old);
+        if (has_changed || must_store_name) && !self.propose_change(map.into_owned(), cx) {
+            progress.into_iter().for_each(|progress| self.on_move_progress(progress));
+        }
+    }
+
+    /// A recovered coordinator may have lost its last maps. Slots have moved only if their source has stored the map with the move, so the
+    /// coordinator waits for every shard that owns slots, and takes over the newest map.
+    fn has_collected_maps(&self, map: &ShardMap) -> bool {
+        self.link_with_newer_map().is_none()
+            && map.shards.iter().all(|shard| {
+                self.reaches(shard.id)
+                    || (shard.slots.is_empty()
+                        && self.ticks_without_leader(shard.id) >= self.abandoned_ticks())
+            })
+    }
+
+    fn abandoned_ticks(&self) -> u64 {
+        ABANDONED_TICKS
+            + (self.config.election_timeout * ABANDONED_ELECTIONS).div_duration_f64(peers::TICK) as u64
+    }
+
+    fn record_members(&self, map: &mut Cow<'_, ShardMap>) {
+        for (id, state) in self.shards.states.current.iter().filter(|(id, _)| self.reaches(**id)) {
+            if map
+                .shard(*id)
+                .is_some_and(|shard| shard.generation != state.generation || shard.members != state.members)
+            {
+                let shard = map.to_mut().shard_mut(*id);
+                shard.generation = state.generation;
+                shard.group = state.group;
+                shard.members = state.members.clone();
+            }
+        }
+    }
+
+    fn register_founders(&mut self, map: &mut Cow<'_, ShardMap>, cx: &mut impl DhtContext) {
+        for conn in self
+            .shards
+            .mesh
+            .select(|link| matches!(link.hello, Hello::Applicant(_)) && link.is_in_cluster(map))
+        {
+            let link = &self.shards.mesh.links[&conn];
+            if let Hello::Applicant(application) = &link.hello
+                && let Err(why) = self.register(application, self.shards.ticks - link.since, map)
+                && link.sent_refusal.as_ref() != Some(&why)
+            {
+                self.shards.mesh.links.entry(conn).and_modify(|link| link.sent_refusal = Some(why.clone()));
+                self.shards.mesh.send(&[conn], &NodeMessage::Refusal(why), cx);
+            }
+        }
+    }
+
+    /// Adds the applicant's shard unless it exists. An abandoned shard is replaced, because its founder may never return.
+    fn register(
+        &self,
+        application: &Application,
+        waited_ticks: u64,
+        map: &mut Cow<'_, ShardMap>,
+    ) -> Result<(), String> {
+        let Application { name, group, founder } = application;
+        if let Some(shard) = map.named(name) {
+            let is_abandoned =
+                self.ticks_without_leader(shard.id).min(waited_ticks) >= self.abandoned_ticks();
+            if !is_abandoned || shard.usage != Usage::New || shard.group == *group {
+                return Ok(());
+            }
+            map.to_mut().remove(name)?;
+        }
+        if let Some(member) = self.member_without_shards() {
+            return Err(format!(
+                "node {} at {} runs a version without shards, or is unreachable: upgrade, start or remove it",
+                member.node, member.endpoint
+            ));
+        }
+        map.to_mut().add(name.clone(), *group, founder.clone())
+    }
+
+    fn continue_succession(&mut self, map: &mut Cow<'_, ShardMap>) {
+        let confirmed = &mut self.shards.coordination.confirmed_successor;
+        confirmed.take_if(|confirmed| Some(*confirmed) != map.successor);
+        let is_confirmed = confirmed.is_some();
+        if !map.needs_successor() {
+            return;
+        }
+        match map.successor.filter(|successor| self.reaches(*successor)) {
+            Some(successor) if is_confirmed => map.to_mut().hand_over(successor),
+            Some(_) => {}
+            None => {
+                let candidates =
+                    map.shards.iter().filter(|shard| !shard.slots.is_empty() && self.reaches(shard.id));
+                let robustness =
+                    |id: &ShardId| (self.shards.states.current[id].tolerated_failures(), Reverse(*id));
+                map.to_mut().successor = candidates.map(|shard| shard.id).max_by_key(robustness);
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The messages on the links between shards. Each is one byte for its kind, followed by an rkyv archive or by the bytes of a [`Channel`].
+//! The layout of an archive is fixed within a protocol version.
+
+use crate::log::replicated::Placement;
+use crate::shard_map::operation::MoveProgress;
+use crate::shard_map::slot_ranges::SlotRanges;
+use crate::shard_map::topology::ShardState;
+use crate::shard_map::{ShardId, ShardMap, ShardMember};
+use core::ops::RangeInclusive;
+use rkyv::{Archive, Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The name in the handshake. It distinguishes these links from those between members, which use the same port.
+pub(super) const SYSTEM: &str = "dht-shards";
+pub(super) const VERSIONS: RangeInclusive<u16> = 1..=1;
+
+/// The kind of a [`NodeMessage`].
+pub(super) const NODE: u8 = 1;
+/// The kind of a [`LeaderMessage`].
+pub(super) const LEADER: u8 = 2;
+
+/// The kinds of the messages that higher layers exchange between leaders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Channel {
+    Migration = 3,
+    Publications = 4,
+    Definitions = 5,
+}
+
+impl Channel {
+    pub(super) fn of(kind: u8) -> Option<Self> {
+        [Self::Migration, Self::Publications, Self::Definitions]
+            .into_iter()
+            .find(|channel| *channel as u8 == kind)
+    }
+}
+
+/// A message between any two nodes.
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum NodeMessage {
+    Greeting(Greeting),
+    Hello(Box<Hello>),
+    /// The sender has this map.
+    Version(MapVersion),
+    WantMap,
+    Map(Arc<ShardMap>),
+    /// The reason why the coordinator cannot accept the receiver's [`Application`] at the moment.
+    Refusal(String),
+}
+
+/// A message between the leader of the coordinator and another leader.
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum LeaderMessage {
+    Progress(MoveProgress),
+    CountKeys { number: u64, slots: SlotRanges },
+    KeyCount { number: u64, keys: u64 },
+}
+
+/// The first message on a link.
+#[derive(Archive, Serialize, Deserialize, Debug, Default)]
+pub(super) struct Greeting {
+    pub(super) process: u64,
+    /// If the sender has accepted this link, the IP address from which it came.
+    pub(super) seen_from: Option<String>,
+    /// If the sender has dialled this link to reach a member of a shard, the name of that shard.
+    pub(super) expected: Option<String>,
+}
+
+/// The description of a node, which is repeated only when it changes.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Hello {
+    /// The node does not know its shard yet.
+    #[default]
+    Unplaced,
+    Applicant(Application),
+    Member(Identity),
+}
+
+/// A request to found a shard.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(super) struct Application {
+    pub(super) name: String,
+    /// The number of the Raft group that the sender would create. It is different after every start.
+    pub(super) group: u64,
+    pub(super) founder: ShardMember,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub(super) shard: ShardId,
+    pub(super) name: String,
+    pub(super) is_leader: bool,
+    pub(super) state: Arc<ShardState>,
+    /// The names and values of the options that should be the same in all shards.
+    pub(super) options: Vec<(String, String)>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct MapVersion {
+    pub(super) cluster: u64,
+    pub(super) epoch: u64,
+    pub(super) last_shard: ShardId,
+}
+
+impl MapVersion {
+    pub(super) fn of(map: &ShardMap) -> Self {
+        Self { cluster: map.cluster, epoch: map.epoch, last_shard: map.last_shard }
+    }
+}
+
+/// The message in which a leader passes changed states of shards to a follower, over their member link.
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) struct Relay {
+    pub(super) term: u64,
+    /// Present if the follower may not get the map from the log soon.
+    pub(super) placement: Option<Placement>,
+    pub(super) states: Vec<(ShardId, Arc<ShardState>)>,
+}

@@ -1,0 +1,55 @@
+//! Routes the events about other shards, and gives every core the current topology.
+
+use super::Dht;
+use super::queries::NOT_REPLICATED;
+use crate::clients::session::Session;
+use crate::execution::outbox::Shipment;
+use crate::message::DhtContext;
+use crate::protocol::errors::Result;
+use crate::replication::shards::ShardEvent;
+use crate::shard_map::topology::Topology;
+use std::sync::Arc;
+
+impl Dht {
+    #[inline]
+    pub(super) fn handle_shard_events(&mut self, cx: &mut impl DhtContext) {
+        while let Some(event) = self.engine.replica.as_mut().and_then(|replica| replica.next_shard_event()) {
+            self.on_shard_event(event, cx);
+        }
+    }
+
+    fn on_shard_event(&mut self, event: ShardEvent, cx: &mut impl DhtContext) {
+        match event {
+            ShardEvent::Topology(topology) => {
+                for core in self.shard.other_cores() {
+                    self.engine.outbox.ship(core, Shipment::Topology(topology.clone()));
+                }
+                self.on_topology(topology, cx);
+            }
+            ShardEvent::CountKeys { number, slots } => self.count_keys_for_plan(number, slots, cx),
+            ShardEvent::MapStored => {
+                if let Some(replica) = &mut self.engine.replica
+                    && let Some(successor) = replica.stored_map().and_then(|map| map.successor)
+                {
+                    replica.confirm_successor(successor);
+                }
+            }
+            ShardEvent::Up(_)
+            | ShardEvent::Down(_)
+            | ShardEvent::Writable(_)
+            | ShardEvent::Message { .. } => {}
+        }
+    }
+
+    pub(super) fn on_topology(&mut self, topology: Arc<Topology>, _cx: &mut impl DhtContext) {
+        self.engine.set_topology(topology);
+    }
+
+    pub(super) fn reply_shard_status(&mut self, session: &mut Session) -> Result {
+        self.replication.as_ref().ok_or(NOT_REPLICATED)?;
+        let topology = self.engine.topology().ok_or("CLUSTERDOWN this node is still joining the cluster")?;
+        let json = topology.status_json().to_string();
+        self.clients.reply(session, |reply| reply.resp().bulk(json.as_bytes()));
+        Ok(())
+    }
+}

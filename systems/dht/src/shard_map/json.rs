@@ -1,0 +1,82 @@
+//! The replies of the SHARDING command. `dht cluster` of another release may read them, so their fields are never renamed or removed.
+
+use super::operation::{Move, Operation};
+use super::plan::Plan;
+use super::topology::{ShardState, Topology};
+use super::{Shard, ShardMap, ShardMember, Usage};
+use crate::protocol::archive;
+use serde_json::{Value, json};
+
+impl Topology {
+    pub(crate) fn status_json(&self) -> Value {
+        let map = &*self.map;
+        json!({
+            "epoch": map.epoch,
+            "shard": map.name_of(self.own),
+            "coordinator": map.name_of(map.coordinator),
+            "map_bytes": archive::encode(map).len(),
+            "shards": self.shards().map(|(shard, state)| shard_json(shard, state)).collect::<Value>(),
+            "operation": map.operation.as_ref().map(|operation| operation_json(operation, map)),
+            "last_operation": map.last_operation.as_ref().map(|operation| operation_json(operation, map)),
+        })
+    }
+}
+
+impl Plan {
+    pub(crate) fn json(&self, map: &ShardMap) -> Value {
+        json!({
+            "id": self.id,
+            "running": self.was_running,
+            "needs_confirmation": self.needs_confirmation,
+            "rate": self.rate,
+            "moves": self.moves.iter().map(|order| move_json(order, map)).collect::<Value>(),
+            "warnings": self.warnings,
+        })
+    }
+}
+
+fn shard_json(shard: &Shard, state: &ShardState) -> Value {
+    let member = |member: &ShardMember| {
+        json!({
+            "node": member.node,
+            "address": member.endpoint.to_string(),
+            "tls_address": member.tls_address.port.map(|_| member.endpoint.for_tls(&member.tls_address).to_string()),
+            "reachable": state.is_reachable(member),
+        })
+    };
+    json!({
+        "name": shard.name,
+        "slots": shard.slots.len(),
+        "ranges": shard.slots.ranges().map(|range| json!([range.start(), range.end()])).collect::<Value>(),
+        "drained": shard.usage == Usage::Drained,
+        "leader": state.leader,
+        "tolerated_failures": state.tolerated_failures(),
+        "members": state.members.iter().map(member).collect::<Value>(),
+    })
+}
+
+fn operation_json(operation: &Operation, map: &ShardMap) -> Value {
+    json!({
+        "id": operation.id,
+        "kind": if operation.goal.drained().is_some() { "drain" } else { "rebalance" },
+        "shard": operation.goal.drained(),
+        "rate": operation.rate,
+        "cancelled": operation.is_cancelled,
+        "slots": operation.slots,
+        "slots_done": operation.slots_done,
+        "keys": operation.keys,
+        "keys_done": operation.sent().keys,
+        "bytes_done": operation.sent().bytes,
+        "obstacle": operation.obstacle,
+        "move": operation.moves.first().map(|order| move_json(order, map)),
+    })
+}
+
+fn move_json(order: &Move, map: &ShardMap) -> Value {
+    json!({
+        "source": map.name_of(order.source),
+        "target": map.name_of(order.target),
+        "slots": order.slots.len(),
+        "keys": order.keys,
+    })
+}

@@ -1,0 +1,75 @@
+//! Turns the goal of an operation into moves.
+
+use super::assignment::{self, Counts};
+use super::operation::Move;
+use super::request::Goal;
+use super::{Shard, ShardMap, Usage};
+use std::collections::BTreeMap;
+
+/// The rate of an operation for which the operator has set none, in bytes per second.
+pub(crate) const DEFAULT_RATE: u64 = 16 * 1024 * 1024;
+
+/// The reply to a request for an operation.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// The number of the operation, if it has begun.
+    pub(crate) id: Option<u64>,
+    /// The operation had begun before this request.
+    pub(crate) was_running: bool,
+    pub(crate) needs_confirmation: bool,
+    pub(crate) rate: u64,
+    pub(crate) moves: Vec<Move>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl ShardMap {
+    /// Returns the moves that reach a goal, without their numbers and key counts. An error is a sentence for the operator.
+    pub(crate) fn moves_for(&self, goal: &Goal) -> Result<Vec<Move>, String> {
+        let old = self.owners();
+        let new = assignment::assign(&old, &self.quotas(goal)?);
+        let mut slots = BTreeMap::<_, Vec<u16>>::new();
+        for ((source, target), slot) in old.into_iter().zip(new).zip(0..) {
+            if source != target {
+                slots.entry((source, target)).or_default().push(slot);
+            }
+        }
+        let order = |((source, target), slots): (_, Vec<u16>)| Move {
+            id: 0,
+            source,
+            target,
+            slots: slots.into_iter().collect(),
+            keys: 0,
+        };
+        Ok(slots.into_iter().map(order).collect())
+    }
+
+    fn quotas(&self, goal: &Goal) -> Result<Counts, String> {
+        let is_in_use = |shard: &Shard| shard.usage != Usage::Drained || !shard.slots.is_empty();
+        match goal {
+            Goal::Rebalance(included) => {
+                included.iter().try_for_each(|name| self.find(name).map(drop))?;
+                Ok(assignment::equal_quotas(
+                    &self.counts(|shard| is_in_use(shard) || included.contains(&shard.name)),
+                ))
+            }
+            Goal::Drain(name) => {
+                let drained = self.find(name)?.id;
+                let others = self.counts(|shard| is_in_use(shard) && shard.id != drained);
+                if others.is_empty() {
+                    return Err(format!(
+                        "no other shard can take the slots of shard {name}: add a shard, or include a drained one in a rebalance"
+                    ));
+                }
+                Ok(assignment::filled_quotas(&others))
+            }
+        }
+    }
+
+    fn counts(&self, is_wanted: impl Fn(&Shard) -> bool) -> Counts {
+        self.shards
+            .iter()
+            .filter(|shard| is_wanted(shard))
+            .map(|shard| (shard.id, shard.slots.len()))
+            .collect()
+    }
+}

@@ -1,0 +1,59 @@
+//! A set of slots that is small if its slots are mostly contiguous.
+
+use core::ops::RangeInclusive;
+use rkyv::{Archive, Deserialize, Serialize};
+use state::Slot;
+
+/// The first and the last slot of each range. The ranges are sorted, and neither overlap nor touch.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlotRanges(Vec<[u16; 2]>);
+
+impl SlotRanges {
+    pub(crate) fn all() -> Self {
+        Self(vec![[0, Slot::COUNT as u16 - 1]])
+    }
+
+    pub(crate) fn contains(&self, slot: u16) -> bool {
+        let index = self.0.partition_point(|[_, last]| *last < slot);
+        self.0.get(index).is_some_and(|[first, _]| *first <= slot)
+    }
+
+    pub(crate) fn ranges(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u16>> {
+        self.0.iter().map(|[first, last]| *first..=*last)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u16> {
+        self.ranges().flatten()
+    }
+
+    /// Returns the number of slots.
+    pub(crate) fn len(&self) -> usize {
+        self.ranges().map(|range| range.len()).sum()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// The slots may come in any order, and may repeat.
+impl FromIterator<u16> for SlotRanges {
+    fn from_iter<I: IntoIterator<Item = u16>>(slots: I) -> Self {
+        let mut slots: Vec<_> = slots.into_iter().collect();
+        slots.sort();
+        Self(slots.chunk_by(|slot, next| next - slot <= 1).map(|run| [run[0], run[run.len() - 1]]).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unordered_and_repeated_slots_form_maximal_ranges() {
+        let slots: SlotRanges = [7, 3, 0, 2, 3, 4].into_iter().collect();
+        assert_eq!(slots.ranges().collect::<Vec<_>>(), [0..=0, 2..=4, 7..=7]);
+        assert_eq!((0..10).filter(|slot| slots.contains(*slot)).collect::<Vec<_>>(), [0, 2, 3, 4, 7]);
+        assert_eq!(slots.len(), 5);
+    }
+}
