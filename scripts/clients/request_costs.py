@@ -1,0 +1,166 @@
+"""Guards the hot paths with the instructions, allocations and system calls of one request.
+
+    request_costs.py target/debug/dht [--write]
+
+The servers run on one core under Callgrind, and one client waits for each reply. The counts therefore hardly depend on the
+speed or the load of the machine. They are compared with request_costs.json, which `--write` replaces. They describe the
+development build, so they show a change in the cost of a request, and not its cost in a release.
+"""
+
+import collections
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import platform
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+
+import redis
+from _server import address, free_ports, ready
+
+RECORD = pathlib.Path(__file__).with_suffix(".json")
+# The servers call getpeername for each new connection, so connecting makes Callgrind write and reset its counters.
+CALLGRIND = ["valgrind", "-q", "--tool=callgrind", "--dump-before=getpeername", "--callgrind-out-file=dump"]
+CALLGRIND += ["--collect-systime=yes", "--compress-strings=no", "--vgdb=no", "--child-silent-after-fork=yes"]
+# Valgrind runs one thread at a time, and a core that waits in io_uring would otherwise starve the main thread.
+CALLGRIND += ["--fair-sched=yes"]
+ROUNDS = 100
+# Timers and the scheduling of threads can only add work, so the smallest of several samples counts.
+SAMPLES = 4
+DEPTH = 16
+# The allowed increase over the record, as a share and as an absolute number.
+TOLERANCES = {"instructions": (0.15, 0), "allocations": (0.05, 0.25), "system calls": (0.2, 0.02)}
+ALLOCATOR_CALL = re.compile(r"(mi_)?(malloc|zalloc|calloc|realloc)(_aligned)?")
+
+
+def parse_counts(dump):
+    """Returns the totals in a Callgrind file. Calls within the allocator do not count as allocations."""
+    counts = collections.Counter(allocations=0)
+    caller = callee = ""
+    for line in dump.splitlines():
+        field, _, value = line.partition("=")
+        if field == "fn":
+            caller = value
+        elif field == "cfn":
+            callee = value
+        elif field == "calls" and ALLOCATOR_CALL.fullmatch(callee) and not caller.startswith(("mi_", "_mi_")):
+            counts["allocations"] += int(value.split()[0])
+        elif field == "calls" and callee.startswith("clock_gettime"):
+            # Reading the clock is a system call only under Valgrind, which hides the vDSO.
+            counts["system calls"] -= int(value.split()[0])
+        elif line.startswith("totals:"):
+            instructions, system_calls = map(int, line.split()[1:3])
+            counts.update({"instructions": instructions, "system calls": system_calls})
+    return counts
+
+
+@contextlib.contextmanager
+def running(program, *arguments, under=(), folder=None):
+    command = [*under, pathlib.Path(sys.argv[1]).absolute().with_name(program), *arguments]
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@contextlib.contextmanager
+def profiled(program, protocol, *options):
+    """Runs a server under Callgrind. Yields its address, and a function that measures the cost of a request."""
+    options += ("--port", "0", "--log-level", "error", "--cores", str(max(os.sched_getaffinity(0))))
+    with (
+        # The supervisor of the balancer may still write a dump while the directory is removed.
+        tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder,
+        running(program, "serve", *options, under=CALLGRIND, folder=folder) as process,
+    ):
+        server = address(ready(process, program)[protocol])
+
+        def take_counts():
+            """Returns the counts since the previous call."""
+            with socket.create_connection(server, timeout=120) as trigger:
+                trigger.shutdown(socket.SHUT_WR)
+                trigger.recv(1)
+            counts = collections.Counter()
+            for dump in pathlib.Path(folder).glob("dump.*"):
+                counts.update(parse_counts(dump.read_text()))
+                dump.unlink()
+            assert counts["instructions"], "a new connection must trigger a dump"
+            return counts
+
+        def sample(send):
+            for _ in range(ROUNDS):
+                send()
+            return take_counts()
+
+        def cost(send, requests=1):
+            samples = [sample(send) for _ in range(SAMPLES)]
+            return {name: round(min(each[name] for each in samples) / ROUNDS / requests, 2) for name in TOLERANCES}
+
+        yield server, cost
+
+
+def dht_costs():
+    with profiled("dht", "resp") as (server, cost), redis.Redis(*server, socket_timeout=120) as client:
+
+        def pipelined(*commands, transaction=False):
+            def send():
+                pipeline = client.pipeline(transaction=transaction)
+                for command in commands * (DEPTH // len(commands)):
+                    pipeline.execute_command(*command.split())
+                pipeline.execute()
+
+            return cost(send, DEPTH)
+
+        yield "dht SET", cost(lambda: client.set("key", "value"))
+        yield "dht GET", cost(lambda: client.get("key"))
+        yield "dht pipelined SET", pipelined("SET key value")
+        yield "dht pipelined GET", pipelined("GET key")
+        yield "dht pipelined HSET and HGET", pipelined("HSET hash field value", "HGET hash field")
+        yield "dht pipelined LPUSH and RPOP", pipelined("LPUSH list element", "RPOP list")
+        yield "dht INCR in a transaction", pipelined("INCR counter", transaction=True)
+
+
+def balancer_costs():
+    (port,) = free_ports(1)
+    options = ["--admin-port", "0", "--replica-address", f"127.0.0.1:{port}"]
+    with (
+        running("balancer", "replica", "--id", "1", "--port", str(port)),
+        profiled("balancer", "http", *options) as (server, cost),
+    ):
+        connection = http.client.HTTPConnection(*server, timeout=120)
+
+        def send():
+            connection.request("GET", "/home")
+            response = connection.getresponse()
+            assert response.read() and response.status == 200, response.status
+
+        yield "balancer GET", cost(send)
+
+
+def main():
+    compiler = f"{subprocess.check_output(['rustc', '--version'], text=True).split()[1]} {platform.machine()}"
+    costs = dict([*dht_costs(), *balancer_costs()])
+    if "--write" in sys.argv:
+        RECORD.write_text(json.dumps({"compiler": compiler, "costs": costs}, indent=2) + "\n")
+    record = json.loads(RECORD.read_text())
+    tolerances = dict(TOLERANCES)
+    if compiler != record["compiler"]:
+        print(f"  SKIPPED instructions: the record is for Rust {record['compiler']}, and this is {compiler}")
+        del tolerances["instructions"]
+    changes = []
+    for request, recorded in record["costs"].items():
+        print(f"  {request}: {costs[request]}")
+        for name, (share, slack) in tolerances.items():
+            if costs[request][name] > recorded[name] * (1 + share) + slack:
+                changes.append(f"{request} needs {costs[request][name]} {name} instead of {recorded[name]}.")
+    if changes:
+        sys.exit("\n".join([*changes, "If the increase is intended, run this script with --write."]))
+
+
+if __name__ == "__main__":
+    main()
