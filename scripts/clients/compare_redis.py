@@ -47,7 +47,7 @@ ONLY_FAMILY = os.environ.get("RINGWISE_FAMILY")
 # The reference has no cluster support, so these commands are compared with the standalone dht only.
 CLUSTER_COMMANDS = ("cluster", "asking", "readonly", "readwrite", "replicaof", "slaveof")
 # A Redis server does not have these commands, so there is nothing to compare them with.
-OWN_COMMANDS = ("replication", "sentinel")
+OWN_COMMANDS = ("replication", "sentinel", "sharding")
 QUIET = ("--log-level", "error")
 # The limits of the dht, which the reference is given too.
 LIMITS = {"proto_max_bulk_len": VALUE_BYTES_MAX, "hash_max_listpack_entries": 128}
