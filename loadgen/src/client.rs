@@ -9,6 +9,7 @@ mod head_filter;
 mod http;
 mod key_scan;
 mod list_append;
+mod map_queries;
 mod message;
 mod protocol;
 mod request;

@@ -27,7 +27,7 @@ mod workload;
 
 pub(crate) use addresses::connect;
 pub(crate) use append_plan::AppendPlan;
-pub(crate) use cluster_map::{NODES_MAX, SLOTS};
+pub(crate) use cluster_map::{NODES_MAX, SLOTS, SlotRange, known_address, parse_slot_ranges};
 pub(crate) use http_request::HttpRequest;
 pub(crate) use http_url::request_target;
 pub(crate) use keys::write_key;

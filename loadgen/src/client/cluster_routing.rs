@@ -2,11 +2,14 @@
 //! own queue, so a busy node does not delay requests to other nodes. Queued and redirected requests keep their
 //! timestamps, so the time spent finding the right node is part of the response time.
 
+use super::map_queries::FetchedMap;
 use super::request::Request;
-use crate::plan::{NODES_MAX, SLOTS};
+use crate::measurement::ErrorKind;
+use crate::plan::{NODES_MAX, SLOTS, known_address};
 use machine::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 
 /// The maximum number of redirects for one request. After that, the request counts as failed.
 pub(super) const REDIRECTS_MAX: u8 = 16;
@@ -34,10 +37,7 @@ impl Redirect {
         let slot = words.next()?.parse().ok().filter(|slot| usize::from(*slot) < SLOTS)?;
         let (host, port) = words.next()?.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let address = match host {
-            "" | "?" => from.ip(),
-            host => host.parse().ok().or_else(|| names.get(host).copied())?,
-        };
+        let address = known_address(host, from.ip(), names)?;
         Some(Self { slot, node: SocketAddr::new(address, port.parse().ok()?), once })
     }
 }
@@ -50,78 +50,134 @@ pub(super) struct QueuedRequest {
 }
 
 #[derive(Clone, Debug)]
+pub(super) struct ClusterNode {
+    pub(super) address: SocketAddr,
+    /// The number of slots that the node owns.
+    slots: usize,
+    /// The waiting requests, oldest first.
+    queue: VecDeque<QueuedRequest>,
+    /// Why the last dial failed, if the node has no open connection.
+    pub(super) dial_error: Option<ErrorKind>,
+    /// When the node last was unreachable or silent, or refused a slot. Its slots may then have another owner.
+    pub(super) suspect_at: Instant,
+    /// The closed connections that are not dialled until the node is needed again.
+    pub(super) parked: Vec<u32>,
+}
+
+impl ClusterNode {
+    fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            slots: 0,
+            queue: VecDeque::new(),
+            dial_error: None,
+            suspect_at: Instant::ZERO,
+            parked: Vec::new(),
+        }
+    }
+
+    /// Returns whether requests go to this node. They do not after a failover, or after the node was drained.
+    pub(super) fn is_needed(&self) -> bool {
+        self.slots > 0 || !self.queue.is_empty()
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(super) struct ClusterRouting {
     /// The node of each slot.
     owners: Box<[u16]>,
-    pub(super) nodes: Vec<SocketAddr>,
-    /// One queue per node.
-    queues: Vec<VecDeque<QueuedRequest>>,
+    pub(super) nodes: Vec<ClusterNode>,
     /// The total length of all queues.
     pub(super) queued: usize,
+    /// The number of consecutive requests whose node was unreachable.
+    pub(super) unreachable_streak: u32,
 }
 
 impl ClusterRouting {
     pub(super) fn new(nodes: &[SocketAddr], owners: &[u16]) -> Self {
         assert_eq!(owners.len(), SLOTS, "every slot must have an owner");
-        assert!(
-            owners.iter().all(|owner| usize::from(*owner) < nodes.len()),
-            "every slot owner must be a known node"
-        );
-        let queues = nodes.iter().map(|_| VecDeque::new()).collect();
-        Self { owners: owners.into(), nodes: nodes.to_vec(), queues, queued: 0 }
+        let mut nodes: Vec<_> = nodes.iter().copied().map(ClusterNode::new).collect();
+        owners.iter().for_each(|owner| nodes[usize::from(*owner)].slots += 1);
+        Self { owners: owners.into(), nodes, queued: 0, unreachable_streak: 0 }
     }
 
     pub(super) fn node_of(&self, key: &[u8]) -> u16 {
         self.owners[usize::from(slot_of(key))]
     }
 
-    /// Applies a redirect. Returns the index of the node that the redirect names and whether that node is new, or
-    /// `None` if a new node would exceed [`NODES_MAX`].
-    pub(super) fn learn(&mut self, redirect: Redirect) -> Option<(u16, bool)> {
-        let known = self.nodes.iter().position(|node| *node == redirect.node);
-        let (node, is_new) = match known {
-            Some(node) => (node, false),
-            None if self.nodes.len() >= NODES_MAX => return None,
-            None => {
-                self.nodes.push(redirect.node);
-                self.queues.push(VecDeque::new());
-                (self.nodes.len() - 1, true)
-            }
-        };
+    /// Applies a redirect. Returns the index of the node that the redirect names, or `None` if a new node would exceed
+    /// [`NODES_MAX`].
+    pub(super) fn learn(&mut self, redirect: Redirect) -> Option<u16> {
+        let node = self.find_or_add(redirect.node)?;
         if !redirect.once {
-            self.owners[usize::from(redirect.slot)] = node as u16;
+            self.set_owner(usize::from(redirect.slot), node);
         }
-        Some((node as u16, is_new))
+        Some(node)
     }
 
-    pub(super) fn push_back(&mut self, node: u16, request: QueuedRequest) {
-        self.queues[usize::from(node)].push_back(request);
-        self.queued += 1;
+    /// Reassigns the slots of suspect nodes, and returns whether any owner changed. Other nodes keep their slots, because
+    /// the map may be out of date, and because a working node sends redirects.
+    pub(super) fn apply(&mut self, map: &FetchedMap) -> bool {
+        let mut has_changed = false;
+        for range in &map.ranges {
+            for slot in range.slots.clone() {
+                let owner = &self.nodes[usize::from(self.owners[slot])];
+                if owner.suspect_at > map.suspects_after
+                    && owner.address != range.owner
+                    && let Some(node) = self.find_or_add(range.owner)
+                {
+                    self.set_owner(slot, node);
+                    has_changed = true;
+                }
+            }
+        }
+        has_changed
     }
 
-    pub(super) fn push_front(&mut self, node: u16, request: QueuedRequest) {
-        self.queues[usize::from(node)].push_front(request);
+    fn find_or_add(&mut self, address: SocketAddr) -> Option<u16> {
+        let known = self.nodes.iter().position(|node| node.address == address);
+        if known.is_none() {
+            if self.nodes.len() >= NODES_MAX {
+                return None;
+            }
+            self.nodes.push(ClusterNode::new(address));
+        }
+        Some(known.unwrap_or(self.nodes.len() - 1) as u16)
+    }
+
+    fn set_owner(&mut self, slot: usize, node: u16) {
+        let previous = core::mem::replace(&mut self.owners[slot], node);
+        self.nodes[usize::from(previous)].slots -= 1;
+        self.nodes[usize::from(node)].slots += 1;
+    }
+
+    pub(super) fn push(&mut self, node: u16, new: QueuedRequest) {
+        let queue = &mut self.nodes[usize::from(node)].queue;
+        queue.insert(queue.partition_point(|queued| queued.request.sent <= new.request.sent), new);
         self.queued += 1;
     }
 
     pub(super) fn pop_front(&mut self, node: u16) -> Option<QueuedRequest> {
-        let first = self.queues[usize::from(node)].pop_front()?;
+        let first = self.nodes[usize::from(node)].queue.pop_front()?;
         self.queued -= 1;
         Some(first)
     }
 
     /// Removes and returns the requests that have been waiting since before `then`.
     pub(super) fn expire(&mut self, then: Instant) -> Vec<Request> {
-        let mut expired = Vec::new();
-        for queue in &mut self.queues {
-            queue.retain(|queued| {
-                let is_old = queued.request.sent < then;
-                expired.extend(is_old.then_some(queued.request));
-                !is_old
-            });
-        }
-        self.queued -= expired.len();
-        expired
+        self.remove(|queue| 0..queue.partition_point(|queued| queued.request.sent < then))
+    }
+
+    /// Shortens each queue to its `kept` oldest requests, and returns the other requests.
+    pub(super) fn truncate(&mut self, kept: usize) -> Vec<Request> {
+        self.remove(|queue| kept.min(queue.len())..queue.len())
+    }
+
+    fn remove(&mut self, select: impl Fn(&VecDeque<QueuedRequest>) -> Range<usize>) -> Vec<Request> {
+        let removed = self.nodes.iter_mut().flat_map(|node| node.queue.drain(select(&node.queue)));
+        let removed: Vec<Request> = removed.map(|queued| queued.request).collect();
+        self.queued -= removed.len();
+        removed
     }
 }
 
@@ -188,12 +244,12 @@ mod tests {
         let nodes: Vec<SocketAddr> = vec!["10.0.0.1:1".parse().unwrap(), "10.0.0.2:1".parse().unwrap()];
         let mut routing = ClusterRouting::new(&nodes, &[0; SLOTS]);
         let redirect = Redirect { slot: slot_of(b"k"), node: nodes[1], once: true };
-        assert_eq!(routing.learn(redirect), Some((1, false)));
+        assert_eq!(routing.learn(redirect), Some(1));
         assert_eq!(routing.node_of(b"k"), 0);
-        assert_eq!(routing.learn(Redirect { once: false, ..redirect }), Some((1, false)));
+        assert_eq!(routing.learn(Redirect { once: false, ..redirect }), Some(1));
         assert_eq!(routing.node_of(b"k"), 1);
         let unknown = "10.0.0.3:1".parse().unwrap();
-        assert_eq!(routing.learn(Redirect { node: unknown, ..redirect }), Some((2, true)));
-        assert_eq!(routing.nodes, [nodes[0], nodes[1], unknown]);
+        assert_eq!(routing.learn(Redirect { node: unknown, ..redirect }), Some(2));
+        assert_eq!(routing.nodes[2].address, unknown);
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct Connections {
     /// Maps the index of a `ConnId` to an index in `all`.
     by_conn: Vec<u32>,
     nodes: Vec<Node>,
+    /// The number of connections at the start, before any node was added.
+    initial_count: usize,
     /// How many requests may be in flight on each connection.
     depth: usize,
     /// How long a connection waits after a response before it is free.
@@ -62,6 +64,7 @@ impl Connections {
             all: Vec::with_capacity(count),
             by_conn: Vec::with_capacity(count),
             nodes: (0..nodes).map(node).collect(),
+            initial_count: count,
             depth,
             think_time: Duration::ZERO,
             thinking: VecDeque::new(),
@@ -101,25 +104,27 @@ impl Connections {
         self.all.len() as u32
     }
 
-    /// Returns the maximum number of requests in flight across all connections.
+    /// Returns the number of requests that a closed loop keeps in flight. Added nodes do not increase it, so that the
+    /// load stays the same when a cluster changes.
     pub(super) fn capacity(&self) -> usize {
-        self.all.len() * self.depth
+        self.initial_count * self.depth
+    }
+
+    pub(super) fn node_count(&self) -> usize {
+        self.nodes.len()
     }
 
     pub(super) fn node(&self, index: u32) -> u16 {
         self.all[index as usize].node
     }
 
-    /// Returns `node`, or the next node with an open connection if `node` has none.
-    pub(super) fn open_node(&self, node: u16) -> u16 {
-        let count = self.nodes.len();
-        let mut in_turn = (0..count).map(|step| (usize::from(node) + step) % count);
-        in_turn.find(|node| self.nodes[*node].open > 0).map_or(node, |node| node as u16)
+    /// Returns whether any connection to `node` is open.
+    pub(super) fn reaches(&self, node: u16) -> bool {
+        self.nodes[usize::from(node)].open > 0
     }
 
-    /// Sets the pipeline depth. Panics if a request is in flight.
+    /// Sets the pipeline depth for the next stage.
     pub(super) fn set_depth(&mut self, depth: usize) {
-        assert_eq!(self.in_flight, 0, "the depth may change only between stages");
         self.depth = depth;
     }
 
@@ -334,9 +339,9 @@ mod tests {
         connections.on_dialled(1, conn, at(1));
         connections.on_open(1, &[], at(2));
         assert!(connections.longest_free(0).is_none() && connections.longest_free(1).is_some());
-        assert_eq!([0, 1, 2].map(|node| connections.open_node(node)), [1, 1, 1]);
-        assert_eq!(connections.capacity(), 4);
+        assert_eq!([0, 1, 2].map(|node| connections.reaches(node)), [false, true, false]);
+        assert_eq!(connections.capacity(), 3);
         assert!(connections.on_close(1).0);
-        assert_eq!(connections.open_node(2), 2);
+        assert!(!connections.reaches(1));
     }
 }

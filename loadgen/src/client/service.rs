@@ -16,11 +16,13 @@ mod sending;
 mod stages;
 #[cfg(test)]
 mod tests;
+mod topology;
 
 use super::cluster_routing::ClusterRouting;
 use super::connections::Connections;
 use super::dialler::Dialler;
 use super::key_scan::KeyScan;
+use super::map_queries::MapQueries;
 use super::message::{ArchivedMessage, Message};
 use super::request::{Purpose, Reply, Request};
 use crate::measurement::{ErrorKind, History, StallDetector, Statistics, TICK};
@@ -59,6 +61,7 @@ pub(crate) struct Client {
     dialler: Dialler,
     /// Present only if the target is a cluster.
     routing: Option<ClusterRouting>,
+    map_queries: MapQueries,
     /// Requests to resend before any new request.
     resend_queue: VecDeque<Request>,
     /// For each HTTP request that is following redirects, the bytes of its most recent request. The map key is the
@@ -111,6 +114,7 @@ impl Service for Client {
             connections: Connections::new(load, connections as usize, load.pipeline as usize, nodes.max(1)),
             dialler: Dialler::new(load, connections as u32, core, cores, now),
             routing: load.slot_owners.as_ref().map(|owners| ClusterRouting::new(&load.targets, owners)),
+            map_queries: MapQueries::new(load),
             resend_queue: VecDeque::new(),
             redirected: BTreeMap::new(),
             resting: VecDeque::new(),
@@ -146,7 +150,12 @@ impl Service for Client {
     }
 
     fn on_open(&mut self, conn: ConnId, _opened: Opened, cx: &mut impl Context<Message = Message>) {
-        let Some(index) = self.connections.index_of(conn) else { return };
+        let Some(index) = self.connections.index_of(conn) else {
+            return self.map_queries.on_open(conn, &self.load, cx);
+        };
+        if let Some(node) = self.cluster_node(index) {
+            node.dial_error = None;
+        }
         let first = self.send_setup(conn, cx);
         let dialled_at = self.connections.on_open(index, &first, cx.now());
         if !first.iter().any(|request| request.purpose == Purpose::Ping) {
@@ -157,7 +166,7 @@ impl Service for Client {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        let Some(index) = self.connections.index_of(conn) else { return };
+        let Some(index) = self.connections.index_of(conn) else { return self.on_map_bytes(conn, input, cx) };
         if matches!(self.stage, Stage::Running | Stage::Draining) {
             self.result.timeline.advance_to(self.window.second(cx.now()));
         }
@@ -191,10 +200,7 @@ impl Service for Client {
             };
             input.consume(used);
             if let Reply::Error(message) = reply {
-                if self.routing.is_some()
-                    && let Some(redirect) = self.redirect(index, message)
-                {
-                    self.on_redirect(request, redirect, cx);
+                if self.on_cluster_error(index, request, message, cx) {
                     continue;
                 }
                 self.result.record_refusal(message);
@@ -227,7 +233,7 @@ impl Service for Client {
     }
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = Message>) {
-        let Some(index) = self.connections.index_of(conn) else { return };
+        let Some(index) = self.connections.index_of(conn) else { return self.map_queries.on_close(conn) };
         let kind = match self.connections.is_open(index) {
             true => ErrorKind::of_connection(reason),
             false => ErrorKind::of_dial(reason),

@@ -58,6 +58,10 @@ error_kinds! {
 }
 
 impl ErrorKind {
+    pub(super) fn name(self) -> &'static str {
+        NAMES[self as usize]
+    }
+
     /// Classifies the failure of a connection attempt.
     pub(crate) fn of_dial(reason: DisconnectReason) -> Self {
         match reason {

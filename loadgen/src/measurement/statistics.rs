@@ -116,7 +116,7 @@ impl Statistics {
     }
 
     pub(crate) fn record_errors(&mut self, kind: ErrorKind, count: u64, measured: bool) {
-        self.timeline.record_errors(count);
+        self.timeline.record_errors(kind, count);
         let errors = if measured { &mut self.errors } else { &mut self.errors_before };
         errors.add(kind, count);
     }

@@ -1,19 +1,39 @@
 //! Response times and errors per second. A request belongs to the second in which its reply was read or its failure was
 //! detected.
 
+use super::errors::ErrorKind;
 use super::percentiles::histogram;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The maximum length of the timeline, which is four hours. Later seconds count only towards the totals.
 const SECONDS_MAX: usize = 14_400;
+
+/// The errors of one kind in one second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ErrorTally {
+    pub(crate) count: u64,
+    /// The time of the last error, in milliseconds since the start of the run.
+    pub(crate) last_ms: u64,
+}
+
+impl ErrorTally {
+    fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.last_ms = self.last_ms.max(other.last_ms);
+    }
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Second {
     /// Seconds since the start of the run, including the warm-up.
     second: u64,
     errors: u64,
+    /// The errors by kind. Older agents do not send them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    kinds: BTreeMap<String, ErrorTally>,
     /// The number of entries in `response` that belong to failed requests.
     #[serde(default)]
     failed: u64,
@@ -25,6 +45,9 @@ pub(super) struct Second {
 #[serde(transparent)]
 pub(crate) struct Timeline {
     pub(super) seconds: Vec<Second>,
+    /// The time since the start of the run, as of the last tick.
+    #[serde(skip)]
+    pub(crate) elapsed: Duration,
     #[serde(skip)]
     current: CountedSecond,
     #[serde(skip)]
@@ -35,6 +58,7 @@ pub(crate) struct Timeline {
 struct CountedSecond {
     number: u64,
     errors: u64,
+    kinds: BTreeMap<&'static str, ErrorTally>,
     failed: u64,
     response: Histogram<u64>,
 }
@@ -45,6 +69,7 @@ pub(crate) struct TimelineRow {
     /// Seconds since the start of the run, including the warm-up.
     pub(crate) second: u64,
     pub(crate) errors: u64,
+    pub(crate) kinds: BTreeMap<String, ErrorTally>,
     failed: u64,
     /// Includes failed requests.
     pub(crate) response: Histogram<u64>,
@@ -58,7 +83,7 @@ impl TimelineRow {
 
 impl Default for CountedSecond {
     fn default() -> Self {
-        Self { number: 0, errors: 0, failed: 0, response: histogram() }
+        Self { number: 0, errors: 0, kinds: BTreeMap::new(), failed: 0, response: histogram() }
     }
 }
 
@@ -73,8 +98,12 @@ impl Timeline {
         self.current.failed += 1;
     }
 
-    pub(super) fn record_errors(&mut self, count: u64) {
+    pub(super) fn record_errors(&mut self, kind: ErrorKind, count: u64) {
         self.current.errors += count;
+        if count > 0 {
+            let last_ms = self.elapsed.as_millis() as u64;
+            self.current.kinds.entry(kind.name()).or_default().add(ErrorTally { count, last_ms });
+        }
     }
 
     /// Moves on to `second`. Call this before recording anything for that second.
@@ -97,6 +126,7 @@ impl Timeline {
             self.seconds.push(Second {
                 second: self.current.number,
                 errors: self.current.errors,
+                kinds: self.current.kinds.iter().map(|(kind, tally)| ((*kind).to_owned(), *tally)).collect(),
                 failed: self.current.failed,
                 response: response
                     .map(|at| (narrow(at.value_iterated_to()), narrow(at.count_since_last_iteration())))
@@ -106,6 +136,7 @@ impl Timeline {
         core::mem::swap(&mut self.current, &mut self.last);
         self.current.response.reset();
         self.current.errors = 0;
+        self.current.kinds.clear();
         self.current.failed = 0;
         self.current.number = next;
     }
@@ -120,9 +151,18 @@ impl Timeline {
         let mut rows = BTreeMap::new();
         for of_core in &self.seconds {
             let second = of_core.second;
-            let empty = || TimelineRow { second, errors: 0, failed: 0, response: histogram() };
+            let empty = || TimelineRow {
+                second,
+                errors: 0,
+                kinds: BTreeMap::new(),
+                failed: 0,
+                response: histogram(),
+            };
             let row = rows.entry(second).or_insert_with(empty);
             row.errors += of_core.errors;
+            for (kind, tally) in &of_core.kinds {
+                row.kinds.entry(kind.clone()).or_default().add(*tally);
+            }
             row.failed += of_core.failed;
             for (value, count) in &of_core.response {
                 row.response.saturating_record_n(u64::from(*value), u64::from(*count));

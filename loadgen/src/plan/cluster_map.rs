@@ -1,12 +1,13 @@
-//! Fetches the owner of each slot from the cluster before a run. Later changes are learned from redirects.
+//! Parses a cluster's slot map, and fetches it before a run.
 
 use super::addresses::resolve;
 use super::login::Login;
 use super::server_query::query_server;
 use super::target::STATUS_UNREACHABLE;
 use reactor::ExitError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use wire::resp::Reply;
 
@@ -16,6 +17,7 @@ pub(crate) const NODES_MAX: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClusterMap {
     pub(super) nodes: Vec<SocketAddr>,
+    pub(super) replicas: BTreeSet<SocketAddr>,
     /// The index in `nodes` of each slot's owner.
     pub(super) slot_owners: Vec<u16>,
     /// The addresses of nodes that announce a host name. Redirects use these names too.
@@ -42,18 +44,23 @@ impl ClusterMap {
         Err(ExitError { status: STATUS_UNREACHABLE, sentence: format!("no cluster found at {why}") })
     }
 
-    /// Parses the reply to CLUSTER SLOTS, which has `[first, last, [host, port, …], …]` for each range. An empty host
-    /// stands for `asked`, which is the address of the node that was queried.
+    /// Parses the reply of the node `asked`, and resolves the host names in it.
     fn parse(reply: Reply<'_>, asked: IpAddr, timeout: Duration) -> Result<Self, String> {
-        let ranges = match reply {
-            Reply::Array(ranges) => ranges,
-            Reply::Error(text) => return Err(String::from_utf8_lossy(text).into_owned()),
-            _ => return Err("the reply to CLUSTER SLOTS is not an array".to_owned()),
-        };
+        let mut names = BTreeMap::new();
+        let mut unresolved = BTreeMap::new();
+        let ranges = parse_slot_ranges(reply, |host, port| {
+            if known_address(host, asked, &names).is_none() && !unresolved.contains_key(host) {
+                match resolve((host, port), Some(asked), timeout) {
+                    Ok(address) => _ = names.insert(host.to_owned(), address.ip()),
+                    Err(why) => _ = unresolved.insert(host.to_owned(), format!("node {host}: {why}")),
+                }
+            }
+            known_address(host, asked, &names)
+        })?;
         let mut cluster =
-            Self { nodes: Vec::new(), slot_owners: vec![u16::MAX; SLOTS], names: BTreeMap::new() };
-        for range in ranges.iter() {
-            let (first, last, node) = parse_range(range, asked, timeout, &mut cluster.names)?;
+            Self { nodes: Vec::new(), replicas: BTreeSet::new(), slot_owners: vec![u16::MAX; SLOTS], names };
+        for SlotRange { slots, owner: node, replicas } in ranges {
+            cluster.replicas.extend(replicas);
             let index = match cluster.nodes.iter().position(|known| *known == node) {
                 Some(index) => index,
                 None if cluster.nodes.len() >= NODES_MAX => {
@@ -64,41 +71,60 @@ impl ClusterMap {
                     cluster.nodes.len() - 1
                 }
             };
-            cluster.slot_owners[first..=last].fill(index as u16);
+            cluster.slot_owners[slots].fill(index as u16);
         }
         match cluster.slot_owners.iter().position(|owner| *owner == u16::MAX) {
             None => Ok(cluster),
-            Some(slot) => Err(format!("no node owns slot {slot}")),
+            Some(slot) => {
+                Err(unresolved.into_values().next().unwrap_or_else(|| format!("no node owns slot {slot}")))
+            }
         }
     }
 }
 
-/// Returns the first and last slot of a range, and the address of its owner.
-fn parse_range(
-    range: Reply<'_>,
-    asked: IpAddr,
-    timeout: Duration,
-    names: &mut BTreeMap<String, IpAddr>,
-) -> Result<(usize, usize, SocketAddr), String> {
-    let (first, last, host, port) = split_range(&range).ok_or("cannot parse a slot range")?;
-    let address = match (host, host.parse()) {
-        ("" | "?", _) => asked,
-        (_, Ok(address)) => address,
-        (name, Err(_)) => match names.get(name) {
-            Some(address) => *address,
-            None => {
-                let resolved = resolve((name, port), Some(asked), timeout);
-                let address = resolved.map_err(|why| format!("node {name}: {why}"))?.ip();
-                names.insert(name.to_owned(), address);
-                address
-            }
-        },
-    };
-    Ok((first, last, SocketAddr::new(address, port)))
+/// One entry of the reply to CLUSTER SLOTS.
+pub(crate) struct SlotRange {
+    pub(crate) slots: RangeInclusive<usize>,
+    pub(crate) owner: SocketAddr,
+    pub(crate) replicas: Vec<SocketAddr>,
 }
 
-/// Returns the first slot, last slot, host and port of a range.
-fn split_range<'a>(range: &Reply<'a>) -> Option<(usize, usize, &'a str, u16)> {
+/// Returns the address of a host that the node `sender` has named, without a DNS query. A host that is empty or `?`
+/// stands for the sender.
+pub(crate) fn known_address(host: &str, sender: IpAddr, names: &BTreeMap<String, IpAddr>) -> Option<IpAddr> {
+    match host {
+        "" | "?" => Some(sender),
+        host => host.parse().ok().or_else(|| names.get(host).copied()),
+    }
+}
+
+/// Parses the reply to CLUSTER SLOTS, which has `[first, last, owner, replica, …]` for each range. A replica is omitted
+/// if `address_of` returns `None` for its host and port. If it does so for an owner, the range is omitted.
+pub(crate) fn parse_slot_ranges(
+    reply: Reply<'_>,
+    mut address_of: impl FnMut(&str, u16) -> Option<IpAddr>,
+) -> Result<Vec<SlotRange>, String> {
+    let ranges = match reply {
+        Reply::Array(ranges) => ranges,
+        Reply::Error(text) => return Err(String::from_utf8_lossy(text).into_owned()),
+        _ => return Err("the reply to CLUSTER SLOTS is not an array".to_owned()),
+    };
+    let mut parsed = Vec::new();
+    for range in ranges.iter() {
+        let (slots, nodes) = split_range(&range).ok_or("cannot parse a slot range")?;
+        let mut nodes =
+            nodes.into_iter().map(|(host, port)| Some(SocketAddr::new(address_of(host, port)?, port)));
+        if let Some(owner) = nodes.next().flatten() {
+            parsed.push(SlotRange { slots, owner, replicas: nodes.flatten().collect() });
+        }
+    }
+    Ok(parsed)
+}
+
+type HostAndPort<'a> = (&'a str, u16);
+
+/// Returns the slots and the nodes of a range.
+fn split_range<'a>(range: &Reply<'a>) -> Option<(RangeInclusive<usize>, Vec<HostAndPort<'a>>)> {
     let Reply::Array(parts) = range else { return None };
     let mut parts = parts.iter();
     let slot = |reply| match reply {
@@ -106,7 +132,12 @@ fn split_range<'a>(range: &Reply<'a>) -> Option<(usize, usize, &'a str, u16)> {
         _ => None,
     };
     let (first, last) = (slot(parts.next()?)?, slot(parts.next()?)?);
-    let Reply::Array(node) = parts.next()? else { return None };
+    let nodes = parts.map(|node| split_node(&node)).collect::<Option<_>>()?;
+    (first <= last).then_some((first..=last, nodes))
+}
+
+fn split_node<'a>(node: &Reply<'a>) -> Option<HostAndPort<'a>> {
+    let Reply::Array(node) = node else { return None };
     let mut node = node.iter();
     let host = match node.next()? {
         Reply::Null => "",
@@ -114,7 +145,7 @@ fn split_range<'a>(range: &Reply<'a>) -> Option<(usize, usize, &'a str, u16)> {
         _ => return None,
     };
     let Reply::Integer(port) = node.next()? else { return None };
-    (first <= last).then_some((first, last, host, u16::try_from(port).ok()?))
+    Some((host, u16::try_from(port).ok()?))
 }
 
 #[cfg(test)]

@@ -8,11 +8,14 @@ use super::svg_chart::{Axis, Chart, Line, Mark, escaped};
 use crate::measurement::{Percentiles, WriteCounts};
 use crate::options::{format_count, format_micros};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
 const STYLE: &str = include_str!("html_page.css");
+/// The number of line colours that the stylesheet defines.
+const COLOURS: usize = 6;
 
 pub(crate) fn write_page(folder: &Path) -> Result<(), String> {
     let page = page(folder)?;
@@ -200,7 +203,33 @@ fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
     let lines =
         vec![line(0, "answered", &|second| second.requests), line(4, "errors", &|second| second.errors)];
     *body += &Chart { x: across(), y, lines, marks: marks() }.draw();
+    // Earlier versions wrote no `errors.csv`.
+    let lines = error_lines(&read(folder, "errors.csv").unwrap_or_default(), &seconds);
+    if !lines.is_empty() {
+        *body += "<h2>Errors per second by kind</h2>\n";
+        let counts = lines.iter().flat_map(|line| &line.points).map(|point| point.1);
+        let y = Axis::fitting("errors/s", counts, false, count);
+        *body += &Chart { x: across(), y, lines, marks: marks() }.draw();
+    }
     Ok(())
+}
+
+/// Returns one line for each kind of error in `errors.csv`.
+fn error_lines(csv: &str, seconds: &[Second]) -> Vec<Line> {
+    let mut kinds: BTreeMap<&str, BTreeMap<u64, f64>> = BTreeMap::new();
+    for row in csv.lines() {
+        if let [second, kind, count, ..] = row.split(',').collect::<Vec<_>>()[..]
+            && let (Ok(second), Ok(count)) = (second.parse(), count.parse())
+        {
+            kinds.entry(kind).or_default().insert(second, count);
+        }
+    }
+    let lines = kinds.into_iter().zip((0..COLOURS).cycle()).map(|((kind, counts), colour)| {
+        let point =
+            |second: &Second| (second.at + 0.5, counts.get(&(second.at as u64)).copied().unwrap_or(0.0));
+        Line { name: kind.to_owned(), points: seconds.iter().map(point).collect(), colour }
+    });
+    lines.collect()
 }
 
 fn sweep(curve: &Curve, body: &mut String) {

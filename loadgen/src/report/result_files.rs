@@ -1,5 +1,5 @@
 //! Writes the files of a result directory: `run.json`, a `.hgrm` for each distribution, `response.hlog`,
-//! `timeline.csv`, `reproduce.sh`, `report.html` and, with `--events`, `events.csv`.
+//! `timeline.csv`, `errors.csv`, `reproduce.sh`, `report.html` and, with `--events`, `events.csv`.
 
 use super::histogram_files::{hgrm, hlog};
 use super::html_page::write_page;
@@ -25,6 +25,7 @@ pub(crate) fn write_results(report: &Report, folder: &Path) -> io::Result<()> {
     fs::write(folder.join("hiccup.hgrm"), hgrm(&latencies.hiccup))?;
     fs::write(folder.join("response.hlog"), hlog(&measured_seconds(report))?)?;
     fs::write(folder.join("timeline.csv"), timeline_csv(report))?;
+    fs::write(folder.join("errors.csv"), errors_csv(report))?;
     fs::write(folder.join("reproduce.sh"), reproduce_sh(report))?;
     write_page(folder).map_err(io::Error::other)
 }
@@ -53,6 +54,17 @@ fn timeline_csv(report: &Report) -> String {
         };
         let Percentiles { p50, p99, p99_9, max, .. } = Percentiles::of(&row.response);
         let _ = writeln!(text, "{second},{phase},{requests},{errors},{p50},{p99},{p99_9},{max}");
+    }
+    text
+}
+
+/// Returns one line for each kind of error in each second, with the time of the last such error.
+fn errors_csv(report: &Report) -> String {
+    let mut text = "second,kind,count,last_ms\n".to_owned();
+    for row in report.statistics.timeline.rows() {
+        for (kind, tally) in &row.kinds {
+            let _ = writeln!(text, "{},{kind},{},{}", row.second, tally.count, tally.last_ms);
+        }
     }
     text
 }
@@ -107,6 +119,11 @@ mod tests {
             "second,phase,requests,errors,p50_us,p99_us,p99_9_us,max_us\n\
              0,warm-up,3,0,205,305,305,305\n1,measured,3,0,205,305,305,305\n2,measured,3,2,205,305,305,305\n"
         );
+    }
+
+    #[test]
+    fn errors_are_listed_by_second_and_kind() {
+        assert_eq!(errors_csv(&sample_report()), "second,kind,count,last_ms\n2,missing,2,0\n");
     }
 
     #[test]

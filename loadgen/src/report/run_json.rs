@@ -19,6 +19,8 @@ struct RunJson<'a> {
     why: String,
     requests: u64,
     errors: BTreeMap<&'static str, u64>,
+    /// The server's first error message.
+    first_refusal: Option<&'a str>,
     /// The number of HTTP responses with each status.
     statuses: BTreeMap<u16, u64>,
     seconds: f64,
@@ -56,6 +58,7 @@ pub(crate) fn run_json(report: &Report) -> String {
         why: report.verdict.why(),
         requests: statistics.answered,
         errors: statistics.errors.named().collect(),
+        first_refusal: statistics.first_refusal.as_deref(),
         statuses: statistics.statuses.all().collect(),
         seconds: report.seconds(),
         rate: report.rate(),

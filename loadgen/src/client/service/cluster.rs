@@ -1,16 +1,56 @@
-//! Sends each request to the cluster node that owns its key, and resends it after a redirect. Requests that are queued
-//! for a node count as in flight, so a slow node throttles a closed loop as it would throttle real clients.
+//! Sends each request to the cluster node that owns its key, and resends it after a redirect.
+//!
+//! A request for a node that refuses connections fails immediately, so that the other nodes still get their load. A
+//! request for a busy or silent node waits in that node's queue. At a fixed rate, this does not affect other nodes. In a
+//! closed loop, queued requests count as in flight, so a slow node throttles the load as it would throttle real clients.
 
 use super::Client;
 use crate::client::cluster_routing::{QueuedRequest, REDIRECTS_MAX, Redirect};
 use crate::client::message::Message;
 use crate::client::request::Request;
 use crate::measurement::ErrorKind;
-use crate::plan::Stage;
+use crate::plan::{Stage, write_key};
 use machine::{Context, Instant};
 use wire::resp;
 
+/// The maximum number of queued requests per core at a fixed rate. Further requests are delayed, whatever their node.
+const QUEUED_MAX: usize = 1 << 20;
+/// After this many immediate failures in a row, the requests of a closed loop wait for the next dial. Otherwise the loop
+/// would spin while all nodes are unreachable.
+const UNREACHABLE_STREAK_MAX: u32 = 64;
+
 impl Client {
+    /// Returns the number of requests that may be in flight or queued in a cluster.
+    pub(super) fn cluster_capacity(&self) -> usize {
+        let is_paced = self.stage == Stage::Running && self.pacing.is_open_loop();
+        self.connections.capacity() + if is_paced { QUEUED_MAX } else { 0 }
+    }
+
+    /// Returns the node that owns the request's key. Outside a cluster, this is node 0.
+    #[inline]
+    pub(super) fn node_for(&mut self, request: &Request) -> u16 {
+        let Some(routing) = &mut self.routing else { return 0 };
+        self.key.clear();
+        write_key(&mut self.key, request.operation.key, self.load.key_size);
+        let node = routing.node_of(&self.key);
+        routing.unreachable_streak =
+            if self.connections.reaches(node) { 0 } else { routing.unreachable_streak.saturating_add(1) };
+        node
+    }
+
+    /// Handles a new request whose node has no free connection.
+    pub(super) fn queue_or_fail(&mut self, node: u16, request: Request) {
+        let routing =
+            self.routing.as_mut().expect("outside a cluster, has_room guarantees a free connection");
+        let may_fail = self.pacing.is_open_loop() || routing.unreachable_streak <= UNREACHABLE_STREAK_MAX;
+        match routing.nodes[usize::from(node)].dial_error {
+            Some(_) if self.stage == Stage::ReadingBack => self.keys.retry_later(request.operation.key),
+            // No response time is recorded, because a time of zero would improve the percentiles.
+            Some(kind) if may_fail => self.result.record_errors(kind, 1, request.measured),
+            _ => routing.push(node, QueuedRequest { request, asking: false }),
+        }
+    }
+
     /// Returns the number of requests that are waiting for a reply or for a free connection.
     #[inline]
     pub(super) fn in_flight(&self) -> usize {
@@ -39,15 +79,28 @@ impl Client {
         }
     }
 
-    /// Parses an error reply on connection `index` as a redirect, if it is one.
-    pub(super) fn redirect(&self, index: u32, message: &[u8]) -> Option<Redirect> {
-        let node = self.connections.node(index);
-        let node = *self.routing.as_ref()?.nodes.get(usize::from(node))?;
-        Redirect::parse(message, &self.load.node_names, node)
+    /// Handles an error reply on connection `index`. Returns whether the reply was a redirect.
+    pub(super) fn on_cluster_error(
+        &mut self,
+        index: u32,
+        request: Request,
+        message: &[u8],
+        cx: &mut impl Context<Message = Message>,
+    ) -> bool {
+        let Some(routing) = &mut self.routing else { return false };
+        let node = &mut routing.nodes[usize::from(self.connections.node(index))];
+        if message.starts_with(b"MOVED ") || message.starts_with(b"CLUSTERDOWN") {
+            node.suspect_at = cx.now();
+        }
+        let Some(redirect) = Redirect::parse(message, &self.load.node_names, node.address) else {
+            return false;
+        };
+        self.on_redirect(request, redirect, cx);
+        true
     }
 
-    /// Puts the request at the front of the queue of the node that the redirect names.
-    pub(super) fn on_redirect(
+    /// Queues the request for the node that the redirect names.
+    fn on_redirect(
         &mut self,
         request: Request,
         redirect: Redirect,
@@ -60,20 +113,26 @@ impl Client {
             self.result.latencies.redirect.saturating_record(micros);
         }
         let learned = if request.redirects < REDIRECTS_MAX { routing.learn(redirect) } else { None };
-        let Some((node, is_new)) = learned else {
-            match self.stage {
-                Stage::ReadingBack => self.keys.retry_later(request.operation.key),
-                _ => self.record_failure(ErrorKind::Redirected, &request, cx.now()),
-            }
-            return;
-        };
+        let Some(node) = learned else { return self.fail_queued(ErrorKind::Redirected, &request, cx.now()) };
         let request = Request { redirects: request.redirects + 1, ..request };
-        routing.push_front(node, QueuedRequest { request, asking: redirect.once });
-        if is_new {
-            let count = (self.connections.count() / u32::from(node).max(1)).max(1);
-            let first = self.connections.add_node(count as usize);
-            (first..first + count).for_each(|index| self.dialler.want(index));
-            self.dial(cx);
+        routing.push(node, QueuedRequest { request, asking: redirect.once });
+        self.connect_needed_nodes(cx);
+    }
+
+    /// Fails a request that no node has executed.
+    pub(super) fn fail_queued(&mut self, kind: ErrorKind, request: &Request, now: Instant) {
+        match self.stage {
+            Stage::ReadingBack => self.keys.retry_later(request.operation.key),
+            _ => self.record_failure(kind, request, now),
+        }
+    }
+
+    /// Counts the backlog of overloaded nodes as unsent. Sending it after the end of the run would overstate the rate.
+    pub(super) fn discard_backlog(&mut self, now: Instant) {
+        let Some(routing) = &mut self.routing else { return };
+        for request in routing.truncate(self.connections.capacity()) {
+            // The request has waited for a connection until now, which is not a delay of the generator.
+            self.record_failure(ErrorKind::Unsent, &Request { ready: now, sent: now, ..request }, now);
         }
     }
 
@@ -86,10 +145,7 @@ impl Client {
             !is_old
         });
         for request in expired {
-            match self.stage {
-                Stage::ReadingBack => self.keys.retry_later(request.operation.key),
-                _ => self.record_failure(ErrorKind::Timeout, &request, now),
-            }
+            self.fail_queued(ErrorKind::Timeout, &request, now);
         }
     }
 }

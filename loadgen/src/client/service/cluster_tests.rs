@@ -18,12 +18,20 @@ use wire::resp::{Version, Writer};
 
 const NODE: NodeId = NodeId(0);
 
+#[derive(Default)]
 struct ClusterState {
     owners: Vec<usize>,
     /// The destination of each migrating slot. That node accepts requests for the slot after ASKING.
     moving: BTreeMap<u16, usize>,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     redirects: u64,
+    /// A node that receives requests but does not reply.
+    silent: Option<usize>,
+    /// The node of each connection that has sent a request.
+    clients: Vec<(usize, sim::Client)>,
+    /// Whether the nodes answer CLUSTER SLOTS.
+    has_map: bool,
+    map_queries: u64,
 }
 
 fn address(node: usize) -> SocketAddr {
@@ -31,12 +39,30 @@ fn address(node: usize) -> SocketAddr {
 }
 
 impl ClusterState {
+    fn write_slots(&mut self, reply: &mut Writer<'_>) {
+        self.map_queries += 1;
+        let ranges = || self.owners.chunk_by(usize::eq);
+        reply.array(ranges().count());
+        let mut first = 0;
+        for range in ranges() {
+            reply.array(3);
+            reply.integer(first);
+            first += range.len() as i64;
+            reply.integer(first - 1);
+            reply.array(2);
+            reply.bulk(address(range[0]).ip().to_string().as_bytes());
+            reply.integer(7000);
+        }
+    }
+
     fn answer(&mut self, node: usize, asking: bool, arguments: &[Vec<u8>], reply: &mut Writer<'_>) {
         let key = arguments.get(1).cloned().unwrap_or_default();
         let slot = slot_of(&key);
         let owner = self.owners[usize::from(slot)];
         match (&arguments[0][..], self.moving.get(&slot)) {
             (b"PING", _) => return reply.simple("PONG"),
+            (b"CLUSTER", _) if self.has_map => return self.write_slots(reply),
+            (b"CLUSTER", _) => return reply.error("NOPERM no map"),
             (b"ASKING", _) => return reply.ok(),
             (_, Some(to)) if owner == node => {
                 self.redirects += 1;
@@ -64,7 +90,13 @@ impl ClusterState {
 }
 
 fn serve(cluster: Rc<RefCell<ClusterState>>, node: usize) -> impl FnMut(sim::Client, &mut Vec<u8>, &mut Say) {
-    move |_, received, say| {
+    move |client, received, say| {
+        if !cluster.borrow().clients.contains(&(node, client)) {
+            cluster.borrow_mut().clients.push((node, client));
+        }
+        if cluster.borrow().silent == Some(node) {
+            return;
+        }
         let (mut replies, mut asking) = (Vec::new(), false);
         for command in take_commands(received) {
             let mut cluster = cluster.borrow_mut();
@@ -84,7 +116,7 @@ fn run(load: Load, owners: Vec<usize>, moving: BTreeMap<u16, usize>) -> (Statist
         connections: 6,
         ..load
     };
-    let cluster = ClusterState { owners, moving, values: BTreeMap::new(), redirects: 0 };
+    let cluster = ClusterState { owners, moving, ..ClusterState::default() };
     let cluster = Rc::new(RefCell::new(cluster));
     let mut simulation: Simulation<Client> = Simulation::new(1, Setup::new(load));
     for node in 0..3 {
@@ -150,4 +182,127 @@ fn endless_redirects_are_counted_as_failures() {
     let (result, _) = run(load, vec![0; SLOTS], moving);
     assert_eq!(result.errors.of(ErrorKind::Redirected), result.errors.sum());
     assert_eq!(result.errors.sum(), 50);
+}
+
+/// A run of six seconds during which the test changes the cluster. The first nodes divide the slots, and node 3 is a replica.
+struct ChangingCluster {
+    simulation: Simulation<Client>,
+    state: Rc<RefCell<ClusterState>>,
+}
+
+impl ChangingCluster {
+    /// Returns after the first 1.5 seconds of the run.
+    fn start(nodes: usize, per_second: Option<u64>) -> Self {
+        let owners: Vec<usize> = (0..SLOTS).map(|slot| slot * nodes / SLOTS).collect();
+        let load = Load {
+            targets: (0..nodes).map(address).collect(),
+            map_sources: vec![address(3)],
+            slot_owners: Some(owners.iter().map(|owner| *owner as u16).collect()),
+            rate: per_second.map(|rate| Rate { milli: rate * 1000 }),
+            duration: Some(Duration::from_secs(6)),
+            timeout: Duration::from_secs(2),
+            preload: false,
+            connections: 3,
+            ..Load::default()
+        };
+        let state = Rc::new(RefCell::new(ClusterState { owners, has_map: true, ..ClusterState::default() }));
+        let mut new = Self { simulation: Simulation::new(1, Setup::new(load)), state };
+        (0..4).for_each(|node| new.start_node(node));
+        new.wait_ms(1500);
+        assert_eq!(new.state.borrow().map_queries, 0, "a healthy cluster should not be queried");
+        new
+    }
+
+    fn wait_ms(&mut self, millis: u64) {
+        self.simulation.run_for(Duration::from_millis(millis));
+    }
+
+    fn start_node(&mut self, node: usize) {
+        self.simulation.serve_at(address(node), serve(self.state.clone(), node));
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.simulation.unserve(&address(node).into());
+        for (_, client) in self.state.borrow_mut().clients.extract_if(.., |(of, _)| *of == node) {
+            self.simulation.reset(client);
+        }
+    }
+
+    fn move_slots(&self, from: usize, to: usize) {
+        self.state
+            .borrow_mut()
+            .owners
+            .iter_mut()
+            .filter(|owner| **owner == from)
+            .for_each(|owner| *owner = to);
+    }
+
+    fn finish(mut self) -> Statistics {
+        assert!(self.simulation.run_within(Duration::from_secs(60), |simulation| simulation.drained(NODE)));
+        self.simulation.shard(NODE, CoreId(0)).result.clone()
+    }
+}
+
+#[test]
+fn a_killed_node_fails_only_its_own_requests() {
+    for rate in [Some(600), None] {
+        let mut cluster = ChangingCluster::start(3, rate);
+        cluster.kill(1);
+        cluster.wait_ms(2000);
+        cluster.start_node(1);
+        let rows = cluster.finish().timeline.rows();
+        let (answered, refused) = (rows[2].answered(), rows[2].kinds["dial_refused"].count);
+        assert!(answered > rows[0].answered() / 2, "{answered}");
+        assert!((25..42).contains(&(100 * refused / (answered + refused))), "{answered} {refused}");
+        assert!((3400..3700).contains(&rows[3].kinds["dial_refused"].last_ms));
+        assert_eq!(rows[4].errors, 0);
+    }
+}
+
+#[test]
+fn a_silent_node_does_not_delay_other_nodes_at_a_fixed_rate() {
+    let cluster = ChangingCluster::start(3, Some(600));
+    cluster.state.borrow_mut().silent = Some(1);
+    let result = cluster.finish();
+    assert!(result.timeline.rows()[2..6].iter().all(|row| (350..450).contains(&row.answered())));
+    assert!(result.errors.of(ErrorKind::Timeout) > 400 && result.errors.of(ErrorKind::Unsent) > 300);
+    assert_eq!(Some(result.answered + result.errors.sum()), result.offered);
+}
+
+#[test]
+fn a_replica_is_found_after_the_only_master_is_killed() {
+    for rate in [Some(600), None] {
+        let mut cluster = ChangingCluster::start(1, rate);
+        cluster.kill(0);
+        cluster.wait_ms(300);
+        cluster.move_slots(0, 3);
+        let result = cluster.finish();
+        assert!((50..300).contains(&result.errors.sum()), "{:?}", result.errors);
+        assert!(result.timeline.rows()[2..6].iter().all(|row| row.errors == 0 && row.answered() > 590));
+    }
+}
+
+#[test]
+fn requests_for_a_silent_master_move_to_its_successor_before_the_timeout() {
+    let cluster = ChangingCluster::start(1, Some(600));
+    cluster.state.borrow_mut().silent = Some(0);
+    cluster.move_slots(0, 3);
+    let result = cluster.finish();
+    // Only the three requests that the old master has received are lost.
+    assert_eq!((result.answered, result.errors.of(ErrorKind::Timeout)), (3597, 3));
+    assert!(result.timeline.rows()[2].answered() > 590);
+}
+
+#[test]
+fn a_drained_node_leaves_and_returns_without_errors() {
+    let mut cluster = ChangingCluster::start(2, Some(600));
+    cluster.move_slots(1, 2);
+    cluster.wait_ms(500);
+    cluster.kill(1);
+    cluster.wait_ms(1000);
+    cluster.start_node(1);
+    cluster.move_slots(0, 1);
+    let result = cluster.finish();
+    assert_eq!((result.answered, result.errors.sum()), (3600, 0));
+    assert!(result.latencies.redirect.len() < 100, "the whole map should be fetched after a redirect");
 }

@@ -94,8 +94,9 @@ impl Client {
     /// Counts the errors of a lost connection. If the connection had been established, it is reopened.
     ///
     /// The first request in flight fails with `kind`, and the other requests count as lost. However, if `kind` is a timeout, all requests
-    /// count as timeouts. If no request was in flight, the connection itself counts as one error. A failed dial in a fixed-rate run is not
-    /// counted, because the requests that could not be sent are counted instead.
+    /// count as timeouts. If no request was in flight, the connection itself counts as one error. A failed dial in a fixed-rate run or in a
+    /// cluster is not counted, because the requests that could not be sent are counted instead. A cluster node without slots may close its
+    /// idle connections.
     pub(super) fn on_connection_lost(&mut self, index: u32, kind: ErrorKind, now: Instant) {
         let stage = self.stage;
         let reads_back = stage == Stage::ReadingBack;
@@ -120,7 +121,13 @@ impl Client {
                 history.record(index, EntryKind::Write, (key, version), request.sent, None);
             }
         }
-        if !is_counted && (was_open || !self.pacing.is_open_loop()) {
+        self.on_node_error(index, (!was_open).then_some(kind), now);
+        let is_routing = self.routing.is_some() && stage != Stage::Connecting;
+        let is_error = match was_open {
+            true => self.retired_node(index).is_none(),
+            false => !is_routing && !self.pacing.is_open_loop(),
+        };
+        if !is_counted && is_error {
             let measured = match stage {
                 Stage::Connecting => true,
                 Stage::Preloading | Stage::ReadingBack => false,
@@ -143,8 +150,9 @@ impl Client {
                     self.dialler.want_only(core::iter::empty());
                 }
                 // A run without a duration does not retry failed dials, because the run would otherwise wait forever
-                // for a server that is gone.
-                if reads_back || stage == Stage::Running && self.load.duration.is_some() {
+                // for a server that is gone. A cluster is not gone as long as any of its nodes replies.
+                let is_cluster_alive = is_routing && now.since(self.last_reply) < self.load.timeout;
+                if reads_back || is_cluster_alive || stage == Stage::Running && self.load.duration.is_some() {
                     self.dialler.retry(index, now);
                 }
             }

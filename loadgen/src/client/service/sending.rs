@@ -1,7 +1,6 @@
 //! Sends the requests of each stage on the connections that are free.
 
 use super::{Client, PACING_TIMER};
-use crate::client::cluster_routing::QueuedRequest;
 use crate::client::message::Message;
 use crate::client::protocol;
 use crate::client::request::Request;
@@ -47,7 +46,7 @@ impl Client {
     fn has_room(&mut self) -> bool {
         match self.routing {
             None => self.connections.longest_free(0).is_some(),
-            Some(_) => self.in_flight() < self.connections.capacity(),
+            Some(_) => self.in_flight() < self.cluster_capacity(),
         }
     }
 
@@ -61,6 +60,13 @@ impl Client {
         self.send_queued(cx);
         for _ in 0..BURST_MAX {
             let is_full = self.result.history.as_ref().is_some_and(History::is_full);
+            if self.requests_left == Some(0)
+                && self.in_flight() > self.connections.capacity()
+                && self.routing.is_some()
+            {
+                // All of the requests must be sent, so wait for the queues of the cluster's nodes.
+                return;
+            }
             if is_full || self.requests_left == Some(0) {
                 return self.drain(cx.now(), is_full, cx);
             }
@@ -130,17 +136,11 @@ impl Client {
 
     /// Sends the request to the node that owns its key, or queues it if that node has no free connection.
     fn send(&mut self, request: Request, cx: &mut impl Context<Message = Message>) {
-        let node = self.routing.as_ref().map_or(0, |routing| {
-            self.key.clear();
-            write_key(&mut self.key, request.operation.key, self.load.key_size);
-            self.connections.open_node(routing.node_of(&self.key))
-        });
-        let Some(free) = self.connections.longest_free(node) else {
-            let routing =
-                self.routing.as_mut().expect("outside a cluster, has_room guarantees a free connection");
-            return routing.push_back(node, QueuedRequest { request, asking: false });
-        };
-        self.send_on(free, request, cx);
+        let node = self.node_for(&request);
+        match self.connections.longest_free(node) {
+            Some(free) => self.send_on(free, request, cx),
+            None => self.queue_or_fail(node, request),
+        }
     }
 
     /// Sends the request on a connection that has been free since `free_since`.

@@ -46,8 +46,12 @@ impl Client {
         loop {
             match self.dialler.next(cx.now()) {
                 NextDial::Now(index) => {
-                    let node = self.connections.node(index);
-                    let to = self.routing.as_ref().map(|routing| routing.nodes[usize::from(node)]);
+                    if let Some(node) = self.retired_node(index) {
+                        node.parked.push(index);
+                        self.dialler.on_dial_ended();
+                        continue;
+                    }
+                    let to = self.cluster_node(index).map(|node| node.address);
                     let conn = cx.dial(dial(&self.load, index, to, cx.now() + self.load.timeout));
                     self.connections.on_dialled(index, conn, cx.now());
                 }
@@ -111,6 +115,7 @@ impl Client {
         let unsent = if self.requests_left == Some(0) { 0 } else { self.pacing.untaken(from, until) };
         let rate = self.load.rate.map_or(1.0, |rate| rate.per_second() / f64::from(self.cores));
         self.result.record_unsent(unsent, rate);
+        self.discard_backlog(cx.now());
         self.result.offered = self.pacing.is_open_loop().then_some(self.taken + unsent);
         self.result.measured = Some(until.since(from));
         self.result.cut_short = early;
@@ -134,6 +139,7 @@ impl Client {
         self.give_up_at = Some(cx.now() + READ_BACK_MAX);
         let closed = (0..self.connections.count()).filter(|index| self.connections.conn(*index).is_none());
         self.dialler.want_only(closed);
+        self.routing.iter_mut().flat_map(|routing| &mut routing.nodes).for_each(|node| node.parked.clear());
         self.advance(cx);
     }
 
@@ -162,6 +168,9 @@ impl Client {
             }
             self.result.timeline.advance_to(self.window.second(cx.now()));
         }
+        if matches!(self.stage, Stage::Running | Stage::Draining) {
+            self.result.timeline.elapsed = cx.now().since(self.window.start);
+        }
         self.ticks += 1;
         let timeout = machine::time::nanos(self.load.timeout);
         let then = Instant::from_nanos(cx.now().nanos().saturating_sub(timeout));
@@ -170,6 +179,7 @@ impl Client {
             self.expire_queued(then, cx.now());
             self.keys.allow_retries();
         }
+        self.check_topology(cx);
         self.dialler.start_retries(cx.now());
         self.dial(cx);
         if self.give_up_at.is_some_and(|at| at <= cx.now()) {

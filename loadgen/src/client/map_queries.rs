@@ -1,0 +1,125 @@
+//! Fetches a cluster's slot map during a run, because a node that has failed cannot redirect to its successor.
+//!
+//! Each query uses a connection of its own and goes to the next known address, which may be a replica. A query does
+//! not wait for the previous one, so a silent node does not delay the discovery of a failover.
+
+use super::dialler::dial;
+use crate::plan::{Load, NODES_MAX, SlotRange, known_address, parse_slot_ranges};
+use machine::{ConnId, Context, Input, Instant};
+use std::net::SocketAddr;
+use std::time::Duration;
+use wire::Outcome;
+use wire::resp::{self, Replies, ReplyLimits};
+
+/// A query is abandoned after this time, which also bounds the number of concurrent queries.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct MapQueries {
+    addresses: Vec<SocketAddr>,
+    /// The number of queries so far, which selects the next address.
+    count: usize,
+    pub(super) last_started: Instant,
+    pending: Vec<Query>,
+}
+
+#[derive(Debug)]
+struct Query {
+    conn: ConnId,
+    address: SocketAddr,
+    previous_started: Instant,
+    deadline: Instant,
+    replies: Replies,
+    /// The number of replies to login commands that still precede the map.
+    logins_left: usize,
+}
+
+/// One node's view of the cluster.
+pub(super) struct FetchedMap {
+    pub(super) ranges: Vec<SlotRange>,
+    /// The map was fetched because of the nodes that became suspect after this time.
+    pub(super) suspects_after: Instant,
+}
+
+impl MapQueries {
+    pub(super) fn new(load: &Load) -> Self {
+        let mut new =
+            Self { addresses: Vec::new(), count: 0, last_started: Instant::ZERO, pending: Vec::new() };
+        load.map_sources.iter().chain(&load.targets).for_each(|address| new.add_address(*address));
+        new
+    }
+
+    pub(super) fn add_address(&mut self, address: SocketAddr) {
+        if self.addresses.len() < NODES_MAX && !self.addresses.contains(&address) {
+            self.addresses.push(address);
+        }
+    }
+
+    pub(super) fn start(&mut self, load: &Load, cx: &mut impl Context) {
+        let address = self.addresses[self.count % self.addresses.len()];
+        self.count += 1;
+        let deadline = cx.now() + QUERY_TIMEOUT;
+        self.pending.push(Query {
+            conn: cx.dial(dial(load, 0, Some(address), deadline)),
+            address,
+            previous_started: core::mem::replace(&mut self.last_started, cx.now()),
+            deadline,
+            replies: Replies::new(ReplyLimits::default()),
+            logins_left: 0,
+        });
+    }
+
+    pub(super) fn expire(&mut self, cx: &mut impl Context) {
+        let now = cx.now();
+        self.pending.extract_if(.., |query| query.deadline <= now).for_each(|query| cx.abort(query.conn));
+    }
+
+    pub(super) fn on_open(&mut self, conn: ConnId, load: &Load, cx: &mut impl Context) {
+        let Some(query) = self.pending.iter_mut().find(|query| query.conn == conn) else { return };
+        let mut requests = Vec::new();
+        for command in load.login.commands() {
+            requests.extend_from_slice(command);
+            query.logins_left += 1;
+        }
+        resp::write_request(&mut requests, &[b"CLUSTER", b"SLOTS"]);
+        cx.write(conn, &requests);
+    }
+
+    /// Returns the map when it has arrived completely. An error reply ends the query without a result.
+    pub(super) fn on_bytes(
+        &mut self,
+        conn: ConnId,
+        input: &mut Input<'_>,
+        load: &Load,
+        cx: &mut impl Context,
+    ) -> Option<FetchedMap> {
+        let query = self.pending.iter_mut().find(|query| query.conn == conn)?;
+        let asked = query.address.ip();
+        let ranges = loop {
+            match query.replies.next(input.bytes()) {
+                Outcome::Partial { .. } => return None,
+                Outcome::Fault(_) => break None,
+                Outcome::Done { used, .. } if query.logins_left > 0 => {
+                    query.logins_left -= 1;
+                    input.consume(used);
+                }
+                Outcome::Done { value, .. } => {
+                    break parse_slot_ranges(value, |host, _| known_address(host, asked, &load.node_names))
+                        .ok();
+                }
+            }
+        };
+        let suspects_after = query.previous_started;
+        cx.abort(conn);
+        self.on_close(conn);
+        let ranges = ranges?;
+        for range in &ranges {
+            range.replicas.iter().chain([&range.owner]).for_each(|address| self.add_address(*address));
+        }
+        Some(FetchedMap { ranges, suspects_after })
+    }
+
+    pub(super) fn on_close(&mut self, conn: ConnId) {
+        self.pending.retain(|query| query.conn != conn);
+    }
+}
