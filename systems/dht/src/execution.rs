@@ -17,7 +17,9 @@ mod locks;
 mod long_script;
 mod maintenance;
 mod memory;
+mod migration;
 pub(crate) mod outbox;
+pub(crate) mod ownership;
 mod pipelined_writes;
 mod publishing;
 pub(crate) mod replicated;
@@ -49,7 +51,7 @@ use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
 use crate::log::recovery::{Recovery, Summary};
-use crate::log::sequencer::Sequencer;
+use crate::log::sequencer::{LogInput, Sequencer};
 use crate::message::{DhtContext, LogState};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::{Result, StorageError};
@@ -66,7 +68,10 @@ use long_script::LongScript;
 use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
 use maintenance::Maintenance;
 use memory::MemoryLimit;
+use migration::Migration;
+use migration::cores::MigrationWork;
 use outbox::{Outbox, Shipment};
+use ownership::{OwnershipView, check_served};
 use pipelined_writes::PipelinedWrites;
 use publishing::OutgoingEvents;
 use replicated::Replicated;
@@ -126,6 +131,10 @@ pub(crate) struct Engine {
     pub(crate) replica: Option<Box<Replica>>,
     /// Present on every core of a replicated node.
     pub(crate) replicated: Option<Box<Replicated>>,
+    ownership: OwnershipView,
+    /// Present on core 0 of a leader that has a shard map.
+    migration: Option<Box<Migration>>,
+    migration_work: MigrationWork,
     snapshot: SnapshotCopy,
     check_steps: CheckSteps,
     exports: Exports,
@@ -171,6 +180,9 @@ impl Engine {
             sequencer: None,
             replica: None,
             replicated: None,
+            ownership: OwnershipView::default(),
+            migration: None,
+            migration_work: MigrationWork::default(),
             snapshot: SnapshotCopy::default(),
             check_steps: CheckSteps::default(),
             exports: Exports::default(),
@@ -228,6 +240,7 @@ impl Engine {
             store.users.context = rule_context(self.settings.grants_all_channels);
         }
         self.copy_users();
+        self.run_instructions();
     }
 
     /// Must be called at the start of every event that may execute a command.
@@ -294,7 +307,11 @@ impl Engine {
                 }
                 self.admit_write(command.has(DENYOOM).then_some(|| request.bytes()))?;
             }
+            let is_served = self.serves(request.slot);
             let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+            if !is_served {
+                check_served(request, &keyspace)?;
+            }
             call(request, &self.limits, first_key, &mut keyspace, reply)
         });
         if let Err(error) = result {
@@ -339,13 +356,20 @@ impl Engine {
                 .for_each(|transaction| self.begin_strict_order(transaction)),
             Shipment::EndStrictOrder => self.strict_transactions -= 1,
             Shipment::Log(input) => match &mut self.replica {
-                Some(replica) => replica.on_input(from, input, cx),
+                Some(replica) => {
+                    if let (Some(migration), LogInput::Batch { effects, .. }) = (&mut self.migration, &input)
+                    {
+                        migration.on_effects(effects);
+                    }
+                    replica.on_input(from, input, cx)
+                }
                 None => self.sequencer().on_input(from, input, cx),
             },
             Shipment::CheckPoint { cutoff, term } => {
                 self.replica.iter_mut().for_each(|replica| replica.on_check_point(cutoff, term, cx))
             }
             Shipment::Directive(directive) => self.on_directive(directive, cx),
+            Shipment::Migration(shipment) => self.on_migration_shipment(from, *shipment, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Topic(change) => self.on_topic_change(from, change),
             Shipment::Event(_)
@@ -353,6 +377,7 @@ impl Engine {
             | Shipment::Topology(_)
             | Shipment::Export(..)
             | Shipment::Blocked(..)
+            | Shipment::Displaced(..)
             | Shipment::Acl(_) => {
                 unreachable!("the service receives these shipments")
             }
@@ -365,6 +390,7 @@ impl Engine {
         self.start_long_script(cx);
         self.schedule_snapshot_step(cx);
         self.send_effects();
+        self.continue_draining(cx);
         while let Some(shipment) = self.outbox.take_own() {
             let replies = self.on_shipment(self.shard.core, shipment, cx);
             assert!(replies.is_none(), "replies to this core are delivered at the end of their event");

@@ -23,7 +23,9 @@ pub(crate) mod journal;
 pub(crate) mod libraries;
 pub(crate) mod lists;
 pub(crate) mod loan;
+mod moving_slots;
 mod notifications;
+pub(crate) mod ownership;
 pub(crate) mod pending_jobs;
 pub(crate) mod programs;
 mod reclaim;
@@ -250,6 +252,7 @@ impl<'a> Keyspace<'a> {
 
     /// Removes all keys of one database.
     pub(crate) fn flush(&mut self, database: u8) {
+        self.stores[0].moving.flushed_at = Some(self.now);
         for store in self.stores.iter_mut().filter(|store| !store.databases.table(database).is_empty()) {
             let count = store.databases.table(database).len();
             self.journal
@@ -272,12 +275,12 @@ impl<'a> Keyspace<'a> {
         self.store(key).watches.add(client, key.database, key.name);
     }
 
-    /// Stops watching a key. Returns whether it has changed or expired since the client began to watch it.
+    /// Stops watching a key. Returns whether it has changed, expired or moved since the client began to watch it.
     pub(crate) fn unwatch(&mut self, key: Key<'_>) -> bool {
         self.save(key);
         self.find(key);
         let client = self.client;
-        self.store(key).watches.remove(client, key.database, key.name)
+        self.store(key).watches.remove(client, key.database, key.name) || !self.serves(key.location.slot())
     }
 
     /// Stores a whole value under a key. Every element is logged, instead of a reference to the source key, because during recovery the

@@ -340,6 +340,7 @@ impl Service for Dht {
         {
             store.discard(copy);
         }
+        self.engine.continue_migration(cx);
         self.deliver_own_shipments(cx);
         self.announce_topics();
         self.engine.end_turn(cx);
@@ -386,6 +387,8 @@ impl Service for Dht {
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
             Some(Timer::CheckStep) => self.engine.on_check_timer(),
             Some(Timer::JobReview) => self.engine.on_job_review_timer(),
+            // The work of these timers is done at the end of the turn.
+            Some(Timer::Migration | Timer::SlotDrain) => {}
             Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
             Some(Timer::Access) => self.retry_waiting(cx),
             Some(Timer::OpeningPipes) => self.opening_pipes.evict(cx),

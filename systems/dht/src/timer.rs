@@ -44,12 +44,16 @@ pub(crate) enum Timer {
     CheckStep,
     /// Ages the pending jobs of job queues, and requeues the jobs that earlier leaders popped.
     JobReview,
+    /// Causes a step of the migration of slots.
+    Migration,
+    /// Checks whether the transactions from before the closing of slots have ended.
+    SlotDrain,
     /// Closes the accepted pipes that have not sent their token in time.
     OpeningPipes,
 }
 
 impl Timer {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 23] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -70,6 +74,8 @@ impl Timer {
         Self::OutdatedPipes,
         Self::CheckStep,
         Self::JobReview,
+        Self::Migration,
+        Self::SlotDrain,
         Self::OpeningPipes,
     ];
 

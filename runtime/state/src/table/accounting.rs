@@ -12,11 +12,16 @@ use super::{FREED_AT_ONCE_MAX, Table, hash_by, named_mut, of_slot, of_slot_mut};
 use crate::slot::Slot;
 
 impl Table {
-    /// Returns a segment with room for an entry of this hash, creating one if necessary.
-    pub(super) fn make_room(&mut self, slot: Slot, hash: u32) -> u32 {
+    #[inline]
+    pub(super) fn allocate_slots(&mut self) {
         if self.slots.is_empty() {
             self.slots = core::iter::repeat_with(|| None).take(Slot::COUNT).collect();
         }
+    }
+
+    /// Returns a segment with room for an entry of this hash, creating one if necessary.
+    pub(super) fn make_room(&mut self, slot: Slot, hash: u32) -> u32 {
+        self.allocate_slots();
         // A second split is needed only if all 64 entries fall into the same half.
         loop {
             let table = self.slots[slot.index()].get_or_insert_with(|| {
@@ -122,7 +127,7 @@ impl Table {
     }
 
     /// Updates a segment's expiry hint and its positions in the segment indexes.
-    fn register(&mut self, name: SegmentName) {
+    pub(super) fn register(&mut self, name: SegmentName) {
         let segment = named_mut(&mut self.slots, name);
         let earliest = segment.earliest();
         self.hints.set(name, segment, earliest);

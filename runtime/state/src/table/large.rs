@@ -203,6 +203,10 @@ impl LargeEntries {
         self.places.iter().filter(|large| !large.is_vacant())
     }
 
+    pub(super) fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {
+        self.places.into_iter().filter_map(Large::into_object)
+    }
+
     pub(super) fn places_from(&mut self, place: usize) -> &mut [Large] {
         self.places.get_mut(place..).unwrap_or_default()
     }

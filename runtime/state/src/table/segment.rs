@@ -19,7 +19,7 @@ use super::entry::{Entry, Object, View};
 use super::large::{Large, LargeEntries};
 use super::record::{self, Draft, NEVER, Record};
 use super::segment_index::{HINT_BYTES, Listing, SEGMENT_ENTRIES_MAX, Scope, SegmentName};
-use super::size_classes::SizeClasses;
+use super::size_classes::{Footprint, SizeClasses};
 use super::usage::{Track, Usage};
 use machine::WallTime;
 
@@ -405,10 +405,17 @@ impl Segment {
 
     /// Subtracts the segment's entries from the size classes. Call this before the segment is dropped.
     pub(super) fn remove_from_size_classes(&self, sizes: &mut SizeClasses) {
-        self.large_entries
-            .iter()
-            .flat_map(|large_entries| large_entries.iter())
-            .for_each(|large| sizes.remove(large.footprint()));
+        self.footprints().for_each(|footprint| sizes.remove(footprint));
+    }
+
+    /// Returns the memory of each large entry.
+    pub(super) fn footprints(&self) -> impl Iterator<Item = Footprint> {
+        self.large_entries.iter().flat_map(|large_entries| large_entries.iter()).map(Large::footprint)
+    }
+
+    /// Removes the large entries of a segment that is about to be dropped, and returns their objects.
+    pub(super) fn take_objects(&mut self) -> impl Iterator<Item = Box<dyn Object>> {
+        self.large_entries.take().into_iter().flat_map(|large_entries| large_entries.into_objects())
     }
 
     /// Returns the earliest deadline in the segment.

@@ -117,6 +117,33 @@ impl Table {
         self.free_later(slot)
     }
 
+    /// Moves the entries of a slot to another table without copying them, in time proportional to the number of its
+    /// segments and large entries. A scan of the slot can continue in the other table.
+    ///
+    /// # Panics
+    /// Panics if `to` has entries in the slot, or if the tables were created from different random generators.
+    pub fn move_slot(&mut self, slot: Slot, to: &mut Self) {
+        assert_eq!(to.slot_len(slot), 0, "the slot is empty in the receiving table");
+        if self.clear_slot(slot) == 0 {
+            return;
+        }
+        assert_eq!(self.hash(b"key"), to.hash(b"key"), "both tables have the same hash function");
+        let table = self.pending_free.pop().expect("the slot was just cleared");
+        let segments = 0..table.segments() as u32;
+        for footprint in segments.clone().flat_map(|segment| table.segment(segment).footprints()) {
+            self.sizes.remove(footprint);
+            to.sizes.add(footprint);
+        }
+        self.sizes.count_turnover(table.bytes);
+        to.sizes.count_turnover(table.bytes);
+        to.len += table.len;
+        to.expiring += table.expiring;
+        to.bytes += table.bytes;
+        to.allocate_slots();
+        to.slots[slot.index()] = Some(table);
+        segments.for_each(|segment| to.register(SegmentName { slot, segment }));
+    }
+
     /// Empties all slots, in O([`Slot::COUNT`]) time. [`Table::free_some`] frees the memory.
     pub fn clear(&mut self) {
         self.hints = Hints::default();
@@ -128,11 +155,21 @@ impl Table {
 
     /// Frees up to `budget` cleared segments, of at most 64 entries each. Returns true if more are left.
     pub fn free_some(&mut self, budget: usize) -> bool {
+        self.free_some_except_objects(budget, drop)
+    }
+
+    /// Does the same as [`free_some`](Self::free_some), but passes each object to `on_object` instead of dropping it.
+    pub fn free_some_except_objects(
+        &mut self,
+        budget: usize,
+        mut on_object: impl FnMut(Box<dyn Object>),
+    ) -> bool {
         for _ in 0..budget {
             let Some(table) = self.pending_free.last_mut() else { return false };
-            let last = table.segment(table.segments() as u32 - 1);
+            let last = table.segment_mut(table.segments() as u32 - 1);
             last.remove_from_size_classes(&mut self.sizes);
             self.sizes.count_turnover(last.allocated());
+            last.take_objects().for_each(&mut on_object);
             if table.pop().is_none() {
                 self.pending_free.pop();
             }

@@ -156,6 +156,9 @@ fn swapdb(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         args.integer(index).ok().and_then(|number| i32::try_from(number).ok()).ok_or(error)?;
     }
     let (one, other) = (args.database(1)?, args.database(2)?);
+    if !keyspace.serves_all_slots() {
+        return Err("ERR SWAPDB is not allowed in cluster mode".into());
+    }
     if one != other {
         keyspace.swap(one, other);
     }

@@ -81,8 +81,8 @@ impl Strings {
 }
 
 fn sort(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, may_store: bool) -> Result {
-    let mut options =
-        Options::parse(args, may_store, keyspace.has_other_nodes.then(|| Slot::of(args.at(1))))?;
+    let is_partial = keyspace.has_other_nodes || !keyspace.serves_all_slots();
+    let mut options = Options::parse(args, may_store, is_partial.then(|| Slot::of(args.at(1))))?;
     let must_be_deterministic = options.destination.is_some() || keyspace.is_in_script;
     let value = keyspace.read(args.key(1, keyspace));
     if options.keeps_order && must_be_deterministic && matches!(value, Some(ValueRef::Set(_))) {

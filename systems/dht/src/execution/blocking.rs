@@ -12,6 +12,7 @@ use crate::commands::request::{self, Request};
 use crate::commands::row::{DENYOOM, Handler, WRITE};
 use crate::config::Limits;
 use crate::execution::outbox::Shipment;
+use crate::execution::ownership::check_served;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::tracked_requests::execute_tracked;
 use crate::execution::transaction::Transaction;
@@ -111,6 +112,7 @@ impl Engine {
         let mut blocked = None;
         let result = Reply::write(into, request.reply_to.format, |reply| {
             admission?;
+            check_served(request, &keyspace)?;
             attempt(request, &self.limits, &mut keyspace, reply, Attempt::First(&mut blocked))
         });
         result.err().inspect(|error| self.stats.failed(request.command, error));

@@ -4,6 +4,7 @@ use super::{Engine, call};
 use crate::commands::request::{self, Request};
 use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::Limits;
+use crate::execution::ownership::check_served;
 use crate::execution::transaction::{Queued, WatchedKeys};
 use crate::keyspace::Keyspace;
 use crate::protocol::buffer::Buffer;
@@ -87,6 +88,7 @@ pub(super) fn execute_one(
         if !has_room && !request.command.has(WRITE) {
             return Err(Error::REPLY_TOO_LONG);
         }
+        check_served(request, keyspace)?;
         let first_key = request.command.has_one_key.then(|| keyspace.locate(request.slot, request.words[1]));
         call(request, limits, first_key.flatten(), keyspace, reply)?;
         reply.check_length(if has_room { usize::MAX } else { SHORT_REPLY_MAX })

@@ -2,9 +2,10 @@
 //!
 //! An executor borrows only the data that it needs and not the engine, so that it can also run on a pool thread.
 
-use crate::commands::request::{Decoded, Request};
+use crate::commands::request::{self, Decoded, Request};
 use crate::commands::row::Handler;
 use crate::execution::exec::{self, EXEC_REPLY_MAX};
+use crate::execution::ownership::check_served;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::Environment;
 use crate::execution::transaction::{Purpose, Retry, Transaction, WatchedKeys};
@@ -55,12 +56,14 @@ impl Executor<'_> {
         let decoded = Decoded::next(&transaction.requests, &mut next, &mut words).expect("a request is left");
         let request = decoded.request(&words);
         let header = Header { to: request.reply_to, kind: Kind::Reply, is_write: transaction.may_write() };
-        replies::write(header, into, |into| match transaction.check_admission() {
-            Ok(()) => self.execute(&request, transaction, usize::MAX, into),
-            Err(error) => {
-                self.environment.stats.error(&error);
-                let _ = Reply::write(into, header.to.format, |_| Err(error));
-                Ok(())
+        replies::write(header, into, |into| {
+            match check_served(&request, &self.keyspace).and_then(|()| transaction.check_admission()) {
+                Ok(()) => self.execute(&request, transaction, usize::MAX, into),
+                Err(error) => {
+                    self.environment.stats.error(&error);
+                    let _ = Reply::write(into, header.to.format, |_| Err(error));
+                    Ok(())
+                }
             }
         })
         .map_err(|retry| (retry, transaction.position))?;
@@ -79,10 +82,17 @@ impl Executor<'_> {
         let first_kind = if transaction.has_server_commands { Kind::BeginExec } else { Kind::Reply };
         let mut entry = replies::begin(header(first_kind), into);
         self.keyspace.client = to.conn.to_bits();
+        let mut admission = transaction.check_admission();
+        if !self.keyspace.serves_all_slots() {
+            request::for_each(&transaction.requests, |request| {
+                if let Err(error) = check_served(request, &self.keyspace) {
+                    admission = Err(error);
+                }
+            });
+        }
         let mut is_allowed = false;
         let opening = Reply::write(into, to.format, |reply| {
-            is_allowed =
-                exec::open(count, watched, transaction.check_admission(), &mut self.keyspace, reply)?;
+            is_allowed = exec::open(count, watched, admission, &mut self.keyspace, reply)?;
             Ok(())
         });
         opening.err().inspect(|error| self.environment.stats.error(error));

@@ -6,19 +6,10 @@ use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::{BUDGET, Environment};
-use crate::execution::transaction::{Order, Purpose, Release, Retry, Transaction};
+use crate::execution::transaction::{Collected, Order, Purpose, Release, Retry, Transaction};
 use crate::keyspace::Keyspace;
 use crate::keyspace::store::Store;
 use crate::protocol::buffer::{Buffer, Mark};
-
-/// A transaction at its last stop, with the stores that it uses. This core's store is the last one, and holds the borrowed keys.
-#[derive(Debug)]
-pub(super) struct Collected {
-    pub(super) transaction: Box<Transaction>,
-    pub(super) stores: Vec<Box<Store>>,
-    /// The journal's change counter before the execution.
-    pub(super) changes: u64,
-}
 
 impl Engine {
     /// Executes a transaction at its last stop, and releases all its stops.
@@ -43,6 +34,7 @@ impl Engine {
             Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, *start),
             Purpose::BeginCheck(cutoff) => self.begin_check_on(stores, *cutoff),
             Purpose::BeginExport(id) => self.begin_export_on(stores, *id),
+            Purpose::Migration => return self.lend_stores_to_migration(collected),
             Purpose::Wait(token) if token.is_abandoned() => {}
             Purpose::Wait(token) => self.begin_wait(transaction, token, stores),
             Purpose::Wake { database, key } => {
@@ -143,7 +135,7 @@ impl Engine {
     }
 
     /// Returns the borrowed keys and releases all locks. If a script was interrupted, the rest of the transaction starts again.
-    fn conclude(
+    pub(super) fn conclude(
         &mut self,
         Collected { mut transaction, mut stores, changes }: Collected,
         retry: Option<Interrupted>,
@@ -162,6 +154,7 @@ impl Engine {
         }
         self.store = Some(own);
         self.copy_users();
+        self.run_instructions();
         core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
         lock.into_iter().for_each(|lock| self.locks.release(lock));
         if let Some((retry, script)) = retry {

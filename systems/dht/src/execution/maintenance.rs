@@ -73,7 +73,11 @@ impl Engine {
     pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
         let Some(store) = &self.store else { return };
         let must_compact = self.maintenance.next_to_compact(store).is_some();
-        let wait = if self.maintenance.has_backlog || must_compact || store.has_garbage() || self.must_evict()
+        let wait = if self.maintenance.has_backlog
+            || must_compact
+            || store.has_garbage()
+            || store.tracked.is_sweeping()
+            || self.must_evict()
         {
             BUSY_INTERVAL
         } else {
@@ -97,6 +101,7 @@ impl Engine {
         self.maintenance.due = None;
         let Some(store) = &mut self.store else { return };
         Keyspace::new(core::slice::from_mut(store), &mut self.journal, self.now).expire_some();
+        store.tracked.sweep_some(&mut self.journal.invalidations);
         self.maintenance.has_backlog = self.maintenance.reclaim(store, self.now)
             || store
                 .next_expiry()

@@ -4,6 +4,7 @@ use crate::acl::denial::Denial;
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLogEntry;
 use crate::commands::tracking::TrackingOptions;
+use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Release, Transaction};
 use crate::keyspace::directory::TopicChange;
@@ -37,6 +38,9 @@ pub(crate) enum Shipment {
     EndStrictOrder,
     /// The command of one of the receiver's clients has blocked.
     Blocked(ConnId, Arc<Waiter>),
+    /// The slot of a blocked command has left the shard. The command has not been executed, and its token is taken.
+    Displaced(ConnId, Arc<Waiter>),
+    Migration(Box<MigrationShipment>),
     LongScript(LongScriptEvent),
     /// An event for the receiver's subscribers.
     Event(Arc<Event>),
@@ -173,6 +177,8 @@ impl Shipment {
                 | Self::Tracking(_)
                 | Self::Topology(_)
                 | Self::Blocked(..)
+                | Self::Displaced(..)
+                | Self::Migration(_)
                 | Self::LongScript(_)
                 | Self::Export(..)
                 | Self::Log(LogInput::SnapshotPoint(_)) => 0,

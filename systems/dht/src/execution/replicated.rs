@@ -44,7 +44,7 @@ pub(crate) struct Replicated {
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     deferred: Vec<Box<Transaction>>,
     /// The role or the lease has changed, so clients that wait for one of them should try again.
-    has_changed: bool,
+    pub(super) has_changed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -165,6 +165,9 @@ impl Engine {
         if let Some(state) = &mut self.replicated {
             state.topology = Some(topology);
             state.has_changed = true;
+        }
+        if !self.ownership.stored.is_logged {
+            self.update_slot_states();
         }
     }
 
@@ -287,11 +290,15 @@ impl Engine {
                     }
                     self.were_users_outdated |= !Arc::ptr_eq(&store.users.table, &self.users);
                     self.copy_users();
+                    self.copy_ownership();
                     self.journal.changes += u64::from(!effects.is_empty());
                     self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));
                 }
                 Directive::BeginCheck { cutoff } => begin_check(store, cutoff),
-                Directive::Clear => store.clear(),
+                Directive::Clear => {
+                    store.clear();
+                    self.copy_ownership();
+                }
                 Directive::BeginSnapshot { number, is_urgent } => {
                     self.begin_follower_snapshot(SnapshotStart { number, is_urgent }, cx)
                 }

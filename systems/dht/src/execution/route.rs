@@ -56,6 +56,7 @@ impl Transaction {
             is_at_core_port: false,
             now: WallTime::default(),
             saw_pending_write: false,
+            generation: None,
         })
     }
 
@@ -174,6 +175,12 @@ impl Transaction {
 
     pub(super) fn for_check(cutoff: WallTime, shard: ShardInfo) -> Box<Self> {
         let mut transaction = Self::new(Purpose::BeginCheck(cutoff), shard.core, Access::Store);
+        transaction.stops = shard.all_cores().map(Stop::new).collect();
+        transaction
+    }
+
+    pub(super) fn for_migration(shard: ShardInfo) -> Box<Self> {
+        let mut transaction = Self::new(Purpose::Migration, shard.core, Access::Store);
         transaction.stops = shard.all_cores().map(Stop::new).collect();
         transaction
     }

@@ -264,10 +264,10 @@ impl ScriptHost<'_, '_, '_> {
         if longest > limits.value_max {
             return Err(Error::VALUE_TOO_LONG);
         }
-        if self.keyspace.has_other_nodes
+        let is_on_other_node = self.keyspace.has_other_nodes
             && self.environment.scope.is_none()
-            && !command.keys_of(words).all(|key| self.keyspace.owns(key))
-        {
+            && !command.keys_of(words).all(|key| self.keyspace.owns(key));
+        if is_on_other_node || !self.keyspace.serves_keys(command.keys_of(words)) {
             return Err("ERR Script attempted to access a non local key in a cluster node".into());
         }
         if command.has(WRITE) {

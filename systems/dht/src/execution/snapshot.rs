@@ -61,7 +61,9 @@ impl SnapshotCopy {
 
 fn begin_copy(store: &mut Store) {
     let mut output = Effects::default();
-    store.pending_jobs.write(&mut output.effects);
+    store.end_snapshot();
+    store.begin_ownership_copy(&mut output.effects);
+    store.pending_jobs.write(|_| true, &mut output.effects);
     // All stores have the same users, libraries and scripts, so only the first one copies them.
     if store.core == SEQUENCER {
         if let Some(changes) = store.users.snapshot() {
@@ -73,7 +75,6 @@ fn begin_copy(store: &mut Store) {
             .replicated_scripts()
             .for_each(|script| Effect::AddScript(&script.body).write(&mut output.effects));
     }
-    store.end_snapshot();
     store.snapshot = Some(Box::new(Snapshot::new(output)));
 }
 
@@ -104,13 +105,14 @@ impl Engine {
     pub(super) fn schedule_snapshot_step(&mut self, cx: &mut impl DhtContext) {
         let (Some(start), Some(store)) = (self.snapshot.current, &mut self.store) else { return };
         let copy = &mut self.snapshot;
+        let is_copying_import = store.is_copying_import();
         let Some(snapshot) = store.snapshot.as_mut().filter(|_| start.number > copy.ended) else {
             copy.current = None;
             return store.end_snapshot();
         };
         (copy.keys, copy.keys_ahead) = (snapshot.output.keys, snapshot.keys_ahead);
         copy.memory_peak = copy.memory_peak.max(snapshot.memory() as u64);
-        let is_last = snapshot.is_complete();
+        let is_last = snapshot.is_complete() && !is_copying_import;
         if is_last || snapshot.output.effects.len() >= STEP_BYTES {
             let effects = core::mem::take(&mut snapshot.output.effects);
             self.outbox.ship(
@@ -132,8 +134,10 @@ impl Engine {
 
     pub(crate) fn on_snapshot_timer(&mut self) {
         self.snapshot.has_timer = false;
-        if let Some(store) = self.store.as_deref_mut()
-            && let Some(snapshot) = &mut store.snapshot
+        let Some(store) = self.store.as_deref_mut() else { return };
+        if store.is_copying_import() {
+            store.copy_import(STEP_ENTRIES, STEP_BYTES);
+        } else if let Some(snapshot) = &mut store.snapshot
             && let Some(written) = snapshot.copy_some(&store.databases, STEP_ENTRIES, STEP_BYTES)
         {
             store.discard(written);

@@ -5,7 +5,7 @@ use crate::commands::request::Request;
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::route::Router;
-use crate::execution::transaction::{Order, Release, Stop, Transaction};
+use crate::execution::transaction::{Order, Purpose, Release, Stop, Transaction};
 use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
 use state::Slot;
@@ -29,6 +29,9 @@ impl Engine {
 
     /// Takes a transaction to its next stop.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
+        if self.replicated.is_some() {
+            transaction.generation.get_or_insert_with(|| self.migration_work.generation.clone());
+        }
         // On a follower, a transaction with several stops uses strict order, because the follower then applies no effects until it ends.
         if self.journal.is_following
             && transaction.order != Order::Strict
@@ -50,8 +53,12 @@ impl Engine {
         self.scripts.undeclared.learn_from(&transaction);
         let is_last = transaction.next_stop + 1 == transaction.stops.len();
         let is_free = match transaction.access {
-            // A script may move to a pool thread, and then needs the lock.
-            Access::Store => self.locks.is_idle() && !transaction.has_scripts,
+            // A script may take the stores to a pool thread, and a migration takes them to core 0. Both need the lock meanwhile.
+            Access::Store => {
+                self.locks.is_idle()
+                    && !transaction.has_scripts
+                    && !matches!(transaction.purpose, Purpose::Migration)
+            }
             access => {
                 let is_allowed = |slot| self.locks.allows(slot, access == Access::Exclusive);
                 self.store.is_some() && stop.loans.iter().all(|loan| is_allowed(loan.slot))

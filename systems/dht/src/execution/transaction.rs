@@ -74,6 +74,8 @@ pub(crate) struct Transaction {
     pub(super) now: WallTime,
     /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
+    /// On a replicated node, a reference by which the first core can tell that the transaction is still running.
+    pub(super) generation: Option<Arc<()>>,
 }
 
 #[derive(Debug)]
@@ -96,6 +98,8 @@ pub(super) enum Purpose {
     BeginExport(ExportId),
     /// Begins a checksum with this cutoff.
     BeginCheck(WallTime),
+    /// Lends all stores to a step of the [migration](super::migration).
+    Migration,
 }
 
 /// How a transaction avoids seeing a later write of a pipeline without an earlier one.
@@ -139,6 +143,15 @@ impl Stop {
         let loans = self.loans.iter().map(|loan| Loan::new(loan.slot, &loan.key)).collect();
         Self { loans, ..Self::new(self.core) }
     }
+}
+
+/// A transaction at its last stop, with the stores that it uses. This core's store is the last one, and holds the borrowed keys.
+#[derive(Debug)]
+pub(crate) struct Collected {
+    pub(super) transaction: Box<Transaction>,
+    pub(super) stores: Vec<Box<Store>>,
+    /// The journal's change counter before the execution.
+    pub(super) changes: u64,
 }
 
 /// The message that a stop receives after the transaction has been executed. It returns the borrowed keys and releases the stop's lock.

@@ -6,6 +6,7 @@ use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::journal::Journal;
 use crate::keyspace::pending_jobs::Job;
 use crate::keyspace::store::Store;
+use crate::protocol::archive;
 use scripting::Script;
 use state::{Expiry, Value};
 
@@ -63,6 +64,12 @@ fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, 
             Effect::ChangeUsers(encoded) => effect::users::decode(encoded)?
                 .iter()
                 .for_each(|change| keyspace.stores[0].users.apply(change)),
+            Effect::SetOwnership(encoded) => keyspace.stores[0].set_ownership(archive::decode(encoded)?),
+            Effect::Import { total, effects } => {
+                let moving = &mut keyspace.stores[0].moving;
+                moving.imported_bytes = total;
+                apply_on_follower(effects, moving.staging.as_mut()?)?;
+            }
             effect => key.map_or(Some(()), |key| apply_to_key(effect, key, &mut keyspace))?,
         }
     }
@@ -106,6 +113,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,
         Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
+        Effect::SetOwnership(_) | Effect::Import { .. } => return None,
         Effect::AddScript(_) | Effect::FlushScripts | Effect::ChangeUsers(_) => return None,
     }
     Some(())

@@ -47,9 +47,22 @@ impl Databases {
 
     /// Replaces a table with an empty one, and returns the old table.
     pub(super) fn take(&mut self, database: u8) -> Table {
+        let empty = self.new_table();
+        core::mem::replace(self.table_mut(database), empty)
+    }
+
+    /// Returns an empty table in which keys have the same locations as in these databases.
+    pub(super) fn new_table(&self) -> Table {
         let mut empty = Table::new(&mut self.hash_keys.clone());
         empty.track(self.track);
-        core::mem::replace(self.table_mut(database), empty)
+        empty
+    }
+
+    /// Like [`new_table`](Self::new_table), for all databases.
+    pub(super) fn new_sibling(&self) -> Self {
+        let mut sibling = Self::new(self.hash_keys.clone());
+        sibling.track(self.track);
+        sibling
     }
 
     pub(super) fn swap(&mut self, one: u8, other: u8) {

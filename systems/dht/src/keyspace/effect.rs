@@ -92,6 +92,25 @@ pub(crate) enum Effect<'a> {
     FlushScripts,
     /// Applies [encoded](users::encode) changes of the users, which are logged only on a replicated node.
     ChangeUsers(&'a [u8]),
+    /// Installs an archived [ownership](super::ownership).
+    SetOwnership(&'a [u8]),
+    /// Applies another shard's effects to the current import, which has then received `total` bytes of effects.
+    Import {
+        total: u64,
+        effects: &'a [u8],
+    },
+}
+
+/// The data that an effect concerns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope {
+    /// The effect names a key of this slot.
+    NewKey(Slot),
+    /// The effect changes the key that was named last.
+    Key,
+    Databases,
+    /// The effect changes data that belong to no slot.
+    Shard,
 }
 
 // These numbers are stored on disk, so they never change.
@@ -118,8 +137,25 @@ const FLUSH_SCRIPTS: u8 = 68;
 const CHANGE_USERS: u8 = 69;
 const ADD_PENDING_JOB: u8 = 80;
 const REMOVE_PENDING_JOB: u8 = 81;
+const SET_OWNERSHIP: u8 = 96;
+const IMPORT: u8 = 97;
 
 impl<'a> Effect<'a> {
+    pub(crate) fn scope(&self) -> Scope {
+        match *self {
+            Self::Key { slot, .. } => Scope::NewKey(slot),
+            Self::Delete | Self::Expiry(_) | Self::Set { .. } | Self::Patch { .. } => Scope::Key,
+            Self::SetField(_) | Self::RemoveField(_) | Self::FieldExpiry { .. } => Scope::Key,
+            Self::Push(..) | Self::Trim(..) | Self::SetElement(..) | Self::InsertElement(..) => Scope::Key,
+            Self::RemoveEqual(..) | Self::AddPendingJob(..) | Self::RemovePendingJob(_) => Scope::Key,
+            Self::OnSet(_) | Self::OnSortedSet(_) | Self::OnStream(_) => Scope::Key,
+            Self::Flush { .. } | Self::Swap(..) => Scope::Databases,
+            Self::AddLibrary(_) | Self::RemoveLibrary(_) | Self::FlushLibraries => Scope::Shard,
+            Self::AddScript(_) | Self::FlushScripts | Self::ChangeUsers(_) => Scope::Shard,
+            Self::SetOwnership(_) | Self::Import { .. } => Scope::Shard,
+        }
+    }
+
     /// Always inlined, because most callers know the variant.
     #[inline(always)]
     pub(crate) fn write(&self, into: &mut Vec<u8>) {
@@ -164,6 +200,8 @@ impl<'a> Effect<'a> {
             Self::RemoveLibrary(name) => write(&[REMOVE_LIBRARY], &[], &[name], into),
             Self::FlushLibraries => into.push(FLUSH_LIBRARIES),
             Self::AddScript(body) => write(&[ADD_SCRIPT], &[], &[body], into),
+            Self::SetOwnership(encoded) => write(&[SET_OWNERSHIP], &[], &[encoded], into),
+            Self::Import { total, effects } => write(&[IMPORT], &[total], &[effects], into),
             Self::FlushScripts => into.push(FLUSH_SCRIPTS),
             Self::ChangeUsers(encoded) => write(&[CHANGE_USERS], &[], &[encoded], into),
         }
@@ -209,6 +247,8 @@ impl<'a> Effect<'a> {
             ADD_SCRIPT => Self::AddScript(reader.bytes()?),
             FLUSH_SCRIPTS => Self::FlushScripts,
             CHANGE_USERS => Self::ChangeUsers(reader.bytes()?),
+            SET_OWNERSHIP => Self::SetOwnership(reader.bytes()?),
+            IMPORT => Self::Import { total: reader.number()?, effects: reader.bytes()? },
             kind @ 16..=19 => Self::OnSet(SetEffect::read(kind, &mut reader)?),
             kind @ 20..=31 => Self::OnSortedSet(SortedSetEffect::read(kind, &mut reader)?),
             kind @ 32..=63 => Self::OnStream(StreamEffect::read(kind, &mut reader)?),
@@ -287,6 +327,8 @@ mod tests {
             Effect::AddScript(b"return 1"),
             Effect::FlushScripts,
             Effect::ChangeUsers(b"encoded"),
+            Effect::SetOwnership(b"encoded"),
+            Effect::Import { total: 300, effects: b"effects" },
         ];
         for effect in effects {
             let mut bytes = Vec::new();

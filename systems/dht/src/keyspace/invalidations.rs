@@ -59,6 +59,13 @@ impl Invalidations {
         }
     }
 
+    /// Invalidates all keys for the clients of a core, if one of them has registered a prefix.
+    pub(crate) fn invalidate_broadcasts(&mut self, core: CoreId) {
+        if self.prefixes.0.values().any(|cores| cores.contains(&core)) {
+            self.add(core, Invalidation::All);
+        }
+    }
+
     pub(super) fn fork(&self) -> Self {
         Self { cores: self.cores, prefixes: self.prefixes.clone(), ..Self::default() }
     }

@@ -147,6 +147,12 @@ impl Journal {
         }
     }
 
+    /// Adds encoded effects on which no reply depends.
+    pub(crate) fn record_encoded(&mut self, effects: &[u8]) {
+        self.changes += 1;
+        self.effects.extend_from_slice(effects);
+    }
+
     /// Adds a whole value for the key of the last `begin_key` call.
     pub(super) fn record_value(&mut self, entry: &Entry<'_>) {
         if self.is_enabled {

@@ -87,9 +87,24 @@ impl PendingJobs {
         selected
     }
 
-    /// Writes the effects that recreate all pending jobs.
-    pub(crate) fn write(&self, into: &mut Vec<u8>) {
-        for (name, pending) in &self.keys {
+    pub(super) fn remove_keys(&mut self, is_removed: impl Fn(&[u8]) -> bool) {
+        self.keys
+            .extract_if(.., |key, _| is_removed(key))
+            .for_each(|(_, pending)| self.bytes -= pending.bytes);
+    }
+
+    /// Adds the jobs of another shard. They get consumers of term 0, so that no client of this shard can confirm them.
+    pub(super) fn inherit(&mut self, other: Self) {
+        for (key, pending) in other.keys {
+            for (client, job) in (0..).zip(pending.jobs.into_values()) {
+                self.insert(&key, Consumer { term: 0, client }, job);
+            }
+        }
+    }
+
+    /// Writes the effects that recreate the pending jobs of the selected keys.
+    pub(crate) fn write(&self, is_selected: impl Fn(&[u8]) -> bool, into: &mut Vec<u8>) {
+        for (name, pending) in self.keys.iter().filter(|(name, _)| is_selected(name)) {
             for (consumer, job) in &pending.jobs {
                 Effect::Key { database: job.database, slot: Slot::of(name), name }.write(into);
                 Effect::AddPendingJob(*consumer, job.end, &job.element).write(into);

@@ -29,6 +29,7 @@ impl Store {
     /// Whether removed data waits for [`free_some`](Self::free_some).
     pub(crate) fn has_garbage(&self) -> bool {
         !self.garbage.is_empty()
+            || self.moving.staging.as_ref().is_some_and(|staging| !staging.garbage.is_empty())
     }
 
     /// The number of keys that a policy may evict.

@@ -3,7 +3,8 @@
 //! A scan copies the keys in the order of database, slot and hash. If a key is about to change before the scan has reached it, the key is
 //! copied early. The snapshot remembers only the database, slot and hash of such a key. It therefore copies all keys with that hash
 //! together, and the scan later skips them all. A large collection is first duplicated, which is cheap because the duplicate shares its
-//! chunks, and is then written in steps too. When a database is flushed, the snapshot takes over its whole table.
+//! chunks, and is then written in steps too. When a database is flushed, the snapshot takes over its whole table. It
+//! likewise takes over the slots that leave the shard, and it skips the slots that arrive.
 //!
 //! The [`Output`] decides the format: [`Effects`] for the server's own snapshots, an [export](super::export), or a
 //! [checksum](super::checksum).
@@ -11,13 +12,14 @@
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::effect::{self, Effect};
+use crate::shard_map::slot_ranges::SlotRanges;
 use crate::values::hash::Hash;
 use crate::values::list::{End, List, ListRef};
 use crate::values::{Type, ValueRef, downcast_mut};
 use machine::{Blob, WallTime};
 use state::table::{EntryLocation, Object};
 use state::{Entry, Slot, Table, View};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A value of at least this many bytes is written in steps.
@@ -76,6 +78,10 @@ pub(crate) struct Snapshot<O> {
     next: u64,
     /// The positions that were copied early, before the scan reached them.
     ahead: BTreeSet<u64>,
+    /// For each slot, one bit for each of the `sources` in which the slot is ignored. It is empty if no slot is ignored.
+    skipped: Vec<u16>,
+    /// The tables with the slots that have left the shard, by the position at which each slot starts.
+    departed: BTreeMap<u64, Arc<Table>>,
     pub(crate) output: O,
     pub(crate) keys_ahead: u64,
 }
@@ -110,7 +116,46 @@ impl<O: Output> Snapshot<O> {
     /// Begins a snapshot of the tables as they are now.
     pub(crate) fn new(output: O) -> Self {
         let sources = core::array::from_fn(|database| Source::Live(database as u8));
-        Self { sources, next: 0, ahead: BTreeSet::new(), output, keys_ahead: 0 }
+        Self {
+            sources,
+            next: 0,
+            ahead: BTreeSet::new(),
+            skipped: Vec::new(),
+            departed: BTreeMap::new(),
+            output,
+            keys_ahead: 0,
+        }
+    }
+
+    /// Like [`new`](Self::new), but only for some slots.
+    pub(super) fn of_slots(output: O, slots: &SlotRanges) -> Self {
+        let mut skipped = vec![u16::MAX; Slot::COUNT];
+        slots.slots().for_each(|slot| skipped[slot.index()] = 0);
+        Self { skipped, ..Self::new(output) }
+    }
+
+    fn is_skipped(&self, origin: u8, slot: Slot) -> bool {
+        self.skipped.get(slot.index()).is_some_and(|origins| origins >> origin & 1 == 1)
+    }
+
+    /// Ignores these slots in the tables that are still in use.
+    pub(super) fn skip(&mut self, slots: &SlotRanges) {
+        let live = (0..DATABASES)
+            .filter_map(|database| self.origin_of(database))
+            .fold(0, |bits, origin| bits | 1 << origin);
+        self.skipped.resize(Slot::COUNT, 0);
+        slots.slots().for_each(|slot| self.skipped[slot.index()] |= live);
+    }
+
+    /// Keeps a table with slots that were removed from a database, if the snapshot needs it. The caller must then [skip](Self::skip) them.
+    pub(super) fn adopt_slots(&mut self, database: u8, table: &Arc<Table>) {
+        let Some(origin) = self.origin_of(database) else { return };
+        let next = |slot: &Slot| table.occupied_from(Slot::new(slot.number() + 1)?);
+        for slot in core::iter::successors(table.occupied_from(Slot::default()), next) {
+            if position_of(origin, slot, u32::MAX) >= self.next && !self.is_skipped(origin, slot) {
+                self.departed.insert(position_of(origin, slot, 0), Arc::clone(table));
+            }
+        }
     }
 
     pub(crate) fn has_scanned_all(&self) -> bool {
@@ -133,7 +178,7 @@ impl<O: Output> Snapshot<O> {
     pub(super) fn preserve(&mut self, database: u8, table: &Table, location: EntryLocation) {
         let Some(origin) = self.origin_of(database) else { return };
         let position = position_of(origin, location.slot(), location.hash());
-        if position >= self.next && self.ahead.insert(position) {
+        if position >= self.next && !self.is_skipped(origin, location.slot()) && self.ahead.insert(position) {
             table.twins(location, BEFORE_ANY_EXPIRY, |entry| {
                 self.output.add(origin, location.slot(), &entry);
                 self.keys_ahead += 1;
@@ -153,7 +198,10 @@ impl<O: Output> Snapshot<O> {
         self,
     ) -> (impl Iterator<Item = Arc<Table>>, impl Iterator<Item = Box<dyn Object>>) {
         let flushed = |source| if let Source::Flushed(table) = source { Some(table) } else { None };
-        (self.sources.into_iter().filter_map(flushed), self.output.into_objects())
+        (
+            self.sources.into_iter().filter_map(flushed).chain(self.departed.into_values()),
+            self.output.into_objects(),
+        )
     }
 
     pub(super) fn swap(&mut self, one: u8, other: u8) {
@@ -174,6 +222,25 @@ impl<O: Output> Snapshot<O> {
         }
     }
 
+    /// Returns the slot at which the scan of a database continues. `table` is the database's source.
+    fn next_slot(&self, database: u8, table: &Table) -> Option<Slot> {
+        let slot_at =
+            |position: u64| Slot::new((position >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default();
+        let mut from = slot_at(self.next);
+        let rest = position_of(database, from, 0)..position_of(database + 1, Slot::default(), 0);
+        let departed = self.departed.range(rest).next().map(|(position, _)| slot_at(*position));
+        while departed != Some(from)
+            && let Some(slot) =
+                table.occupied_from(from).filter(|slot| departed.is_none_or(|departed| *slot < departed))
+        {
+            if !self.is_skipped(database, slot) {
+                return Some(slot);
+            }
+            from = Slot::new(slot.number() + 1)?;
+        }
+        departed
+    }
+
     /// Copies the next segment, and returns the number of entries that it examined.
     fn copy_segment(&mut self, databases: &Databases) -> usize {
         let database = (self.next >> DATABASE_AT) as u8;
@@ -181,12 +248,12 @@ impl<O: Output> Snapshot<O> {
             Source::Live(live) => databases.table(*live),
             Source::Flushed(table) => table,
         };
-        let from = Slot::new((self.next >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default();
-        let Some(slot) = table.occupied_from(from) else {
+        let Some(slot) = self.next_slot(database, table) else {
             self.next = position_of(database + 1, Slot::default(), 0);
             return 0;
         };
         let start = position_of(database, slot, 0);
+        let table = self.departed.get(&start).map_or(table, |departed| departed);
         let mut seen = 0;
         let cursor = table.scan(slot, self.next.saturating_sub(start), BEFORE_ANY_EXPIRY, |entry| {
             seen += 1;

@@ -6,6 +6,7 @@ use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
+use crate::keyspace::ownership::Ownership;
 use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
@@ -13,8 +14,9 @@ use crate::keyspace::tracked_keys::TrackedKeys;
 use crate::keyspace::user_store::UserStore;
 use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
+use crate::shard_map::slot_ranges::SlotRanges;
 use crate::values::{self, ValueRef};
-use machine::{CoreId, Rng, Seed};
+use machine::{CoreId, Rng, Seed, WallTime};
 use state::table::{Detached, EntryLocation, Object, Place};
 use state::{Slot, SlotSet, Table};
 use std::sync::Arc;
@@ -26,6 +28,20 @@ const FREE_LATER_MIN: usize = 256 * 1024;
 const FREE_LATER_MAX: usize = 16;
 /// The number of segments of a removed table that one step frees. Each segment has at most 64 entries.
 const FREE_SEGMENTS: usize = 128;
+/// The number of keys of outdated indexes of field expiries that one step looks up.
+const REINDEXED_KEYS: usize = 256;
+
+/// Calls a closure with each snapshot of a store. This is a macro because the snapshots have different types.
+macro_rules! for_each_snapshot {
+    ($store:ident, $visit:expr) => {
+        [&mut $store.snapshot, &mut $store.moving.outgoing, &mut $store.moving.import_copy]
+            .into_iter()
+            .flatten()
+            .for_each($visit);
+        $store.exports.iter_mut().for_each($visit);
+        $store.check.iter_mut().for_each($visit);
+    };
+}
 
 /// Event counts since start-up.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,6 +61,9 @@ pub(crate) struct Store {
     pub(crate) core: CoreId,
     /// The slots that the core owns.
     pub(crate) slots: SlotSet,
+    /// The slots of the whole shard. All stores have equal copies.
+    pub(crate) ownership: Arc<Ownership>,
+    pub(crate) moving: Moving,
     pub(crate) databases: Databases,
     pub(super) field_expiries: [FieldExpiries; DATABASES as usize],
     pub(super) watches: Watches,
@@ -70,11 +89,30 @@ pub(crate) struct Store {
     pub(super) garbage: Garbage,
 }
 
+/// A store's part of the [slots that are moving](super::moving_slots) between shards.
+#[derive(Debug, Default)]
+pub(crate) struct Moving {
+    /// The copy of the slots that are being sent, and the attempt to which it belongs.
+    pub(crate) outgoing: Option<Box<Snapshot<Effects>>>,
+    pub(crate) attempt: u64,
+    /// The keys of the current import.
+    pub(super) staging: Option<Box<Store>>,
+    /// The bytes of effects that the current import has received for all cores.
+    pub(crate) imported_bytes: u64,
+    pub(super) imported_bytes_at_snapshot: u64,
+    /// The staging store's part of the node's snapshot, if the import has ended before that part was complete.
+    pub(super) import_copy: Option<Box<Snapshot<Effects>>>,
+    /// The time of the last FLUSHDB or FLUSHALL. Only the first store records it.
+    pub(crate) flushed_at: Option<WallTime>,
+}
+
 /// Removed data that is freed in steps.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     objects: Vec<Box<dyn Object>>,
     tables: Vec<Table>,
+    /// Indexes from before slots left or arrived. Their keys return to the store's indexes if they exist.
+    indexes: Vec<FieldExpiries>,
 }
 
 impl Garbage {
@@ -94,6 +132,15 @@ impl Garbage {
         }
     }
 
+    pub(super) fn add_index(&mut self, index: FieldExpiries) {
+        self.indexes.extend(index.first().is_some().then_some(index));
+    }
+
+    pub(super) fn append(&mut self, mut other: Self) {
+        self.tables.append(&mut other.tables);
+        other.objects.into_iter().for_each(|object| self.add(Some(object)));
+    }
+
     fn add_snapshot(&mut self, snapshot: Snapshot<impl Output>) {
         let (tables, objects) = snapshot.into_remains();
         tables.for_each(|table| self.add_table(table));
@@ -101,7 +148,7 @@ impl Garbage {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.objects.is_empty() && self.tables.is_empty()
+        self.objects.is_empty() && self.tables.is_empty() && self.indexes.is_empty()
     }
 }
 
@@ -110,6 +157,8 @@ impl Store {
         Self {
             core,
             slots,
+            ownership: Arc::default(),
+            moving: Moving::default(),
             databases: Databases::new(seed.stream("look-ups")),
             field_expiries: Default::default(),
             watches: Watches::default(),
@@ -133,6 +182,11 @@ impl Store {
     /// The memory that counts towards the limit, in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
+        self.own_bytes() + self.moving.staging.as_ref().map_or(0, |staging| staging.own_bytes())
+    }
+
+    #[inline]
+    fn own_bytes(&self) -> usize {
         let indexes =
             self.databases.numbers().map(|database| self.field_expiries[usize::from(database)].bytes());
         self.databases.bytes() + indexes.sum::<usize>() + self.pending_jobs.bytes()
@@ -147,7 +201,11 @@ impl Store {
     /// Lets the snapshots in progress copy a key before it changes.
     #[inline]
     pub(super) fn preserve(&mut self, database: u8, location: EntryLocation) {
-        if (self.snapshot.is_some() || self.check.is_some() || !self.exports.is_empty())
+        if (self.snapshot.is_some()
+            || self.check.is_some()
+            || !self.exports.is_empty()
+            || self.moving.outgoing.is_some()
+            || self.moving.import_copy.is_some())
             && self.slots.contains(location.slot())
         {
             self.preserve_in_snapshots(database, location);
@@ -157,14 +215,12 @@ impl Store {
     #[inline(never)]
     fn preserve_in_snapshots(&mut self, database: u8, location: EntryLocation) {
         let table = self.databases.table(database);
-        self.snapshot.iter_mut().for_each(|snapshot| snapshot.preserve(database, table, location));
-        self.exports.iter_mut().for_each(|export| export.preserve(database, table, location));
-        self.check.iter_mut().for_each(|check| check.preserve(database, table, location));
+        for_each_snapshot!(self, |snapshot| snapshot.preserve(database, table, location));
     }
 
     /// Whether a hash may have fields that expire.
     pub(crate) fn has_field_expiries(&self) -> bool {
-        self.field_expiries.iter().any(|expiries| expiries.first().is_some())
+        self.field_expiries.iter().chain(&self.garbage.indexes).any(|expiries| expiries.first().is_some())
     }
 
     pub(super) fn remove(&mut self, database: u8, key: &[u8], place: Place) {
@@ -204,14 +260,24 @@ impl Store {
         self.watches.touch_all(database, |key| contains(&table, key));
         self.waiters.signal_all(database);
         self.field_expiries[usize::from(database)] = FieldExpiries::default();
-        self.snapshot.iter_mut().for_each(|snapshot| snapshot.adopt(database, &table));
-        self.exports.iter_mut().for_each(|export| export.adopt(database, &table));
-        self.check.iter_mut().for_each(|check| check.adopt(database, &table));
+        for_each_snapshot!(self, |snapshot| snapshot.adopt(database, &table));
         self.garbage.add_table(table);
+    }
+
+    /// Frees a table with slots that have left a database, once no snapshot needs it.
+    pub(super) fn retire_slots(&mut self, database: u8, table: Table) {
+        let table = Arc::new(table);
+        for_each_snapshot!(self, |snapshot| snapshot.adopt_slots(database, &table));
+        self.garbage.add_table(table);
+    }
+
+    pub(super) fn skip_in_snapshots(&mut self, slots: &SlotRanges) {
+        for_each_snapshot!(self, |snapshot| snapshot.skip(slots));
     }
 
     /// Removes all keys, pending jobs, libraries and scripts, before a snapshot is loaded. The users stay until the snapshot replaces them.
     pub(crate) fn clear(&mut self) {
+        self.set_ownership(Ownership::default());
         self.databases.numbers().for_each(|database| self.flush(database));
         self.pending_jobs = PendingJobs::default();
         self.programs.clear_libraries();
@@ -227,15 +293,28 @@ impl Store {
         self.waiters.signal_all(other);
         self.databases.swap(one, other);
         self.field_expiries.swap(usize::from(one), usize::from(other));
-        self.snapshot.iter_mut().for_each(|snapshot| snapshot.swap(one, other));
-        self.exports.iter_mut().for_each(|export| export.swap(one, other));
-        self.check.iter_mut().for_each(|check| check.swap(one, other));
+        for_each_snapshot!(self, |snapshot| snapshot.swap(one, other));
     }
 
     /// Ends the snapshot in progress, whether or not it is complete.
     pub(crate) fn end_snapshot(&mut self) {
+        self.end_import_copy();
         if let Some(snapshot) = self.snapshot.take() {
             self.garbage.add_snapshot(*snapshot);
+        }
+    }
+
+    pub(super) fn end_import_copy(&mut self) {
+        let staged = self.moving.staging.as_mut().and_then(|staging| staging.snapshot.take());
+        if let Some(copy) = self.moving.import_copy.take().or(staged) {
+            self.garbage.add_snapshot(*copy);
+        }
+    }
+
+    /// Ends the copy of slots for another shard, whether or not it is complete.
+    pub(crate) fn end_outgoing(&mut self) {
+        if let Some(copy) = self.moving.outgoing.take() {
+            self.garbage.add_snapshot(*copy);
         }
     }
 
@@ -252,12 +331,33 @@ impl Store {
         ended.for_each(|export| self.garbage.add_snapshot(export));
     }
 
+    fn reindex_some(&mut self) {
+        for _ in 0..REINDEXED_KEYS {
+            let Some(index) = self.garbage.indexes.last_mut() else { return };
+            let (_, key) = index.first().cloned().expect("an empty index is not kept");
+            index.set(&key, None);
+            self.garbage.indexes.pop_if(|index| index.first().is_none());
+            for (database, table) in self.databases.iter() {
+                if let Some(ValueRef::Hash(hash)) =
+                    table.peek(Slot::of(&key), &key, BEFORE_ANY_EXPIRY).as_ref().map(ValueRef::of)
+                {
+                    self.field_expiries[usize::from(database)].set(&key, hash.next_expiry());
+                }
+            }
+        }
+    }
+
     /// Frees a bounded amount of removed data. Returns whether more is left.
     pub(crate) fn free_some(&mut self) -> bool {
-        let Garbage { objects, tables } = &mut self.garbage;
-        objects.pop_if(|object| !values::free_some(&mut **object));
-        tables.pop_if(|table| !table.free_some(FREE_SEGMENTS));
+        self.garbage.objects.pop_if(|object| !values::free_some(&mut **object));
+        if let Some(mut table) = self.garbage.tables.pop()
+            && table.free_some_except_objects(FREE_SEGMENTS, |object| self.garbage.add(Some(object)))
+        {
+            self.garbage.tables.push(table);
+        }
+        self.reindex_some();
         let mut has_more = !self.garbage.is_empty();
+        has_more |= self.moving.staging.as_mut().is_some_and(|staging| staging.free_some());
         for database in self.databases.numbers() {
             has_more |= self.databases.table_mut(database).free_some(FREE_SEGMENTS);
         }

@@ -105,7 +105,8 @@ impl Keyspace<'_> {
                 blob.into_vec()
             }
             Some(View::Bytes(bytes)) => bytes.to_vec(),
-            None => Vec::new(),
+            // The allocator provides zeroed pages without touching them, which matters for the first part of a long string.
+            None => vec![0; range.end],
         };
         value.resize(value.len().max(range.end), 0);
         value[range].copy_from_slice(bytes);

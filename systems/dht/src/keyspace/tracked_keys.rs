@@ -3,12 +3,15 @@
 //! As in Redis, the table ignores databases, and a client that has disconnected stays in it until the key is invalidated.
 
 use crate::keyspace::invalidations::{Invalidation, Invalidations, Tracker};
+use crate::shard_map::slot_ranges::SlotRanges;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 
 /// A key is invalidated when it has this many clients. Otherwise a key that never changes would collect disconnected clients forever.
 const TRACKERS_MAX: usize = 1 << 16;
+/// The number of keys that one step of a sweep examines.
+const SWEEP_KEYS: usize = 4096;
 
 /// The clients that track one key, in ascending order.
 pub(super) type Trackers = SmallVec<[Tracker; 1]>;
@@ -20,6 +23,8 @@ pub(crate) struct TrackedKeys {
     items: usize,
     /// The last key that was evicted. Eviction rotates through the table, so that it does not always hit the same keys.
     evicted: Box<[u8]>,
+    /// The slots whose keys are being invalidated, and the key at which the search for them continues.
+    sweeps: VecDeque<(SlotRanges, Box<[u8]>)>,
 }
 
 impl TrackedKeys {
@@ -60,6 +65,29 @@ impl TrackedKeys {
             self.invalidate(&key, None, invalidations);
             self.evicted = key;
         }
+    }
+
+    /// Begins to invalidate all keys of slots that have left the shard. Slots that leave during a sweep share the next one.
+    pub(crate) fn begin_sweep(&mut self, slots: &SlotRanges) {
+        match self.sweeps.get_mut(1) {
+            Some((waiting, _)) => *waiting = waiting.union(slots),
+            None => self.sweeps.push_back((slots.clone(), Box::default())),
+        }
+    }
+
+    pub(crate) fn is_sweeping(&self) -> bool {
+        !self.sweeps.is_empty()
+    }
+
+    pub(crate) fn sweep_some(&mut self, invalidations: &mut Invalidations) {
+        let Some((slots, from)) = self.sweeps.pop_front() else { return };
+        let mut keys = self.keys.range(from..).map(|(key, _)| key);
+        let moved: Vec<_> =
+            keys.by_ref().take(SWEEP_KEYS).filter(|key| slots.contains_key(key)).cloned().collect();
+        if let Some(next) = keys.next() {
+            self.sweeps.push_front((slots, next.clone()));
+        }
+        moved.iter().for_each(|key| self.invalidate(key, None, invalidations));
     }
 
     /// Removes the trackers of a key, so that they can travel with its value.

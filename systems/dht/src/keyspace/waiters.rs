@@ -111,6 +111,15 @@ impl Waiters {
         self.queues.len() as u64
     }
 
+    /// Returns each waiter once for each of its keys, including waiters whose waits have ended.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Waiter>> {
+        self.queues.values().flat_map(|queue| &queue.waiters)
+    }
+
+    pub(crate) fn remove_keys(&mut self, is_removed: impl Fn(&[u8]) -> bool) {
+        self.queues.retain(|key, _| !is_removed(key));
+    }
+
     /// Marks a key as ready if it has waiters.
     #[inline]
     pub(super) fn signal(&mut self, database: u8, key: &[u8]) {

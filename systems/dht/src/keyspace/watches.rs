@@ -53,6 +53,12 @@ impl Watches {
             .for_each(|(_, watches)| mark(watches, database));
     }
 
+    /// Like [`touch_all`](Self::touch_all), for all databases.
+    pub(super) fn touch_in_all_databases(&mut self, is_affected: impl Fn(&[u8]) -> bool) {
+        let affected = self.0.iter_mut().filter(|(key, _)| is_affected(key));
+        affected.flat_map(|(_, watches)| watches).for_each(|watch| watch.has_changed = true);
+    }
+
     /// Returns a copy of the watches of a key in one database.
     pub(super) fn copy(&self, database: u8, key: &[u8]) -> Vec<KeyWatch> {
         self.0.get(key).into_iter().flatten().filter(|watch| watch.database == database).copied().collect()

@@ -115,6 +115,18 @@ impl Replica {
         }
     }
 
+    /// Returns the term in which this node is the leader, if it is.
+    pub(crate) fn leadership_term(&self) -> Option<u64> {
+        self.leadership.as_ref().filter(|_| !self.has_ended).map(|leadership| leadership.term)
+    }
+
+    /// Whether all cores have applied the entries of earlier leaders, and may execute writes.
+    pub(crate) fn are_cores_leading(&self) -> bool {
+        self.leadership
+            .as_ref()
+            .is_some_and(|leadership| leadership.is_settled(self.cores) && leadership.handover.is_none())
+    }
+
     pub(super) fn let_cores_lead(&mut self) {
         let Some(leadership) = &mut self.leadership else { return };
         let round = self.directives.next_round();

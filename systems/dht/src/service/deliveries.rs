@@ -18,6 +18,7 @@ impl Dht {
                 return self.check_blocked_permission(conn, cx);
             }
             Shipment::Topology(topology) => return self.on_topology(topology, cx),
+            Shipment::Displaced(conn, waiter) => return self.on_displaced(conn, &waiter, cx),
             Shipment::Acl(event) => return self.on_acl_event(*event, cx),
             Shipment::Event(event) => {
                 self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;

@@ -19,6 +19,7 @@ impl Dht {
     }
 
     fn on_shard_event(&mut self, event: ShardEvent, cx: &mut impl DhtContext) {
+        self.engine.on_shard_event_for_migration(&event, cx);
         match event {
             ShardEvent::Topology(topology) => {
                 for core in self.shard.other_cores() {

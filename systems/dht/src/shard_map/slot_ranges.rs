@@ -26,6 +26,47 @@ impl SlotRanges {
         self.ranges().flatten()
     }
 
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.iter().filter_map(Slot::new)
+    }
+
+    pub(crate) fn contains_key(&self, key: &[u8]) -> bool {
+        self.contains(Slot::of(key).number())
+    }
+
+    pub(crate) fn union(&self, other: &Self) -> Self {
+        self.combine(other, |one, other| one || other)
+    }
+
+    pub(crate) fn intersection(&self, other: &Self) -> Self {
+        self.combine(other, |one, other| one && other)
+    }
+
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        self.combine(other, |one, other| one && !other)
+    }
+
+    pub(crate) fn complement(&self) -> Self {
+        Self::all().without(self)
+    }
+
+    /// Returns the slots whose membership in the two sets satisfies `is_kept`. Only the ends of ranges are examined.
+    fn combine(&self, other: &Self, is_kept: fn(bool, bool) -> bool) -> Self {
+        let mut edges: Vec<_> = self
+            .0
+            .iter()
+            .chain(&other.0)
+            .flat_map(|[first, last]| [*first, last.saturating_add(1)])
+            .collect();
+        edges.sort();
+        let mut is_inside = false;
+        edges.retain(|slot| {
+            let is_member = is_kept(self.contains(*slot), other.contains(*slot));
+            core::mem::replace(&mut is_inside, is_member) != is_member
+        });
+        Self(edges.as_chunks().0.iter().map(|[first, end]| [*first, end - 1]).collect())
+    }
+
     /// Returns the number of slots.
     pub(crate) fn len(&self) -> usize {
         self.ranges().map(|range| range.len()).sum()
@@ -48,6 +89,17 @@ impl FromIterator<u16> for SlotRanges {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn set_operations_agree_with_bit_operations() {
+        let set = |bits: u8| (0..6).filter(|slot| bits >> slot & 1 == 1).collect::<SlotRanges>();
+        for (one, other) in (0..64).flat_map(|one| (0..64).map(move |other| (one, other))) {
+            assert_eq!(set(one).union(&set(other)), set(one | other));
+            assert_eq!(set(one).intersection(&set(other)), set(one & other));
+            assert_eq!(set(one).without(&set(other)), set(one & !other));
+            assert_eq!(set(one).complement().complement(), set(one));
+        }
+    }
 
     #[test]
     fn unordered_and_repeated_slots_form_maximal_ranges() {

@@ -1,0 +1,233 @@
+//! Moves slots between shards. Core 0 of each leader runs the [`source`] and the [`target`] of the move that the shard map orders.
+//!
+//! Events are only queued when they arrive. Both sides advance in a [step](step::Step) at the end of a turn. If a step needs the stores of
+//! all cores, a transaction collects them, and the step runs again. `runtime/decisions/migration.md` describes the protocol.
+
+mod backlog;
+pub(super) mod cores;
+mod pace;
+mod protocol;
+pub(super) mod shipment;
+mod source;
+mod step;
+mod target;
+mod transfer;
+
+use super::Engine;
+use crate::execution::outbox::Shipment;
+use crate::execution::transaction::{Collected, Transaction};
+use crate::keyspace::store::Store;
+use crate::log::SEQUENCER;
+use crate::message::DhtContext;
+use crate::protocol::archive;
+use crate::replication::shards::ShardEvent;
+use crate::replication::shards::protocol::Channel;
+use crate::shard_map::ShardId;
+use crate::stats::core_stats::StoreStats;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::CoreId;
+use protocol::Message;
+use shipment::{Instruction, MigrationShipment};
+use source::Source;
+use std::collections::{BTreeSet, VecDeque};
+use step::{Outgoing, Step};
+use target::Target;
+
+/// A step handles no further messages once it has logged this many bytes.
+const STEP_BYTES_MAX: usize = 32 * 1024;
+
+/// The state of core 0 during one term as the leader.
+#[derive(Debug, Default)]
+pub(super) struct Migration {
+    term: u64,
+    source: Source,
+    target: Target,
+    /// The source's window bounds both queues.
+    inbox: VecDeque<(ShardId, Message)>,
+    outgoing: VecDeque<Outgoing>,
+    lost_links: BTreeSet<ShardId>,
+    awaits_stores: bool,
+    /// The epoch of the last map with which the ownership was compared.
+    reconciled: Option<u64>,
+}
+
+impl Migration {
+    /// Must receive every batch of effects, in the order of the log.
+    pub(super) fn on_effects(&mut self, effects: &[u8]) {
+        self.source.on_effects(effects);
+    }
+
+    fn advance(&mut self, step: &mut Step<'_>) {
+        while let Some(shard) = self.lost_links.pop_first() {
+            self.source.on_link_lost(shard, step);
+            self.target.on_link_lost(shard, step);
+        }
+        if self.reconciled != Some(step.map.epoch) {
+            if !reconcile(step) {
+                return;
+            }
+            self.reconciled = Some(step.map.epoch);
+        }
+        // All cores wait while a step has their stores, so such a step imports nothing.
+        while !step.has_all_stores()
+            && step.logged_bytes < STEP_BYTES_MAX
+            && let Some((from, message)) = self.inbox.pop_front()
+        {
+            match message {
+                Message::ToSource(message) => self.source.on_message(from, message, step),
+                Message::ToTarget(message) => self.target.on_message(from, message, step),
+            }
+        }
+        if !self.inbox.is_empty() {
+            step.wake_at(step.now);
+        }
+        self.source.advance(step);
+        self.target.advance(step);
+    }
+}
+
+/// Makes the ownership agree with the map, except for the slots that are still moving. The slots differ only in a new shard, and after
+/// `dht cluster recover` has lost a part of the log. Returns false if the step must be repeated with all stores.
+fn reconcile(step: &mut Step<'_>) -> bool {
+    let map = step.map;
+    let slots_of = |id| map.shard(id).map(|shard| shard.slots.clone()).unwrap_or_default();
+    let order = map.current_move().filter(|order| order.source == step.own || order.target == step.own);
+    let moving = order.map(|order| order.slots.intersection(&slots_of(order.source))).unwrap_or_default();
+    let served = slots_of(step.own)
+        .without(&moving)
+        .union(&moving.without(&step.engine.absent_slots(step.ownership())));
+    let mut new = step.ownership().clone();
+    new.is_logged = true;
+    new.absent = served.complement();
+    // A move does not end while a release is unconfirmed, so the import of an earlier move will never be activated.
+    let move_id = order.map(|order| order.id);
+    new.import.take_if(|import| Some(import.move_id) != move_id || !import.slots.without(&moving).is_empty());
+    new.release.take_if(|_| Some(new.sent.move_id) != move_id);
+    if new.absent != step.ownership().absent && !step.request_all_stores() {
+        return false;
+    }
+    if new != *step.ownership() {
+        step.change(|ownership| *ownership = new);
+    }
+    true
+}
+
+impl Engine {
+    pub(crate) fn on_shard_event_for_migration(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
+        let (shard, message) = match event {
+            ShardEvent::Up(_) | ShardEvent::MapStored => return self.wake_migration(cx),
+            ShardEvent::Down(shard) => (*shard, None),
+            // An unreadable message is handled like the loss of its link.
+            ShardEvent::Message { from, channel: Channel::Migration, bytes } => {
+                (*from, archive::decode(bytes))
+            }
+            _ => return,
+        };
+        self.wake_migration(cx);
+        let Some(migration) = &mut self.migration else { return };
+        if let Some(message) = message {
+            migration.inbox.push_back((shard, message));
+        } else {
+            migration.inbox.retain(|(from, _)| *from != shard);
+            migration.outgoing.retain(|outgoing| outgoing.to != shard);
+            migration.lost_links.insert(shard);
+        }
+    }
+
+    /// Makes sure that a step follows if this node is the leader.
+    fn wake_migration(&mut self, cx: &mut impl DhtContext) {
+        self.end_outdated_migration();
+        if let Some(term) = self.replica.as_ref().and_then(|replica| replica.leadership_term()) {
+            self.migration.get_or_insert_with(|| Box::new(Migration { term, ..Migration::default() }));
+            cx.set_timer(Timer::Migration.id(), Duration::ZERO);
+        }
+    }
+
+    fn end_outdated_migration(&mut self) {
+        let term = self.replica.as_ref().and_then(|replica| replica.leadership_term());
+        if let Some(migration) = self.migration.take_if(|migration| Some(migration.term) != term)
+            && let Some(attempt) = migration.source.attempt()
+        {
+            self.instruct_all(&Instruction::End { attempt });
+        }
+    }
+
+    /// Runs a step at the end of a turn. The caller must then deliver this core's own shipments.
+    #[inline]
+    pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
+        if self.migration.is_some() && self.store.is_some() {
+            self.run_migration_step(None, cx);
+        }
+    }
+
+    fn run_migration_step(&mut self, stores: Option<&mut [Box<Store>]>, cx: &mut impl DhtContext) {
+        self.end_outdated_migration();
+        let Some(replica) = self.replica.as_ref().filter(|replica| replica.are_cores_leading()) else {
+            return;
+        };
+        let Some(map) = replica.stored_map().cloned() else { return };
+        let Some(own) = replica.own_shard() else { return };
+        let Some(mut migration) = self.migration.take() else { return };
+        let mut step = Step::new(self, stores, &map, own, cx.now());
+        migration.advance(&mut step);
+        let Step { outgoing, wants_stores, next_wake, .. } = step;
+        migration.outgoing.extend(outgoing);
+        let replica = self.replica.as_mut().expect("the step runs on a leader");
+        migration.outgoing.retain(|Outgoing { to, batch, message }| {
+            let is_due = self.journal.is_durable(*batch);
+            if is_due {
+                // A failure needs no handling here, because the loss of the link is reported as an event.
+                replica.send_to_shard(*to, Channel::Migration, &[&archive::encode(message)], cx);
+            }
+            !is_due
+        });
+        if let Some(at) = next_wake {
+            cx.set_timer_at(Timer::Migration.id(), at);
+        }
+        let must_collect = wants_stores && !core::mem::replace(&mut migration.awaits_stores, true);
+        self.migration = Some(migration);
+        if must_collect {
+            self.submit(Transaction::for_migration(self.shard));
+        }
+    }
+
+    /// Lends the collected stores to core 0. They arrive there after the effects of all earlier commands.
+    pub(super) fn lend_stores_to_migration(&mut self, collected: Collected) {
+        self.lent_stats = StoreStats::of(collected.stores.last().expect("this core's store is the last"));
+        self.send_effects();
+        self.ship_for_migration(SEQUENCER, MigrationShipment::Stores(collected));
+    }
+
+    pub(super) fn on_migration_shipment(
+        &mut self,
+        from: CoreId,
+        shipment: MigrationShipment,
+        cx: &mut impl DhtContext,
+    ) {
+        match shipment {
+            MigrationShipment::Instruction(instruction) => self.on_instruction(instruction),
+            MigrationShipment::Report { attempt, report } => {
+                self.wake_migration(cx);
+                if let Some(migration) = &mut self.migration {
+                    migration.source.on_report(from, attempt, report);
+                }
+            }
+            MigrationShipment::Stores(mut collected) => {
+                self.migration.iter_mut().for_each(|migration| migration.awaits_stores = false);
+                self.run_migration_step(Some(&mut collected.stores), cx);
+                self.ship_for_migration(from, MigrationShipment::StoresReturned(collected));
+                self.wake_migration(cx);
+            }
+            MigrationShipment::StoresReturned(collected) => {
+                self.conclude(collected, None);
+                self.configure_store();
+                self.run_granted();
+            }
+        }
+    }
+
+    fn ship_for_migration(&mut self, core: CoreId, shipment: MigrationShipment) {
+        self.outbox.ship(core, Shipment::Migration(Box::new(shipment)));
+    }
+}

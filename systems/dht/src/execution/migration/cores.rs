@@ -1,0 +1,109 @@
+//! The work that each core of a leader does for a move, as core 0 instructs it.
+
+use super::shipment::{Instruction, MigrationShipment, Report};
+use crate::execution::{AT_HOME, Engine};
+use crate::keyspace::apply::apply_on_follower;
+use crate::log::SEQUENCER;
+use crate::message::DhtContext;
+use crate::shard_map::slot_ranges::SlotRanges;
+use crate::timer::Timer;
+use core::mem::take;
+use core::time::Duration;
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+/// The maximum number of entries that one `Copy` examines.
+const COPY_ENTRIES_MAX: usize = 512;
+/// While slots are closing, a core checks at this interval whether its earlier transactions have ended.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
+
+#[derive(Debug, Default)]
+pub(in crate::execution) struct MigrationWork {
+    /// The instructions that wait until the store is back.
+    instructions: VecDeque<Instruction>,
+    /// Every transaction that begins on this core holds a reference to the current generation. `Close` starts a new one.
+    pub(in crate::execution) generation: Arc<()>,
+    earlier_generations: Vec<Weak<()>>,
+    /// The attempt that waits for `Drained`.
+    draining: Option<u64>,
+}
+
+impl Engine {
+    pub(super) fn instruct_all(&mut self, instruction: &Instruction) {
+        for core in self.shard.other_cores() {
+            self.ship_for_migration(core, MigrationShipment::Instruction(instruction.clone()));
+        }
+        self.on_instruction(instruction.clone());
+    }
+
+    pub(super) fn on_instruction(&mut self, instruction: Instruction) {
+        self.migration_work.instructions.push_back(instruction);
+        self.run_instructions();
+    }
+
+    /// Must be called whenever the store has returned, before it is used or lent again.
+    #[inline]
+    pub(in crate::execution) fn run_instructions(&mut self) {
+        self.copy_ownership();
+        while let Some(instruction) = self.migration_work.instructions.pop_front_if(|_| self.store.is_some())
+        {
+            self.run_instruction(instruction);
+        }
+    }
+
+    fn run_instruction(&mut self, instruction: Instruction) {
+        let store = self.store.as_mut().expect(AT_HOME);
+        let work = &mut self.migration_work;
+        match instruction {
+            Instruction::Apply(effects) => {
+                apply_on_follower(&effects, store).expect("core 0 has checked the effects");
+                self.copy_ownership();
+            }
+            Instruction::Copy { attempt, bytes } => {
+                let Some(copy) = store.moving.outgoing.as_mut().filter(|_| store.moving.attempt == attempt)
+                else {
+                    return;
+                };
+                let written = copy.copy_some(&store.databases, COPY_ENTRIES_MAX, bytes);
+                let report = Report::Copied {
+                    effects: take(&mut copy.output.effects),
+                    keys: take(&mut copy.output.keys),
+                    is_last: copy.is_complete(),
+                };
+                written.into_iter().for_each(|object| store.discard(object));
+                self.ship_for_migration(SEQUENCER, MigrationShipment::Report { attempt, report });
+            }
+            Instruction::Close { attempt, slots } => {
+                work.earlier_generations.push(Arc::downgrade(&take(&mut work.generation)));
+                work.draining = Some(attempt);
+                self.ownership.closed = slots;
+                self.update_slot_states();
+            }
+            Instruction::End { attempt } => {
+                if store.moving.attempt == attempt {
+                    store.end_outgoing();
+                }
+                work.draining = None;
+                self.ownership.closed = SlotRanges::default();
+                self.update_slot_states();
+            }
+        }
+    }
+
+    /// At the end of a turn, reports `Drained` if it is due.
+    #[inline]
+    pub(in crate::execution) fn continue_draining(&mut self, cx: &mut impl DhtContext) {
+        let work = &mut self.migration_work;
+        let Some(attempt) = work.draining else { return };
+        work.earlier_generations.retain(|generation| generation.strong_count() > 0);
+        if work.earlier_generations.is_empty() {
+            work.draining = None;
+            self.ship_for_migration(
+                SEQUENCER,
+                MigrationShipment::Report { attempt, report: Report::Drained },
+            );
+        } else {
+            cx.set_timer(Timer::SlotDrain.id(), DRAIN_INTERVAL);
+        }
+    }
+}

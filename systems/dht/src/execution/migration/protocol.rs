@@ -1,0 +1,101 @@
+//! The messages between the leaders of a move's source and target.
+//!
+//! The source numbers its attempts to move a batch of slots. The target answers an offer with the number of a new import, and all decisions
+//! name that number. A delayed message therefore cannot affect a later attempt.
+
+use crate::keyspace::ownership::SlotRelease;
+use crate::shard_map::slot_ranges::SlotRanges;
+use rkyv::{Archive, Deserialize, Serialize};
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum Message {
+    ToTarget(ToTarget),
+    ToSource(ToSource),
+}
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum ToTarget {
+    Offer(Offer),
+    Part {
+        import: u64,
+        part: Part,
+    },
+    /// Nearly all effects have been sent.
+    Prepare {
+        import: u64,
+    },
+    /// The source sends nothing more for this attempt.
+    Cancel {
+        attempt: u64,
+    },
+    /// The source has committed this release.
+    Released(SlotRelease),
+    /// No leader of the source has committed a release for this import, or ever will.
+    Abandoned {
+        import: u64,
+    },
+}
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) struct Offer {
+    pub(super) attempt: u64,
+    pub(super) move_id: u64,
+    pub(super) slots: SlotRanges,
+    /// The memory that the slots use on the source, in bytes.
+    pub(super) memory: u64,
+}
+
+/// A part of a chunk of effects. A chunk can be applied only as a whole.
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) struct Part {
+    /// The number of bytes in all earlier parts of the batch.
+    pub(super) offset: u64,
+    pub(super) bytes: Vec<u8>,
+    pub(super) ends_chunk: bool,
+}
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum ToSource {
+    /// The target has committed the import, and all complete chunks within the first `received` bytes.
+    Progress {
+        attempt: u64,
+        import: u64,
+        received: u64,
+        is_prepared: bool,
+    },
+    Refused {
+        attempt: u64,
+        reason: Refusal,
+    },
+    /// The target has an import that no attempt continues, and needs `Released` or `Abandoned`.
+    Inquire {
+        import: u64,
+    },
+    /// The target has committed the end of a released import.
+    Activated {
+        import: u64,
+    },
+}
+
+#[derive(Archive, Serialize, Deserialize, Debug)]
+pub(super) enum Refusal {
+    /// The target has not stored the order for the move yet, or still has an earlier import.
+    NotReady,
+    NoMemory,
+    NoDisk,
+    InvalidData,
+    /// The target already serves these slots, so the source has lost their release in `dht cluster recover`.
+    AlreadyServed(SlotRanges),
+}
+
+impl From<ToTarget> for Message {
+    fn from(message: ToTarget) -> Self {
+        Self::ToTarget(message)
+    }
+}
+
+impl From<ToSource> for Message {
+    fn from(message: ToSource) -> Self {
+        Self::ToSource(message)
+    }
+}

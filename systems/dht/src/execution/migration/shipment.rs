@@ -1,0 +1,41 @@
+//! The messages between the cores of a leader about a move.
+
+use crate::execution::transaction::Collected;
+use crate::shard_map::slot_ranges::SlotRanges;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(crate) enum MigrationShipment {
+    Instruction(Instruction),
+    Report {
+        attempt: u64,
+        report: Report,
+    },
+    /// The stores of all cores, on their way from the last stop of their transaction to core 0.
+    Stores(Collected),
+    StoresReturned(Collected),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Instruction {
+    /// Apply effects that core 0 has logged.
+    Apply(Arc<[u8]>),
+    /// Copy about this many more bytes of the batch, and report `Copied`.
+    Copy { attempt: u64, bytes: usize },
+    /// Admit no further requests for these slots, and report `Drained`.
+    Close { attempt: u64, slots: SlotRanges },
+    /// Free the copy, and undo `Close`.
+    End { attempt: u64 },
+}
+
+#[derive(Debug)]
+pub(crate) enum Report {
+    Copied {
+        effects: Vec<u8>,
+        keys: u64,
+        is_last: bool,
+    },
+    /// The transactions that the core began before `Close` have ended. Its earlier single-key requests may still wait for locks, but a new
+    /// transaction cannot overtake them.
+    Drained,
+}

@@ -1,0 +1,281 @@
+//! The source of a move. It [transfers](super::transfer) one batch of slots after another, and reports to the coordinator.
+
+use super::pace::Pace;
+use super::protocol::{Offer, Refusal, ToSource, ToTarget};
+use super::shipment::{Instruction, Report};
+use super::step::Step;
+use super::transfer::Transfer;
+use crate::keyspace::ownership::Sent;
+use crate::keyspace::store::Store;
+use crate::shard_map::ShardId;
+use crate::shard_map::operation::{Move, MoveProgress};
+use crate::shard_map::slot_ranges::SlotRanges;
+use core::mem::{replace, take};
+use core::time::Duration;
+use machine::{CoreId, Instant};
+
+/// A batch has the data that the rate allows in this period, within the following limits, but always at least one slot. The limits bound
+/// the time for which a release or an activation holds all stores, and the share of requests that wait for it.
+const BATCH_PERIOD: Duration = Duration::from_millis(500);
+const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+const BATCH_SLOTS_MAX: usize = 1024;
+/// The delays before the next attempt, after a brief disturbance and after an obstacle that is reported to the operator.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+const OBSTACLE_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Source {
+    state: State,
+    attempts: u32,
+    pace: Pace,
+    retry_at: Instant,
+    /// The reason why the move does not advance.
+    obstacle: Option<&'static str>,
+    /// The stored release has been sent on the current link.
+    has_sent_release: bool,
+    /// The move for which `has_ended` has been reported.
+    ended: Option<u64>,
+    reported: Option<MoveProgress>,
+}
+
+#[derive(Debug, Default)]
+enum State {
+    #[default]
+    Idle,
+    Transferring(Box<Transfer>),
+    /// The target already serves these slots.
+    Yielding(SlotRanges),
+    /// A batch of the journal gives up slots, and is not committed yet. The slots of the attempt stay closed until it is.
+    Committing {
+        attempt: Option<u64>,
+        batch: u64,
+    },
+}
+
+impl Source {
+    /// Returns the attempt for which the cores keep state.
+    pub(super) fn attempt(&self) -> Option<u64> {
+        match &self.state {
+            State::Transferring(transfer) => Some(transfer.attempt),
+            State::Committing { attempt, .. } => *attempt,
+            State::Idle | State::Yielding(_) => None,
+        }
+    }
+
+    fn transfer_if(&mut self, is_meant: impl FnOnce(&Transfer) -> bool) -> Option<&mut Transfer> {
+        let State::Transferring(transfer) = &mut self.state else { return None };
+        is_meant(transfer).then_some(transfer)
+    }
+
+    pub(super) fn on_effects(&mut self, effects: &[u8]) {
+        if let State::Transferring(transfer) = &mut self.state {
+            transfer.on_effects(effects);
+        }
+    }
+
+    pub(super) fn on_report(&mut self, core: CoreId, attempt: u64, report: Report) {
+        if let Some(transfer) = self.transfer_if(|transfer| transfer.attempt == attempt) {
+            transfer.on_report(core, report);
+        }
+    }
+
+    pub(super) fn on_link_lost(&mut self, shard: ShardId, step: &mut Step<'_>) {
+        self.has_sent_release = false;
+        if self.transfer_if(|transfer| transfer.target == shard).is_some() {
+            self.abort(None, step);
+        }
+    }
+
+    pub(super) fn on_message(&mut self, from: ShardId, message: ToSource, step: &mut Step<'_>) {
+        let released = step
+            .ownership()
+            .release
+            .as_ref()
+            .filter(|release| release.target == from)
+            .map(|release| release.import);
+        match message {
+            ToSource::Progress { attempt, import, received, is_prepared } => {
+                if let Some(transfer) = self.transfer_if(|transfer| transfer.attempt == attempt) {
+                    transfer.on_progress(import, received, is_prepared);
+                    self.obstacle = None;
+                }
+            }
+            ToSource::Refused { attempt, reason } => {
+                if self.transfer_if(|transfer| transfer.attempt == attempt).is_some() {
+                    self.on_refusal(reason, step);
+                }
+            }
+            ToSource::Inquire { import } if released == Some(import) => self.has_sent_release = false,
+            ToSource::Inquire { import } => {
+                // The inquiry follows every `Progress` of its import, so a transfer that does not know the import will never learn of it.
+                if self
+                    .transfer_if(|transfer| transfer.target == from && transfer.import == Some(import))
+                    .is_some()
+                {
+                    self.abort(None, step);
+                }
+                step.send_as_current_leader(from, ToTarget::Abandoned { import });
+            }
+            ToSource::Activated { import } if released == Some(import) => {
+                step.change(|ownership| ownership.release = None)
+            }
+            ToSource::Activated { .. } => {}
+        }
+    }
+
+    fn on_refusal(&mut self, reason: Refusal, step: &mut Step<'_>) {
+        let obstacle = match reason {
+            Refusal::NotReady | Refusal::AlreadyServed(_) => None,
+            Refusal::NoMemory => {
+                Some("the target has too little memory: raise its maxmemory, or cancel the operation")
+            }
+            Refusal::NoDisk => {
+                Some("the disks of the target are full: free some space, or cancel the operation")
+            }
+            Refusal::InvalidData => Some("the target cannot read the data of the source: upgrade its nodes"),
+        };
+        self.abort(obstacle, step);
+        if let Refusal::AlreadyServed(slots) = reason {
+            self.state = State::Yielding(slots);
+        }
+    }
+
+    /// Ends the transfer without a release.
+    fn abort(&mut self, obstacle: Option<&'static str>, step: &mut Step<'_>) {
+        let State::Transferring(transfer) = take(&mut self.state) else {
+            unreachable!("only a transfer is aborted")
+        };
+        step.engine.instruct_all(&Instruction::End { attempt: transfer.attempt });
+        step.send(transfer.target, ToTarget::Cancel { attempt: transfer.attempt });
+        self.obstacle = obstacle;
+        self.retry_at = step.now + if obstacle.is_some() { OBSTACLE_DELAY } else { RETRY_DELAY };
+    }
+
+    pub(super) fn advance(&mut self, step: &mut Step<'_>) {
+        let map = step.map;
+        let order =
+            map.current_move().filter(|order| order.source == step.own && self.ended != Some(order.id));
+        let is_cancelled = map.operation.as_ref().is_none_or(|operation| operation.is_cancelled);
+        self.pace.set_rate(map.operation.as_ref().map_or(0, |operation| operation.rate));
+        self.advance_batch(order.filter(|_| !is_cancelled), step);
+        let Some(order) = order else { return };
+        match self.state {
+            State::Idle => self.continue_move(order, is_cancelled, step),
+            State::Transferring(_) if self.obstacle.is_none() && self.has_reported_obstacle() => {
+                self.report(order, false, step)
+            }
+            State::Transferring(_) | State::Yielding(_) | State::Committing { .. } => {}
+        }
+    }
+
+    fn advance_batch(&mut self, order: Option<&Move>, step: &mut Step<'_>) {
+        match &mut self.state {
+            State::Transferring(transfer)
+                if order.is_none_or(|order| order.id != transfer.move_id)
+                    || step.is_disk_full()
+                    || (step.has_all_stores() && !transfer.has_its_slots(step)) =>
+            {
+                self.abort(None, step);
+            }
+            State::Transferring(transfer) => match transfer.advance(&mut self.pace, step) {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.has_sent_release = false;
+                    self.state = State::Committing {
+                        attempt: Some(transfer.attempt),
+                        batch: step.engine.journal.last_batch(),
+                    };
+                }
+                Err(obstacle) => self.abort(Some(obstacle), step),
+            },
+            State::Yielding(slots) if step.request_all_stores() => {
+                step.change(|ownership| ownership.absent = ownership.absent.union(slots));
+                self.state = State::Committing { attempt: None, batch: step.engine.journal.last_batch() };
+            }
+            State::Committing { attempt, batch } if step.engine.journal.is_durable(*batch) => {
+                if let Some(attempt) = *attempt {
+                    step.engine.instruct_all(&Instruction::End { attempt });
+                }
+                self.state = State::Idle;
+            }
+            State::Idle | State::Yielding(_) | State::Committing { .. } => {}
+        }
+    }
+
+    /// Completes the last batch, and then begins the next one or ends the move. Every release so far is committed.
+    fn continue_move(&mut self, order: &Move, is_cancelled: bool, step: &mut Step<'_>) {
+        if let Some(release) = &step.ownership().release {
+            if step.has_link(release.target) && !replace(&mut self.has_sent_release, true) {
+                step.send(release.target, ToTarget::Released(release.clone()));
+            }
+            return;
+        }
+        let remaining = order.slots.without(&step.ownership().absent);
+        let has_ended = is_cancelled || remaining.is_empty();
+        if has_ended {
+            self.ended = Some(order.id);
+            self.obstacle = None;
+        } else if step.is_disk_full() {
+            self.obstacle = Some("the disks of the source are full: free some space");
+        } else if !step.has_link(order.target) {
+            self.obstacle = Some("the source cannot reach a leader of the target");
+        } else if step.has_reached(self.retry_at) {
+            self.begin_transfer(order, &remaining, step);
+        }
+        self.report(order, has_ended, step);
+    }
+
+    fn begin_transfer(&mut self, order: &Move, remaining: &SlotRanges, step: &mut Step<'_>) {
+        let attempt = step.engine.journal.term << u32::BITS | u64::from(self.attempts);
+        let Some(stores) = step.all_stores() else { return };
+        self.attempts = self.attempts.wrapping_add(1);
+        let (slots, memory) =
+            select_batch(remaining, stores, self.pace.bytes_in(BATCH_PERIOD, BATCH_BYTES_MAX));
+        stores.iter_mut().for_each(|store| store.begin_outgoing(attempt, &slots));
+        step.send(
+            order.target,
+            ToTarget::Offer(Offer { attempt, move_id: order.id, slots: slots.clone(), memory }),
+        );
+        self.state =
+            State::Transferring(Box::new(Transfer::new(attempt, order.id, order.target, slots, step)));
+    }
+
+    fn has_reported_obstacle(&self) -> bool {
+        self.reported.as_ref().is_some_and(|progress| progress.obstacle.is_some())
+    }
+
+    fn report(&mut self, order: &Move, has_ended: bool, step: &mut Step<'_>) {
+        let ownership = step.ownership();
+        assert!(ownership.release.is_none(), "the map names a new owner only after the activation");
+        let Sent { keys, bytes, .. } = ownership.sent_in(order.id);
+        let moved = order.slots.intersection(&ownership.absent);
+        let progress = MoveProgress {
+            id: order.id,
+            moved,
+            keys,
+            bytes,
+            has_ended,
+            obstacle: self.obstacle.map(String::from),
+        };
+        if self.reported.as_ref() != Some(&progress) {
+            step.engine.replica.iter_mut().for_each(|replica| replica.report_move(progress.clone()));
+            self.reported = Some(progress);
+        }
+    }
+}
+
+/// Returns the first slots of `remaining` that fit into `bytes_max` bytes of memory, or else its first slot, and the memory that they use.
+fn select_batch(remaining: &SlotRanges, stores: &[Box<Store>], bytes_max: usize) -> (SlotRanges, u64) {
+    let mut slots = Vec::new();
+    let mut total = 0;
+    for slot in remaining.slots().take(BATCH_SLOTS_MAX) {
+        let owner = stores.iter().find(|store| store.slots.contains(slot)).expect("every slot has a core");
+        let bytes: usize = owner.databases.iter().map(|(_, table)| table.slot_bytes(slot)).sum();
+        if total > 0 && total + bytes > bytes_max {
+            break;
+        }
+        total += bytes;
+        slots.push(slot.number());
+    }
+    (slots.into_iter().collect(), total as u64)
+}

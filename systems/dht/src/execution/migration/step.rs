@@ -1,0 +1,154 @@
+//! The operations that the source and the target use during one step on core 0.
+
+use super::protocol::Message;
+use super::shipment::Instruction;
+use crate::execution::{AT_HOME, Engine};
+use crate::keyspace::apply::apply_on_follower;
+use crate::keyspace::ownership::Ownership;
+use crate::keyspace::store::Store;
+use crate::message::LogState;
+use crate::shard_map::{ShardId, ShardMap};
+use machine::Instant;
+
+/// A message that is sent once a batch of core 0's journal is committed.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) to: ShardId,
+    pub(super) batch: u64,
+    pub(super) message: Message,
+}
+
+pub(super) struct Step<'a> {
+    pub(super) engine: &'a mut Engine,
+    /// The stores of all cores. Without them, the engine has core 0's store.
+    stores: Option<&'a mut [Box<Store>]>,
+    /// The newest map that this shard has committed.
+    pub(super) map: &'a ShardMap,
+    pub(super) own: ShardId,
+    pub(super) now: Instant,
+    pub(super) logged_bytes: usize,
+    pub(super) outgoing: Vec<Outgoing>,
+    pub(super) wants_stores: bool,
+    pub(super) next_wake: Option<Instant>,
+}
+
+impl<'a> Step<'a> {
+    pub(super) fn new(
+        engine: &'a mut Engine,
+        stores: Option<&'a mut [Box<Store>]>,
+        map: &'a ShardMap,
+        own: ShardId,
+        now: Instant,
+    ) -> Self {
+        if let Some([first, others @ ..]) = stores.as_deref() {
+            for store in others {
+                assert_eq!(store.ownership, first.ownership, "all cores have the same ownership");
+                assert_eq!(
+                    store.moving.imported_bytes, first.moving.imported_bytes,
+                    "all cores have the same import"
+                );
+            }
+        }
+        Self {
+            engine,
+            stores,
+            map,
+            own,
+            now,
+            logged_bytes: 0,
+            outgoing: Vec::new(),
+            wants_stores: false,
+            next_wake: None,
+        }
+    }
+
+    /// Returns the store of core 0.
+    pub(super) fn store(&self) -> &Store {
+        self.stores.as_deref().map_or_else(|| self.engine.store().expect(AT_HOME), |stores| &stores[0])
+    }
+
+    /// Returns the latest ownership, which may not be committed yet.
+    pub(super) fn ownership(&self) -> &Ownership {
+        &self.store().ownership
+    }
+
+    pub(super) fn has_all_stores(&self) -> bool {
+        self.stores.is_some()
+    }
+
+    /// Returns whether this step has the stores of all cores. If it does not, a step with them follows.
+    pub(super) fn request_all_stores(&mut self) -> bool {
+        self.all_stores().is_some()
+    }
+
+    /// Like [`request_all_stores`](Self::request_all_stores), but returns the stores.
+    pub(super) fn all_stores(&mut self) -> Option<&mut [Box<Store>]> {
+        self.wants_stores |= self.stores.is_none();
+        self.stores.as_deref_mut()
+    }
+
+    /// Logs a new ownership. A change of the served slots needs all stores.
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Ownership)) {
+        let mut new = self.ownership().clone();
+        change(&mut new);
+        assert!(
+            self.has_all_stores() || new.absent == self.ownership().absent,
+            "no command runs while slots change hands"
+        );
+        assert!(
+            new.import.as_ref().is_none_or(|import| import.slots.without(&new.absent).is_empty()),
+            "a shard does not import slots that it serves"
+        );
+        let mut effect = Vec::new();
+        new.write(&mut effect);
+        self.log(effect);
+    }
+
+    /// Logs effects, and applies them on all cores. A transaction on all stores begins at core 0, so it finds them on every core or on none.
+    pub(super) fn log(&mut self, effects: Vec<u8>) {
+        self.logged_bytes += effects.len();
+        self.engine.journal.record_encoded(&effects);
+        match &mut self.stores {
+            Some(stores) => stores
+                .iter_mut()
+                .for_each(|store| apply_on_follower(&effects, store).expect("the effects are valid")),
+            None => self.engine.instruct_all(&Instruction::Apply(effects.into())),
+        }
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        matches!(self.engine.log_state, LogState::Refusing(_))
+    }
+
+    pub(super) fn has_link(&self, shard: ShardId) -> bool {
+        self.engine.replica.as_ref().is_some_and(|replica| replica.shard_link(shard).is_some())
+    }
+
+    pub(super) fn send(&mut self, to: ShardId, message: impl Into<Message>) {
+        self.outgoing.push(Outgoing { to, batch: 0, message: message.into() });
+    }
+
+    /// Sends a message once everything that has been logged so far is committed.
+    pub(super) fn send_after_commit(&mut self, to: ShardId, message: impl Into<Message>) {
+        self.outgoing.push(Outgoing { to, batch: self.engine.journal.last_batch(), message: message.into() });
+    }
+
+    /// Sends a message once a new log entry is committed, which proves that no later leader had changed the ownership by now.
+    pub(super) fn send_as_current_leader(&mut self, to: ShardId, message: impl Into<Message>) {
+        self.change(|_| ());
+        self.send_after_commit(to, message);
+    }
+
+    /// Requests another step no later than `at`.
+    pub(super) fn wake_at(&mut self, at: Instant) {
+        self.next_wake = Some(self.next_wake.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// Returns whether a time has come. If it has not, another step runs at that time.
+    pub(super) fn has_reached(&mut self, at: Instant) -> bool {
+        if self.now < at {
+            self.wake_at(at);
+        }
+        self.now >= at
+    }
+}

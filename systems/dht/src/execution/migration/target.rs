@@ -1,0 +1,229 @@
+//! The target of a move. It logs the effects of a batch of slots, and activates the slots when the source has released them.
+//!
+//! The target never discards an import by itself, because the source may have released it. When the transfer breaks off for any reason, the
+//! target asks the source for the outcome.
+
+use super::backlog::is_importable;
+use super::protocol::{Offer, Part, Refusal, ToSource, ToTarget};
+use super::step::Step;
+use crate::keyspace::effect::Effect;
+use crate::keyspace::ownership::{Import, SlotRelease};
+use crate::shard_map::ShardId;
+use core::mem::take;
+use core::time::Duration;
+use machine::Instant;
+
+/// A client flushes a cluster one shard after another. Keys would survive if they arrived after the target's flush and left before the
+/// source's, so an import is not prepared for this long after a flush. Repeated flushes do not extend the delay.
+const FLUSH_DELAY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(super) struct Target {
+    state: State,
+}
+
+#[derive(Debug, Default)]
+enum State {
+    /// The source must be asked for the outcome of the import, if there is one.
+    #[default]
+    Undecided,
+    Inquired,
+    Receiving(Reception),
+    /// The import is complete and released.
+    Activating,
+}
+
+#[derive(Debug, Default)]
+struct Reception {
+    attempt: u64,
+    /// The parts of an incomplete chunk.
+    chunk: Vec<u8>,
+    received: u64,
+    /// The time at which `Prepare` arrived, until the import is prepared.
+    preparing_since: Option<Instant>,
+    has_progressed: bool,
+}
+
+impl Target {
+    pub(super) fn on_link_lost(&mut self, shard: ShardId, step: &Step<'_>) {
+        if import_from(shard, step).is_some() && !matches!(self.state, State::Activating) {
+            self.state = State::Undecided;
+        }
+    }
+
+    pub(super) fn on_message(&mut self, from: ShardId, message: ToTarget, step: &mut Step<'_>) {
+        let current = import_from(from, step);
+        match (message, &mut self.state) {
+            (ToTarget::Offer(offer), _) => self.on_offer(from, offer, step),
+            (ToTarget::Part { import, part }, State::Receiving(reception)) if current == Some(import) => {
+                if let Err(reason) = reception.receive(part, step) {
+                    self.refuse(from, reason, step);
+                }
+            }
+            (ToTarget::Prepare { import }, State::Receiving(reception)) if current == Some(import) => {
+                reception.preparing_since = Some(step.now);
+            }
+            (ToTarget::Cancel { attempt }, State::Receiving(reception))
+                if current.is_some() && reception.attempt == attempt =>
+            {
+                self.state = State::Undecided;
+            }
+            (ToTarget::Released(release), _) if current == Some(release.import) => {
+                self.on_released(from, &release, step)
+            }
+            (ToTarget::Released(release), _) => {
+                step.send_as_current_leader(from, ToSource::Activated { import: release.import })
+            }
+            (ToTarget::Abandoned { import }, _) if current == Some(import) => {
+                step.change(|ownership| ownership.import = None)
+            }
+            (
+                ToTarget::Part { .. }
+                | ToTarget::Prepare { .. }
+                | ToTarget::Cancel { .. }
+                | ToTarget::Abandoned { .. },
+                _,
+            ) => {}
+        }
+    }
+
+    fn on_offer(&mut self, source: ShardId, offer: Offer, step: &mut Step<'_>) {
+        let attempt = offer.attempt;
+        match check_offer(source, &offer, step) {
+            Ok(()) => {}
+            Err(reason @ Refusal::AlreadyServed(_)) => {
+                return step.send_as_current_leader(source, ToSource::Refused { attempt, reason });
+            }
+            Err(reason) => return step.send(source, ToSource::Refused { attempt, reason }),
+        }
+        // The time keeps the numbers unique even if `dht cluster recover` has lost the latest one.
+        let number = (step.ownership().last_import + 1).max(step.engine.now.micros());
+        step.change(|ownership| {
+            ownership.last_import = number;
+            ownership.import = Some(Import {
+                number,
+                move_id: offer.move_id,
+                source,
+                slots: offer.slots,
+                is_prepared: false,
+            });
+        });
+        self.state = State::Receiving(Reception { attempt, has_progressed: true, ..Reception::default() });
+    }
+
+    fn refuse(&mut self, source: ShardId, reason: Refusal, step: &mut Step<'_>) {
+        if let State::Receiving(Reception { attempt, .. }) = take(&mut self.state) {
+            step.send(source, ToSource::Refused { attempt, reason });
+        }
+    }
+
+    /// Imports the remainder of a release. The memory limit does not apply, because the source no longer has the data.
+    fn on_released(&mut self, source: ShardId, release: &SlotRelease, step: &mut Step<'_>) {
+        let known = step.store().moving.imported_bytes.checked_sub(release.confirmed);
+        match known.and_then(|known| release.remainder.get(known as usize..)) {
+            // If this version cannot read the remainder, the slots wait for an upgraded leader.
+            Some(rest) => {
+                self.state = if import(rest, step).is_ok() { State::Activating } else { State::Inquired }
+            }
+            // Committed effects are missing. Either this leader is outdated and cannot commit, or `dht cluster recover` has lost them.
+            None => {
+                step.change(|ownership| ownership.import = None);
+                step.send_after_commit(source, ToSource::Activated { import: release.import });
+            }
+        }
+    }
+
+    pub(super) fn advance(&mut self, step: &mut Step<'_>) {
+        let Some(Import { number: import, source, .. }) = step.ownership().import else {
+            self.state = State::Undecided;
+            return;
+        };
+        match &mut self.state {
+            State::Undecided if step.has_link(source) => {
+                self.state = State::Inquired;
+                step.send_after_commit(source, ToSource::Inquire { import });
+            }
+            State::Receiving(_) if step.is_disk_full() => self.refuse(source, Refusal::NoDisk, step),
+            State::Receiving(reception) => reception.advance(source, import, step),
+            State::Activating if step.request_all_stores() => {
+                step.change(|ownership| {
+                    let activated = ownership.import.take().expect("there is an import");
+                    ownership.absent = ownership.absent.without(&activated.slots);
+                });
+                step.send_after_commit(source, ToSource::Activated { import });
+            }
+            State::Undecided | State::Inquired | State::Activating => {}
+        }
+    }
+}
+
+impl Reception {
+    fn receive(&mut self, mut part: Part, step: &mut Step<'_>) -> Result<(), Refusal> {
+        if part.offset != self.received {
+            return Err(Refusal::NotReady);
+        }
+        self.received += part.bytes.len() as u64;
+        self.has_progressed = true;
+        self.chunk.append(&mut part.bytes);
+        // A chunk may overwrite imported data, so its size does not show how much memory it needs.
+        check_room(0, step)?;
+        if part.ends_chunk { import(&take(&mut self.chunk), step) } else { Ok(()) }
+    }
+
+    fn advance(&mut self, source: ShardId, import: u64, step: &mut Step<'_>) {
+        if let Some(since) = self.preparing_since {
+            let was_flushed =
+                step.store().moving.flushed_at.is_some_and(|at| step.engine.now < at + FLUSH_DELAY);
+            if !was_flushed || step.has_reached(since + FLUSH_DELAY) {
+                step.change(|ownership| {
+                    ownership.import.iter_mut().for_each(|import| import.is_prepared = true)
+                });
+                self.preparing_since = None;
+                self.has_progressed = true;
+            }
+        }
+        if take(&mut self.has_progressed) {
+            let is_prepared = step.ownership().import.as_ref().is_some_and(|import| import.is_prepared);
+            step.send_after_commit(
+                source,
+                ToSource::Progress { attempt: self.attempt, import, received: self.received, is_prepared },
+            );
+        }
+    }
+}
+
+/// Returns the number of the current import, if it comes from `source`.
+fn import_from(source: ShardId, step: &Step<'_>) -> Option<u64> {
+    step.ownership().import.as_ref().filter(|import| import.source == source).map(|import| import.number)
+}
+
+fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Refusal> {
+    let is_ordered = step.map.current_move().is_some_and(|order| {
+        (order.id, order.source, order.target) == (offer.move_id, source, step.own)
+            && offer.slots.without(&order.slots).is_empty()
+    });
+    if !is_ordered || step.ownership().import.is_some() {
+        return Err(Refusal::NotReady);
+    }
+    let served = offer.slots.without(&step.ownership().absent);
+    if served.is_empty() { check_room(offer.memory, step) } else { Err(Refusal::AlreadyServed(served)) }
+}
+
+fn check_room(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {
+    if step.is_disk_full() {
+        return Err(Refusal::NoDisk);
+    }
+    step.engine.check_memory(memory).map_err(|_| Refusal::NoMemory)
+}
+
+/// Logs effects of the current import, and applies them to the staging stores.
+fn import(effects: &[u8], step: &mut Step<'_>) -> Result<(), Refusal> {
+    if !is_importable(effects, &step.ownership().import.as_ref().expect("there is an import").slots) {
+        return Err(Refusal::InvalidData);
+    }
+    let mut encoded = Vec::new();
+    Effect::Import { total: step.store().moving.imported_bytes + effects.len() as u64, effects }
+        .write(&mut encoded);
+    step.log(encoded);
+    Ok(())
+}

@@ -1,0 +1,228 @@
+//! One attempt of the source to send a batch of slots: first a snapshot, and then the tail, which is the effects since that snapshot.
+//!
+//! The source logs nothing about an attempt until it releases the slots, so a new leader simply starts another attempt.
+
+use super::backlog::{Backlog, CHUNK_BYTES, WINDOW_BYTES};
+use super::pace::Pace;
+use super::protocol::ToTarget;
+use super::shipment::{Instruction, MigrationShipment, Report};
+use super::step::Step;
+use crate::keyspace::ownership::SlotRelease;
+use crate::shard_map::ShardId;
+use crate::shard_map::slot_ranges::SlotRanges;
+use core::mem::take;
+use core::time::Duration;
+use machine::{CoreId, Instant};
+use std::collections::VecDeque;
+
+/// The tail waits in memory until the snapshot has been sent. Beyond this many bytes of tail, the snapshot ignores the rate limit.
+const PACED_TAIL_MAX: u64 = 8 * 1024 * 1024;
+/// The slots are closed early if the tail exceeds both this size and the size of the snapshot, because it might otherwise never end.
+const OPEN_TAIL_MAX: u64 = 64 * 1024 * 1024;
+/// Scripts can still write undeclared keys of closed slots. The attempt fails if they add this many bytes.
+const CLOSED_TAIL_MAX: u64 = 256 * 1024 * 1024;
+/// The maximum bytes of unconfirmed effects that are stored with a release.
+const REMAINDER_MAX: u64 = WINDOW_BYTES;
+/// The attempt fails if the target does not answer for this long. The limit is lower while clients wait for closed slots.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+const CLOSED_SILENCE_MAX: Duration = Duration::from_secs(5);
+/// At a low rate, a core copies only the bytes of this period at a time.
+const COPY_PERIOD: Duration = Duration::from_millis(50);
+/// The maximum number of cores that copy at the same time.
+const COPYING_MAX: usize = 2;
+
+#[derive(Debug)]
+pub(super) struct Transfer {
+    pub(super) attempt: u64,
+    pub(super) move_id: u64,
+    pub(super) target: ShardId,
+    /// The number of the target's import, once it has accepted the offer.
+    pub(super) import: Option<u64>,
+    slots: SlotRanges,
+    stage: Stage,
+    /// Once the slots are closed, the number of cores that have not reported `Drained`.
+    undrained: Option<u16>,
+    backlog: Backlog,
+    keys: u64,
+    snapshot_bytes: u64,
+    tail_bytes: u64,
+    closed_tail_bytes: u64,
+    /// The start of the current wait for the target, if there is one.
+    waiting_since: Option<Instant>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Copying(Copying),
+    SendingTail,
+    Preparing,
+    Prepared,
+}
+
+#[derive(Debug, Default)]
+struct Copying {
+    /// The cores that have more to copy and wait for an instruction.
+    idle: VecDeque<CoreId>,
+    /// The number of cores that are carrying out an instruction.
+    busy: usize,
+    /// The bytes and the keys that have not been charged to the rate limit yet.
+    uncharged: (u64, u64),
+    tail: Backlog,
+}
+
+impl Transfer {
+    /// The stores must have begun their copies in this step.
+    pub(super) fn new(
+        attempt: u64,
+        move_id: u64,
+        target: ShardId,
+        slots: SlotRanges,
+        step: &Step<'_>,
+    ) -> Self {
+        Self {
+            attempt,
+            move_id,
+            target,
+            import: None,
+            slots,
+            stage: Stage::Copying(Copying {
+                idle: step.engine.shard.all_cores().collect(),
+                ..Copying::default()
+            }),
+            undrained: None,
+            backlog: Backlog::default(),
+            keys: 0,
+            snapshot_bytes: 0,
+            tail_bytes: 0,
+            closed_tail_bytes: 0,
+            waiting_since: None,
+        }
+    }
+
+    pub(super) fn on_effects(&mut self, effects: &[u8]) {
+        let backlog =
+            if let Stage::Copying(copying) = &mut self.stage { &mut copying.tail } else { &mut self.backlog };
+        let bytes = backlog.add(effects, &self.slots);
+        self.tail_bytes += bytes;
+        if self.undrained == Some(0) {
+            self.closed_tail_bytes += bytes;
+        }
+    }
+
+    pub(super) fn on_report(&mut self, core: CoreId, report: Report) {
+        let Report::Copied { effects, keys, is_last } = report else {
+            return *self.undrained.as_mut().expect("only closed slots are drained") -= 1;
+        };
+        let Stage::Copying(copying) = &mut self.stage else {
+            unreachable!("the copy ends with its last report")
+        };
+        let bytes = self.backlog.add(&effects, &self.slots);
+        self.keys += keys;
+        self.snapshot_bytes += bytes;
+        copying.uncharged = (copying.uncharged.0 + bytes, copying.uncharged.1 + keys);
+        copying.busy -= 1;
+        copying.idle.extend((!is_last).then_some(core));
+    }
+
+    pub(super) fn on_progress(&mut self, import: u64, received: u64, is_prepared: bool) {
+        self.import = Some(import);
+        self.waiting_since = None;
+        self.backlog.acknowledge(received);
+        if is_prepared && matches!(self.stage, Stage::Preparing) {
+            self.stage = Stage::Prepared;
+        }
+    }
+
+    /// Returns whether the slots have been released. An error explains to the operator why the attempt must end.
+    pub(super) fn advance(&mut self, pace: &mut Pace, step: &mut Step<'_>) -> Result<bool, &'static str> {
+        if let Some(import) = self.import {
+            self.send(import, pace, step);
+            let is_prepared = matches!(self.stage, Stage::Prepared);
+            if self.undrained.is_none() && (is_prepared || self.is_outrun()) {
+                self.undrained = Some(step.engine.shard.cores);
+                step.engine
+                    .instruct_all(&Instruction::Close { attempt: self.attempt, slots: self.slots.clone() });
+            }
+            let may_release =
+                is_prepared && self.undrained == Some(0) && self.backlog.remainder_bytes() <= REMAINDER_MAX;
+            if may_release && step.request_all_stores() {
+                self.release(import, step);
+                return Ok(true);
+            }
+        }
+        if self.closed_tail_bytes > CLOSED_TAIL_MAX {
+            return Err(
+                "scripts write undeclared keys of the moving slots faster than the target accepts them",
+            );
+        }
+        if self.is_target_silent(step) { Err("the target does not answer") } else { Ok(false) }
+    }
+
+    fn is_outrun(&self) -> bool {
+        self.tail_bytes > OPEN_TAIL_MAX.max(self.snapshot_bytes)
+    }
+
+    fn is_target_silent(&mut self, step: &mut Step<'_>) -> bool {
+        let is_waiting = self.import.is_none()
+            || !self.backlog.is_acknowledged()
+            || matches!(self.stage, Stage::Preparing);
+        let limit = if self.undrained.is_some() { CLOSED_SILENCE_MAX } else { SILENCE_MAX };
+        (self.import.is_none() && self.is_outrun())
+            || (is_waiting && step.has_reached(*self.waiting_since.get_or_insert(step.now) + limit))
+    }
+
+    fn send(&mut self, import: u64, pace: &mut Pace, step: &mut Step<'_>) {
+        self.copy(pace, step);
+        while let Some(part) = self.backlog.next_part() {
+            step.send(self.target, ToTarget::Part { import, part });
+        }
+        if matches!(self.stage, Stage::SendingTail) && self.backlog.is_sent() {
+            self.stage = Stage::Preparing;
+            step.send(self.target, ToTarget::Prepare { import });
+        }
+    }
+
+    /// Asks the cores for more of the snapshot, as far as the window and the rate allow.
+    fn copy(&mut self, pace: &mut Pace, step: &mut Step<'_>) {
+        let Stage::Copying(copying) = &mut self.stage else { return };
+        let is_paced = self.tail_bytes <= PACED_TAIL_MAX;
+        let (bytes, keys) = take(&mut copying.uncharged);
+        if is_paced {
+            pace.charge(bytes, keys, step.now);
+        }
+        if copying.busy == 0 && copying.idle.is_empty() {
+            self.backlog.append(take(&mut copying.tail));
+            self.stage = Stage::SendingTail;
+        } else if self.backlog.remainder_bytes() < WINDOW_BYTES
+            && (!is_paced || step.has_reached(pace.next_copy(step.now)))
+        {
+            let bytes = if is_paced { pace.bytes_in(COPY_PERIOD, CHUNK_BYTES) } else { CHUNK_BYTES };
+            while let Some(core) = copying.idle.pop_front_if(|_| copying.busy < COPYING_MAX) {
+                copying.busy += 1;
+                step.engine.ship_for_migration(
+                    core,
+                    MigrationShipment::Instruction(Instruction::Copy { attempt: self.attempt, bytes }),
+                );
+            }
+        }
+    }
+
+    /// Logs the release. The step has all stores, so the backlog has every effect on the slots, and no further one can follow.
+    fn release(&self, import: u64, step: &mut Step<'_>) {
+        let (confirmed, remainder) = self.backlog.remainder();
+        step.change(|ownership| {
+            assert!(ownership.release.is_none(), "a shard releases one batch at a time");
+            assert!(self.slots.intersection(&ownership.absent).is_empty(), "only the owner releases a slot");
+            ownership.absent = ownership.absent.union(&self.slots);
+            ownership.release = Some(SlotRelease { target: self.target, import, confirmed, remainder });
+            ownership.sent = ownership.sent_in(self.move_id);
+            ownership.sent.keys += self.keys;
+            ownership.sent.bytes += self.backlog.total();
+        });
+    }
+
+    /// Whether the shard still serves all slots of the batch. It can lose them to the map after `dht cluster recover`.
+    pub(super) fn has_its_slots(&self, step: &Step<'_>) -> bool {
+        self.slots.intersection(&step.ownership().absent).is_empty()
+    }
+}

@@ -1,0 +1,136 @@
+//! This core's view of the slots that its shard serves, which stays available while the store is lent.
+//!
+//! A request is admitted on the client's core, and only while its slot is [served](SlotState::Served). A leader finishes all admitted
+//! requests before it releases a slot. The executing core checks the slot again, because a follower drops a slot without such a wait.
+
+use super::Engine;
+use crate::commands::request::{self, Request};
+use crate::commands::row::INTERNAL;
+use crate::execution::outbox::Shipment;
+use crate::keyspace::Keyspace;
+use crate::keyspace::ownership::Ownership;
+use crate::protocol::errors::{Error, Result};
+use crate::shard_map::ShardId;
+use crate::shard_map::slot_ranges::SlotRanges;
+use state::{Slot, SlotSet};
+use std::sync::Arc;
+
+pub(crate) const SLOT_HAS_MOVED: Error =
+    Error::new("TRYAGAIN the slot has moved to another shard, and the command was not executed");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SlotState {
+    Served,
+    /// The slot is about to leave or to arrive, so new requests must wait.
+    Changing,
+    Elsewhere,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OwnershipView {
+    pub(super) stored: Arc<Ownership>,
+    /// The slots that admit no requests, because the leader is about to release them.
+    pub(super) closed: SlotRanges,
+    /// The slots that are absent or closed, if there are any.
+    unavailable: Option<SlotSet>,
+    version: u64,
+}
+
+impl Engine {
+    /// Whether a new request for a slot may be executed in this shard.
+    #[inline]
+    pub(crate) fn serves(&self, slot: Slot) -> bool {
+        self.ownership.unavailable.as_ref().is_none_or(|slots| !slots.contains(slot))
+    }
+
+    pub(crate) fn slot_state(&self, slot: Slot) -> SlotState {
+        let contains = |slots: &SlotRanges| slots.contains(slot.number());
+        if self.serves(slot) {
+            SlotState::Served
+        } else if contains(&self.ownership.closed) || self.arriving_slots().is_some_and(contains) {
+            SlotState::Changing
+        } else {
+            SlotState::Elsewhere
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_changing_slots(&self) -> bool {
+        !self.ownership.closed.is_empty() || self.has_arriving_slots()
+    }
+
+    /// Whether another shard may have released slots that this shard has not activated yet. A flush of all shards would miss their keys.
+    pub(crate) fn has_arriving_slots(&self) -> bool {
+        self.arriving_slots().is_some()
+    }
+
+    fn arriving_slots(&self) -> Option<&SlotRanges> {
+        self.ownership.stored.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
+    }
+
+    /// Returns the shard for a slot that is [elsewhere](SlotState::Elsewhere), or `None` until this node's log and map agree.
+    pub(crate) fn shard_of(&self, slot: Slot) -> Option<ShardId> {
+        let topology = self.topology()?;
+        let order = topology.map.current_move().filter(|order| order.slots.contains(slot.number()));
+        [topology.owner(slot)]
+            .into_iter()
+            .chain(order.map(|order| order.target))
+            .find(|id| *id != topology.own)
+    }
+
+    /// Returns a number that changes whenever the state of a slot may have changed.
+    pub(crate) fn ownership_version(&self) -> u64 {
+        self.ownership.version
+    }
+
+    /// Must be called whenever the ownership of the store may have changed, before the store is used or lent again.
+    #[inline]
+    pub(super) fn copy_ownership(&mut self) {
+        if let Some(store) =
+            self.store.as_ref().filter(|store| !Arc::ptr_eq(&store.ownership, &self.ownership.stored))
+        {
+            let old = core::mem::replace(&mut self.ownership.stored, store.ownership.clone());
+            self.dismiss_clients_of(&self.ownership.stored.absent.without(&old.absent));
+            self.update_slot_states();
+        }
+    }
+
+    /// Recomputes the states of the slots, and lets waiting clients try again.
+    pub(super) fn update_slot_states(&mut self) {
+        let unavailable = self.absent_slots(&self.ownership.stored).union(&self.ownership.closed);
+        self.ownership.unavailable = (!unavailable.is_empty()).then(|| unavailable.slots().collect());
+        self.ownership.version += 1;
+        self.replicated.iter_mut().for_each(|state| state.has_changed = true);
+    }
+
+    /// Returns the slots that this shard does not serve. An added shard has no slots, even before it has logged that.
+    pub(super) fn absent_slots(&self, ownership: &Ownership) -> SlotRanges {
+        let is_added = self.topology().is_some_and(|topology| topology.own != ShardId::FIRST);
+        if is_added && !ownership.is_logged { SlotRanges::all() } else { ownership.absent.clone() }
+    }
+
+    /// Returns the blocked commands on slots that have left to their clients' cores, and invalidates the slots' keys in client-side caches.
+    fn dismiss_clients_of(&mut self, lost: &SlotRanges) {
+        let Some(store) = self.store.as_mut().filter(|_| !lost.is_empty()) else { return };
+        for waiter in store.waiters.iter() {
+            request::for_each(&waiter.request, |request| {
+                if request.command.keys_of(request.words).any(|key| lost.contains_key(key))
+                    && waiter.token.take()
+                {
+                    self.outbox.ship(waiter.home, Shipment::Displaced(request.reply_to.conn, waiter.clone()));
+                }
+            });
+        }
+        store.waiters.remove_keys(|key| lost.contains_key(key));
+        store.tracked.begin_sweep(lost);
+        self.journal.invalidations.invalidate_broadcasts(self.shard.core);
+    }
+}
+
+/// Fails if a key of the request belongs to another shard. Internal commands only maintain watches and waiters, so they always run.
+#[inline]
+pub(super) fn check_served(request: &Request<'_>, keyspace: &Keyspace<'_>) -> Result {
+    let is_served =
+        request.command.has(INTERNAL) || keyspace.serves_keys(request.command.keys_of(request.words));
+    if is_served { Ok(()) } else { Err(SLOT_HAS_MOVED) }
+}

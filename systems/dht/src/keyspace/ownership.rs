@@ -1,0 +1,71 @@
+//! The slots that a shard serves, and the batch of slots that it is receiving or has released.
+//!
+//! Every change logs the whole new state as one effect, so the state is ordered with the data on every core, follower and snapshot. These
+//! types are stored on disk, so their layout never changes.
+
+use crate::keyspace::effect::Effect;
+use crate::protocol::archive;
+use crate::shard_map::ShardId;
+use crate::shard_map::slot_ranges::SlotRanges;
+use rkyv::{Archive, Deserialize, Serialize};
+use state::Slot;
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ownership {
+    /// Until a shard logs its ownership, the first shard has all slots, and any other shard has none.
+    pub(crate) is_logged: bool,
+    /// The slots that the shard does not serve. Its tables have no keys in them.
+    pub(crate) absent: SlotRanges,
+    /// The number of the latest import. Numbers are never reused.
+    pub(crate) last_import: u64,
+    pub(crate) import: Option<Import>,
+    pub(crate) release: Option<SlotRelease>,
+    pub(crate) sent: Sent,
+}
+
+/// A batch of slots that this shard is receiving. Only the source can decide whether the batch is activated or discarded.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Import {
+    pub(crate) number: u64,
+    pub(crate) move_id: u64,
+    pub(crate) source: ShardId,
+    pub(crate) slots: SlotRanges,
+    /// The source may release the slots at any moment, so their requests wait here instead of being redirected.
+    pub(crate) is_prepared: bool,
+}
+
+/// The release of a batch of slots. The source keeps it until the target has activated them.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SlotRelease {
+    pub(crate) target: ShardId,
+    /// The number of the target's [`Import`].
+    pub(crate) import: u64,
+    /// The target is known to have committed this many bytes of the batch's effects.
+    pub(crate) confirmed: u64,
+    /// All further effects of the batch.
+    pub(crate) remainder: Vec<u8>,
+}
+
+/// The amount of data that this shard has released in its latest move.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sent {
+    pub(crate) move_id: u64,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Ownership {
+    #[inline]
+    pub(crate) fn serves(&self, slot: Slot) -> bool {
+        !self.absent.contains(slot.number())
+    }
+
+    pub(crate) fn sent_in(&self, move_id: u64) -> Sent {
+        if self.sent.move_id == move_id { self.sent } else { Sent { move_id, ..Sent::default() } }
+    }
+
+    /// Writes the effect that installs this state.
+    pub(crate) fn write(&self, into: &mut Vec<u8>) {
+        Effect::SetOwnership(&archive::encode(self)).write(into);
+    }
+}
