@@ -12,7 +12,8 @@ pub mod nodes_file;
 mod picked_ports;
 mod redis_options;
 mod replication;
-pub mod static_nodes;
+pub mod shard_map;
+mod static_nodes;
 mod tls_setup;
 
 use crate::auth;

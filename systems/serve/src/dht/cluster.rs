@@ -2,14 +2,20 @@
 //! polls the status until the change is complete.
 
 mod nodes;
+mod overview;
+mod progress;
+mod resharding;
 mod status;
 
 use crate::dht::exchange::connection::Access;
+use crate::dht::shard_map::{Member, Shard, ShardMap};
 use crate::tls_options::DialOptions;
 use crate::values;
 use clap::{Args, Subcommand};
 use nodes::Nodes;
+use overview::Overview;
 use reactor::ExitError;
+use resharding::MoveOptions;
 use status::Status;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -49,25 +55,52 @@ pub(super) struct Options {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Show the members, their roles and their lag. Exits with status 1 if the cluster has no leader
+    /// Show the shards, and the roles and lag of their members. Exits with status 1 if a shard has no leader
     Status {
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
-        /// Wait up to this long until all members are up to date and the cluster survives the failure of a node. Exits with
+        /// Wait up to this long until all members are up to date, no slots are moving, and the cluster survives the failure of a node. Exits with
         /// status 1 if that does not happen
         #[arg(long, value_name = "TIME", value_parser = values::span)]
         wait: Option<Duration>,
+        /// Show only this shard
+        #[arg(long, value_name = "NAME")]
+        shard: Option<String>,
     },
-    /// Remove a member for good. If it is running, it stops
+    /// Move slots until every shard has its share, while clients keep working
+    Rebalance {
+        /// Give slots to this drained shard again. Repeatable
+        #[arg(long, value_name = "NAME")]
+        include: Vec<String>,
+        #[command(flatten)]
+        options: MoveOptions,
+    },
+    /// Move all slots of a shard to the other shards, so that it can be removed
+    Drain {
+        /// The name of the shard
+        name: String,
+        #[command(flatten)]
+        options: MoveOptions,
+    },
+    /// Stop the running rebalance or drain. Slots that have moved stay where they are
+    Cancel,
+    /// Remove a member or a drained shard for good. Removed nodes stop
     Remove {
         /// The member's number or HOST:PORT, as the status shows them
-        node: String,
+        #[arg(required_unless_present = "shard")]
+        node: Option<String>,
+        /// The member's shard. Without NODE, the whole shard is removed
+        #[arg(long, value_name = "NAME")]
+        shard: Option<String>,
     },
     /// Make another node the leader
     Transfer {
         /// The new leader's number or HOST:PORT [default: the follower with the most recent data]
         node: Option<String>,
+        /// The shard whose leader changes. With several shards, it is needed unless NODE is an address
+        #[arg(long, value_name = "NAME")]
+        shard: Option<String>,
     },
     /// After a majority of the nodes is lost for good, start a new cluster with the data of the node at --server. This can
     /// lose acknowledged writes
@@ -82,9 +115,23 @@ pub(super) fn run(options: &Options) -> Result<(), ExitError> {
     let access = Access::new(&options.server, options.auth_file.as_deref(), &options.dial)?;
     let mut nodes = Nodes::new(&options.server, access);
     match &options.action {
-        Action::Status { json, wait } => show_status(&mut nodes, *json, *wait),
-        Action::Remove { node } => remove(&mut nodes, node),
-        Action::Transfer { node } => transfer(&mut nodes, node.as_deref()),
+        Action::Status { json, wait, shard } => show_status(&mut nodes, shard.as_deref(), *json, *wait),
+        Action::Rebalance { include, options } => {
+            let mut goal = vec!["REBALANCE"];
+            goal.extend(include.iter().flat_map(|name| ["INCLUDE", name]));
+            resharding::move_slots(&mut nodes, &goal, options)
+        }
+        Action::Drain { name, options } => resharding::move_slots(&mut nodes, &["DRAIN", name], options),
+        Action::Cancel => resharding::cancel(&mut nodes),
+        Action::Remove { node: Some(node), shard } => {
+            remove(&mut select_shard(nodes, shard.as_deref(), Some(node))?, node)
+        }
+        Action::Remove { node: None, shard } => {
+            resharding::remove_shard(&mut nodes, shard.as_deref().expect("clap requires a node or a shard"))
+        }
+        Action::Transfer { node, shard } => {
+            transfer(&mut select_shard(nodes, shard.as_deref(), node.as_deref())?, node.as_deref())
+        }
         Action::Recover { .. } if options.server.len() > 1 => {
             Err(ExitError::misuse("recover takes one --server: the node whose data are kept"))
         }
@@ -92,19 +139,104 @@ pub(super) fn run(options: &Options) -> Result<(), ExitError> {
     }
 }
 
-fn show_status(nodes: &mut Nodes<'_>, is_json: bool, wait: Option<Duration>) -> Result<(), ExitError> {
-    let status = match wait {
-        Some(timeout) => poll(nodes, timeout, Status::is_healthy)?,
-        None => current(nodes)?,
-    };
-    print(&if is_json { status.json() } else { status.table() });
-    status.require_leader()?;
-    match wait {
-        Some(timeout) if !status.is_healthy() => Err(failed(format!(
-            "after {timeout:?}, a member is not up to date or the cluster cannot survive a failure"
-        ))),
-        _ => Ok(()),
+/// The subject of `dht cluster status`.
+enum Report {
+    Shard(Status),
+    Cluster(Box<Overview>),
+}
+
+impl Report {
+    fn collect(nodes: &mut Nodes<'_>, shard: Option<&str>) -> Result<Self, ExitError> {
+        match (nodes.shard_map()?, shard) {
+            (Some(map), Some(name)) => {
+                // The error is temporary, so that `--wait` waits for a shard that is being founded.
+                let shard = find_shard(&map, name).map_err(|error| ExitError::unreadable(error.sentence))?;
+                nodes.of_shard(shard).status().map(Self::Shard)
+            }
+            (Some(map), None) if map.shards.len() > 1 => {
+                Ok(Self::Cluster(Box::new(Overview::collect(nodes, map))))
+            }
+            (None, Some(_)) => {
+                Err(ExitError::unreadable("the node has no shard map: see its log".to_owned()))
+            }
+            (_, None) => nodes.status().map(Self::Shard),
+        }
     }
+
+    fn require_leaders(&self) -> Result<(), ExitError> {
+        match self {
+            Self::Shard(status) => status.require_leader().map(drop),
+            Self::Cluster(overview) => overview.require_leaders(),
+        }
+    }
+
+    fn problem(&self) -> Option<String> {
+        match self {
+            Self::Shard(status) if status.is_healthy() => None,
+            Self::Shard(_) => {
+                Some("a member is not up to date or the cluster cannot survive a failure".to_owned())
+            }
+            Self::Cluster(overview) => overview.problem(),
+        }
+    }
+}
+
+fn show_status(
+    nodes: &mut Nodes<'_>,
+    shard: Option<&str>,
+    is_json: bool,
+    wait: Option<Duration>,
+) -> Result<(), ExitError> {
+    let mut collect = || Report::collect(nodes, shard);
+    let has_leaders = |report: &Report| report.require_leaders().is_ok();
+    let report = match wait {
+        Some(timeout) => retry(timeout, collect, |report| report.problem().is_none())?,
+        None => match collect()? {
+            report if has_leaders(&report) => report,
+            _ => retry(LEADER_TIMEOUT, collect, has_leaders)?,
+        },
+    };
+    print(&match &report {
+        Report::Shard(status) if is_json => format!("{:#}", status.json()),
+        Report::Shard(status) => status.table(),
+        Report::Cluster(overview) if is_json => format!("{:#}", overview.json()),
+        Report::Cluster(overview) => overview.table(),
+    });
+    report.require_leaders()?;
+    wait.zip(report.problem())
+        .map_or(Ok(()), |(timeout, problem)| Err(failed(format!("after {timeout:?}, {problem}"))))
+}
+
+/// Returns the members of the shard with this name, or else of the shard that has a member at the address `node`.
+fn select_shard<'a>(
+    mut nodes: Nodes<'a>,
+    name: Option<&str>,
+    node: Option<&str>,
+) -> Result<Nodes<'a>, ExitError> {
+    if let Some(name) = name {
+        let map = nodes.discover_shards()?;
+        return Ok(nodes.of_shard(find_shard(&map, name)?));
+    }
+    let Some(map) = nodes.shard_map()?.filter(|map| map.shards.len() > 1) else { return Ok(nodes) };
+    let Some(address) = node.filter(|node| node.parse::<u16>().is_err()) else {
+        return Err(ExitError::misuse(
+            "the cluster has several shards: add --shard NAME, or name a node as HOST:PORT",
+        ));
+    };
+    let is_named =
+        |member: &Member| member.address == address || member.tls_address.as_deref() == Some(address);
+    match map.shards.iter().filter(|shard| shard.members.iter().any(is_named)).collect::<Vec<_>>()[..] {
+        [shard] => Ok(nodes.of_shard(shard)),
+        [] => Err(failed(format!("the cluster has no node {address}: see `dht cluster status`"))),
+        _ => Err(ExitError::misuse(format!("several shards list a node at {address}: add --shard NAME"))),
+    }
+}
+
+fn find_shard<'m>(map: &'m ShardMap, name: &str) -> Result<&'m Shard, ExitError> {
+    map.named(name).ok_or_else(|| {
+        let names: Vec<&str> = map.shards.iter().map(|shard| &*shard.name).collect();
+        failed(format!("the cluster has no shard {name}; its shards are: {}", names.join(", ")))
+    })
 }
 
 fn remove(nodes: &mut Nodes<'_>, name: &str) -> Result<(), ExitError> {
@@ -155,7 +287,7 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
         return Err(failed(refusal));
     }
     let is_done = |new: &Status| new.has_leader() && new.cluster != status.cluster;
-    if !is_done(&poll(nodes, RECOVERY_TIMEOUT, is_done)?) {
+    if !is_done(&retry(RECOVERY_TIMEOUT, || nodes.status(), is_done)?) {
         return Err(failed(format!("{survivor} has not started a new cluster: see its log")));
     }
     print(&format!(
@@ -184,7 +316,7 @@ fn change(
         }
     }
     let is_done = |status: &Status| status.has_leader() && is_done(status);
-    let status = poll(nodes, CHANGE_TIMEOUT, is_done)?;
+    let status = retry(CHANGE_TIMEOUT, || nodes.status(), is_done)?;
     if !is_done(&status) {
         return Err(failed(format!(
             "the change is not complete after {CHANGE_TIMEOUT:?}: see `dht cluster status` and the leader's log"
@@ -196,25 +328,40 @@ fn change(
 /// Returns the status, after waiting for the end of an election. Fails at once if no node answers.
 fn current(nodes: &mut Nodes<'_>) -> Result<Status, ExitError> {
     let status = nodes.status()?;
-    if status.has_leader() { Ok(status) } else { poll(nodes, LEADER_TIMEOUT, Status::has_leader) }
+    if status.has_leader() {
+        Ok(status)
+    } else {
+        retry(LEADER_TIMEOUT, || nodes.status(), Status::has_leader)
+    }
 }
 
-/// Returns the first status that satisfies `is_done`, or else the result of the last attempt.
-fn poll(
-    nodes: &mut Nodes<'_>,
+/// Returns the first result that satisfies `is_done` or is a permanent error, or else the result of the last attempt.
+fn retry<T>(
     timeout: Duration,
-    is_done: impl Fn(&Status) -> bool,
-) -> Result<Status, ExitError> {
+    mut attempt: impl FnMut() -> Result<T, ExitError>,
+    is_done: impl Fn(&T) -> bool,
+) -> Result<T, ExitError> {
     let began = Instant::now();
     loop {
-        let status = nodes.status();
-        if status.as_ref().map_or_else(|error| !nodes::is_temporary(error), &is_done)
+        let result = attempt();
+        if result.as_ref().map_or_else(|error| !nodes::is_temporary(error), &is_done)
             || began.elapsed() >= timeout
         {
-            return status;
+            return result;
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Formats rows of equal length as a table.
+fn align(rows: &[Vec<String>]) -> String {
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 fn failed(sentence: String) -> ExitError {

@@ -1,13 +1,18 @@
 //! Finds the leader of a cluster, starting from the nodes that the operator has named, and sends requests to it.
 
 use super::status::Status;
-use crate::dht::exchange::connection::{Access, Connection, error_text};
-use dht::export::Reply;
+use super::{LEADER_TIMEOUT, failed, retry};
+use crate::dht::exchange::connection::{Access, Connection, error_text, json};
+use crate::dht::shard_map::{Shard, ShardMap};
 use reactor::{ExitError, fatal};
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// The time allowed for connecting to a node, and for each of its replies. A node that hangs delays a status by this much.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time allowed for a reply of the coordinator, which may wait for an election and for the other shards.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Nodes<'a> {
     /// The addresses to try, in order.
@@ -15,17 +20,66 @@ pub(super) struct Nodes<'a> {
     access: Access<'a>,
     /// The address of the node whose status was returned last.
     current: String,
+    /// The shard to which the nodes must belong. A node of another shard may have taken over the address of a lost member.
+    shard: Option<String>,
 }
 
 impl<'a> Nodes<'a> {
     pub(super) fn new(addresses: &[String], access: Access<'a>) -> Self {
-        Self { addresses: addresses.to_vec(), access, current: String::new() }
+        Self { addresses: addresses.to_vec(), access, current: String::new(), shard: None }
+    }
+
+    /// Returns the members of one shard.
+    pub(super) fn of_shard(&self, shard: &Shard) -> Self {
+        Self {
+            shard: Some(shard.name.clone()),
+            ..Self::new(&shard.addresses(self.access.is_tls()), self.access.clone())
+        }
+    }
+
+    /// Returns the shard map of the first node that answers. There is none if that node is still joining, or if its release has no shards.
+    pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, ExitError> {
+        self.first_answer(|nodes, address| match nodes.call(address, &["SHARDING", "STATUS"], TIMEOUT)? {
+            Ok(map) => Ok(Some(map)),
+            // The other command has the better error message if the node is loading or needs a password.
+            Err(_) => nodes.ask(address).map(|_| None),
+        })
+    }
+
+    /// Returns the shard map, and adds the members of all shards to the addresses that are tried.
+    pub(super) fn discover_shards(&mut self) -> Result<ShardMap, ExitError> {
+        let map = match self.shard_map()? {
+            Some(map) => map,
+            None => retry(LEADER_TIMEOUT, || self.sharding(&["STATUS"]), |_| true)?,
+        };
+        for shard in &map.shards {
+            shard.addresses(self.access.is_tls()).into_iter().for_each(|address| self.add(address));
+        }
+        Ok(map)
+    }
+
+    /// Sends a subcommand of `SHARDING` to one node. After a temporary error, the next call uses another node.
+    pub(super) fn sharding<T: DeserializeOwned>(&mut self, words: &[&str]) -> Result<T, ExitError> {
+        let timeout = if words == ["STATUS"] { TIMEOUT } else { COORDINATOR_TIMEOUT };
+        let classify = |error: String| match error.split_once(' ') {
+            Some(("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY", reason)) => {
+                ExitError::unreadable(reason.to_owned())
+            }
+            _ => failed(error.trim_start_matches("ERR ").to_owned()),
+        };
+        let reply = self.call(&self.addresses[0], &[&["SHARDING"], words].concat(), timeout);
+        reply.and_then(|reply| reply.map_err(classify)).inspect_err(|_| self.prefer_next())
+    }
+
+    /// Moves the first address to the end of the list.
+    pub(super) fn prefer_next(&mut self) {
+        self.addresses.rotate_left(1);
     }
 
     /// Returns the leader's status. If no leader answers, it returns the status of the first node that answers.
     pub(super) fn status(&mut self) -> Result<Status, ExitError> {
-        let (address, first) = self.first_answer()?;
-        self.current = address;
+        let first = self.first_answer(Self::ask)?;
+        self.current = self.addresses[0].clone();
         if first.is_from_leader() {
             return Ok(first);
         }
@@ -48,11 +102,12 @@ impl<'a> Nodes<'a> {
     /// Adds the addresses of all members to those that are tried. The node that the operator has named may be the one that is being
     /// removed, and it then stops answering.
     pub(super) fn add_members(&mut self, status: &Status) {
-        for member in &status.members {
-            let address = member.address_for(self.access.is_tls());
-            if !self.addresses.contains(&address) {
-                self.addresses.push(address);
-            }
+        status.members.iter().for_each(|member| self.add(member.address_for(self.access.is_tls())));
+    }
+
+    fn add(&mut self, address: String) {
+        if !self.addresses.contains(&address) {
+            self.addresses.push(address);
         }
     }
 
@@ -63,14 +118,15 @@ impl<'a> Nodes<'a> {
         Ok(error.map(|error| error.trim_start_matches("ERR ").to_owned()))
     }
 
-    fn first_answer(&self) -> Result<(String, Status), ExitError> {
+    /// Tries each address in turn. The address that answers becomes the first one.
+    fn first_answer<T>(&mut self, ask: impl Fn(&Self, &str) -> Result<T, ExitError>) -> Result<T, ExitError> {
         let mut failures = Vec::new();
-        for address in &self.addresses {
-            match self.ask(address) {
-                Ok(status) => return Ok((address.clone(), status)),
+        for _ in 0..self.addresses.len() {
+            match ask(self, &self.addresses[0]) {
                 Err(error) if is_temporary(&error) => failures.push(error.sentence),
-                Err(error) => return Err(error),
+                answer => return answer,
             }
+            self.prefer_next();
         }
         Err(ExitError::unreadable(format!(
             "{}; name another node with --server HOST:PORT",
@@ -78,14 +134,25 @@ impl<'a> Nodes<'a> {
         )))
     }
 
+    /// Returns the JSON in a node's reply, or the text of its error reply.
+    fn call<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        words: &[&str],
+        timeout: Duration,
+    ) -> Result<Result<T, String>, ExitError> {
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        Connection::connect(address, &self.access, timeout)?.call(&words, json)
+    }
+
     fn ask(&self, address: &str) -> Result<Status, ExitError> {
-        let parse = |reply: Reply<'_>| match reply {
-            Reply::Bulk(json) => serde_json::from_slice(json).map_err(|error| error.to_string()),
-            other => Err(error_text(other).unwrap_or_else(|| "the reply has the wrong type".to_owned())),
-        };
-        let status =
-            Connection::connect(address, &self.access, TIMEOUT)?.call(&[b"REPLICATION", b"STATUS"], parse)?;
-        status.map_err(|error| {
+        if let Some(expected) = &self.shard
+            && let Ok(ShardMap { shard, .. }) = self.call(address, &["SHARDING", "STATUS"], TIMEOUT)?
+            && shard != *expected
+        {
+            return Err(ExitError::unreadable(format!("the node at {address} belongs to shard {shard}")));
+        }
+        self.call(address, &["REPLICATION", "STATUS"], TIMEOUT)?.map_err(|error| {
             let sentence =
                 format!("the server at {address} has no status: {}", error.trim_start_matches("ERR "));
             match error.split(' ').next() {

@@ -8,6 +8,8 @@ use std::fmt::Write as _;
 /// The number of log entries by which a member may lag and still count as up to date. Under load, some entries are always in flight.
 const LAG_MAX: u64 = 1000;
 
+pub(super) const COLUMNS: [&str; 5] = ["NODE", "ADDRESS", "ROLE", "STATE", "LAG"];
+
 #[derive(Deserialize, Serialize)]
 pub(super) struct Status {
     pub(super) cluster: String,
@@ -99,7 +101,7 @@ impl Status {
     }
 
     /// Returns how many more voters may fail, or `None` if the cluster cannot accept writes now.
-    fn tolerated_failures(&self) -> Option<usize> {
+    pub(super) fn tolerated_failures(&self) -> Option<usize> {
         let voters = || self.members.iter().filter(|member| member.is_voter());
         let majority = voters().count() / 2 + 1;
         self.leader.and(voters().filter(|member| member.can_store()).count().checked_sub(majority))
@@ -139,11 +141,18 @@ impl Status {
         let width = self.members.iter().map(|member| member.address.len()).fold("ADDRESS".len(), usize::max);
         let mut text =
             format!("Cluster {}, term {}, as seen by {}\n", self.cluster, self.term, self.name(self.node));
-        let mut row = |node: &str, address: &str, role: &str, state: &str, lag: &str| {
+        for [node, address, role, state, lag] in [COLUMNS.map(str::to_owned)].into_iter().chain(self.rows()) {
             let _ = writeln!(text, "{node:<4}  {address:<width$}  {role:<8}  {state:<11}  {lag}");
-        };
-        row("NODE", "ADDRESS", "ROLE", "STATE", "LAG");
-        for member in &self.members {
+        }
+        for warning in self.warnings() {
+            let _ = writeln!(text, "Warning: {warning}.");
+        }
+        text + &self.summary()
+    }
+
+    /// Returns the [`COLUMNS`] of each member.
+    pub(super) fn rows(&self) -> Vec<[String; 5]> {
+        let row = |member: &Member| {
             let state = match member {
                 Member { reachable: false, .. } => "unreachable",
                 Member { data_differs: true, .. } => "DIFFERS",
@@ -152,21 +161,24 @@ impl Status {
                 Member { .. } => "up",
             };
             let lag = if member.reachable { self.lag(member).to_string() } else { "-".to_owned() };
-            row(&member.node.to_string(), &member.address, &member.role, state, &lag);
-        }
-        for member in self.members.iter().filter(|member| !member.different_options.is_empty()) {
-            let _ =
-                writeln!(text, "Warning: on node {}, {}.", member.node, member.different_options.join(", "));
-        }
-        text + &self.summary()
+            [member.node.to_string(), member.address.clone(), member.role.clone(), state.to_owned(), lag]
+        };
+        self.members.iter().map(row).collect()
     }
 
-    pub(super) fn json(&self) -> String {
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let differing = self.members.iter().filter(|member| !member.different_options.is_empty());
+        differing
+            .map(|member| format!("on node {}, {}", member.node, member.different_options.join(", ")))
+            .collect()
+    }
+
+    pub(super) fn json(&self) -> serde_json::Value {
         let mut json = serde_json::json!(self);
         json["serving"] = self.tolerated_failures().is_some().into();
         json["healthy"] = self.is_healthy().into();
         json["tolerated_failures"] = self.tolerated_failures().unwrap_or(0).into();
-        format!("{json:#}")
+        json
     }
 }
 

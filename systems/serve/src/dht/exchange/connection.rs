@@ -27,6 +27,7 @@ trait Socket: Read + Write {}
 impl<T: Read + Write> Socket for T {}
 
 /// The password and the certificates with which a subcommand connects.
+#[derive(Clone)]
 pub(in crate::dht) struct Access<'a> {
     auth_file: Option<&'a Path>,
     tls: Option<Arc<Credentials>>,
@@ -101,7 +102,11 @@ impl Connection {
             Some(user) => self.call(&[b"AUTH", user.as_bytes(), secret], error_text)?,
             None => self.call(&[b"AUTH", secret], error_text)?,
         };
-        error.map_or(Ok(()), |error| Err(ExitError::misuse(error)))
+        match error {
+            None => Ok(()),
+            Some(error) if error.starts_with("CLUSTERDOWN") => Err(ExitError::unreadable(error)),
+            Some(error) => Err(ExitError::misuse(error)),
+        }
     }
 
     /// Sends one request, waits for its reply, and returns the result of `convert`.
@@ -207,6 +212,14 @@ pub(in crate::dht) fn error_text(reply: Reply<'_>) -> Option<String> {
     match reply {
         Reply::Error(words) => Some(String::from_utf8_lossy(words).into_owned()),
         _ => None,
+    }
+}
+
+/// Parses a reply that contains JSON. For an error reply, it returns the text of the error.
+pub(in crate::dht) fn json<T: serde::de::DeserializeOwned>(reply: Reply<'_>) -> Result<T, String> {
+    match reply {
+        Reply::Bulk(json) => serde_json::from_slice(json).map_err(|error| error.to_string()),
+        other => Err(error_text(other).unwrap_or_else(|| "the reply has the wrong type".to_owned())),
     }
 }
 

@@ -1,0 +1,72 @@
+//! Shows the progress of a rebalance or a drain. A terminal gets one line that is redrawn, and a pipe gets a new line every few seconds.
+
+use super::print;
+use crate::dht::shard_map::Operation;
+use std::io::{IsTerminal as _, Write as _, stdout};
+use std::time::{Duration, Instant};
+
+const PIPE_INTERVAL: Duration = Duration::from_secs(2);
+/// The remaining time is estimated only after this long.
+const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The time of the first report, and the number of slots that had moved by then.
+    first: Option<(Instant, u64)>,
+    /// The time and the text of the last line in a pipe, without the estimate.
+    last_line: Option<(Instant, String)>,
+    obstacle: Option<String>,
+}
+
+impl Progress {
+    pub(super) fn show(&mut self, operation: &Operation) {
+        let percent = (100 * operation.slots_done).checked_div(operation.slots).unwrap_or(100);
+        let text = format!("{percent:>3}%  {}", operation.progress());
+        let line = text.clone() + &self.estimate(operation).unwrap_or_default();
+        if stdout().is_terminal() {
+            redraw(&line);
+        } else if self
+            .last_line
+            .as_ref()
+            .is_none_or(|(at, last)| at.elapsed() >= PIPE_INTERVAL && *last != text)
+        {
+            print(&line);
+            self.last_line = Some((Instant::now(), text));
+        }
+    }
+
+    /// Prints an obstacle when it first appears.
+    pub(super) fn set_obstacle(&mut self, obstacle: Option<String>) {
+        if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+            redraw("");
+            print(&format!("Waiting, because {new}."));
+        }
+        self.obstacle = obstacle;
+    }
+
+    fn estimate(&mut self, operation: &Operation) -> Option<String> {
+        let (began, slots_before) = *self.first.get_or_insert((Instant::now(), operation.slots_done));
+        if began.elapsed() < ESTIMATE_AFTER || self.obstacle.is_some() {
+            return None;
+        }
+        let moved = operation.slots_done.saturating_sub(slots_before);
+        let left = operation.slots.saturating_sub(operation.slots_done);
+        Some(match (began.elapsed().as_millis() as u64 * left).checked_div(moved)?.div_ceil(1000) {
+            seconds @ ..120 => format!(", about {seconds} s left"),
+            seconds => format!(", about {} min left", seconds / 60),
+        })
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        redraw("");
+    }
+}
+
+/// Replaces the current line of a terminal. Wrapping is off meanwhile, because a wrapped line could not be replaced.
+fn redraw(line: &str) {
+    if stdout().is_terminal() {
+        let _ = write!(stdout(), "\r\x1b[K\x1b[?7l{line}\x1b[?7h").and_then(|()| stdout().flush());
+    }
+}
