@@ -204,7 +204,7 @@ def a_survivor_recovers_only_on_request(machine: Machine) -> None:
 def contradictory_options_are_refused(machine: Machine) -> None:
     for options, reason in [
         ("--durability batch", "leave out --durability batch"),
-        ("--cluster-enabled yes", "leave out --cluster-enabled yes"),
+        ("--cluster-announce node --cluster-client-port 0", "leave out --cluster-client-port"),
         ("--core-port 0", "leave out --core-port"),
         ("--port none", "needs TCP"),
         ("--port 65000", "set --link-port"),

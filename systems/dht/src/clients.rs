@@ -10,6 +10,8 @@ mod pause;
 pub(crate) mod pipe;
 mod piping;
 mod pubsub;
+pub(crate) mod relay;
+mod relaying;
 mod reply_order;
 pub(crate) mod session;
 mod sessions;
@@ -54,6 +56,8 @@ pub(crate) enum Port {
     Resp,
     /// This core's own RESP port.
     Core,
+    /// The port of a replicated node that redirects clients instead of forwarding their requests.
+    ClusterClient,
     FramedText,
 }
 
@@ -362,6 +366,10 @@ impl Clients {
             cx.close(session.conn);
             return self.sessions.remove(session);
         }
+        if session.routing.relay.is_some() && !self.regulate_relay(&mut session, cx) {
+            cx.close(session.conn);
+            return self.sessions.remove(session);
+        }
         if session.pipe.is_some() {
             self.regulate_pipe(&mut session, cx);
         }
@@ -456,6 +464,7 @@ impl Clients {
     pub(crate) fn have_running_requests(&self) -> bool {
         self.sessions
             .iter()
+            .filter(|session| !session.routing.may_block())
             .any(|session| session.is_pipelining() || (session.is_in_transaction && !session.is_waiting()))
     }
 

@@ -1,6 +1,10 @@
 //! The cluster: the owners of slots, how clients are redirected to them, and requests for keys of other nodes.
 
+pub(crate) mod gathering;
+mod listing;
 pub(crate) mod node_connections;
+pub(crate) mod routes;
+pub(crate) mod shard_protocol;
 pub(crate) mod topology;
 
 use crate::commands::server_command::ClusterQuery;
@@ -10,6 +14,7 @@ use crate::config::tls::TlsSetup;
 use crate::protocol::errors::{Error, Result};
 use machine::{Blob, CoreId, NodeId, ShardInfo};
 use prefetch_index::prefetch_index;
+use routes::Routes;
 use state::{Member, Placement, Slot, SlotSet};
 use topology::{Client, ReplyCache, View, static_address};
 use wire::resp::Version;
@@ -25,6 +30,8 @@ pub(crate) struct Cluster {
     /// Static nodes that share the keys; empty when this node has all of them.
     nodes: Vec<Node>,
     cache: ReplyCache,
+    /// Present on a replicated node that answers CLUSTER.
+    pub(crate) routes: Option<Routes>,
 }
 
 impl Cluster {
@@ -43,7 +50,15 @@ impl Cluster {
         let this = (shard.node, shard.core);
         let own_slots = Slot::all().filter(|slot| placement.owner(*slot) == this).collect();
         let cores = Slot::all().map(|slot| placement.owner(slot).1).collect();
-        Self { shard, placement, own_slots, cores, nodes: config.nodes.clone(), cache: ReplyCache::default() }
+        Self {
+            shard,
+            placement,
+            own_slots,
+            cores,
+            nodes: config.nodes.clone(),
+            cache: ReplyCache::default(),
+            routes: None,
+        }
     }
 
     /// The node and the core that own a slot.

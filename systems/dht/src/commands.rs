@@ -32,7 +32,7 @@ mod random_elements;
 pub(crate) mod request;
 mod restore;
 pub(crate) mod row;
-mod scan;
+pub(crate) mod scan;
 mod score;
 pub(crate) mod scripts;
 mod sentinel;

@@ -32,6 +32,7 @@ mod reclaim;
 pub(crate) mod scan;
 mod scripts;
 pub(crate) mod sets;
+pub(crate) mod slot_scan;
 pub(crate) mod snapshot;
 pub(crate) mod sorted_sets;
 pub(crate) mod store;

@@ -4,6 +4,7 @@ mod access;
 mod acknowledgements;
 mod acl_commands;
 mod blocking;
+mod cluster_commands;
 mod deliveries;
 mod dial_queue;
 mod dispatch;
@@ -15,6 +16,7 @@ mod invalidations;
 mod pause;
 mod permissions;
 mod pipes;
+mod placement;
 mod preamble;
 mod pubsub;
 mod queries;
@@ -23,8 +25,11 @@ mod routing;
 mod scripts;
 mod sentinel;
 mod server_commands;
+mod shard_pipes;
+mod shard_requests;
 mod shards;
 mod shutdown;
+mod slot_changes;
 mod snapshots;
 mod tracking;
 mod transactions;
@@ -65,6 +70,7 @@ use machine::{
 use queries::PendingQuery;
 use scripts::ScriptBatch;
 use shutdown::Shutdown;
+use slot_changes::SlotChanges;
 use snapshots::SnapshotRequests;
 use std::net::SocketAddr;
 use web::HttpEvent;
@@ -77,6 +83,7 @@ pub struct Dht {
     settings: Settings,
     replication: Option<Replication>,
     access: Access,
+    slot_changes: SlotChanges,
     opening_pipes: OpeningPipes,
     acl: AccessControl,
     acl_log: AclLog,
@@ -107,6 +114,7 @@ pub struct Dht {
 struct Listeners {
     framed_text: Option<ListenerId>,
     core: Option<ListenerId>,
+    cluster_clients: Option<ListenerId>,
     metrics: Option<ListenerId>,
     links: Option<ListenerId>,
 }
@@ -134,6 +142,7 @@ impl Service for Dht {
             settings: Settings::default(),
             replication: None,
             access: Access::default(),
+            slot_changes: SlotChanges::default(),
             opening_pipes: OpeningPipes::default(),
             acl,
             acl_log: AclLog::default(),
@@ -177,6 +186,11 @@ impl Service for Dht {
         self.listeners = Listeners {
             framed_text: self.config.frame.map(&mut listen),
             core: self.config.core_ports.get(self.shard.core.index()).copied().map(&mut listen),
+            cluster_clients: self
+                .replication
+                .as_ref()
+                .and_then(|config| config.cluster_client_port)
+                .map(&mut listen),
             metrics: self.config.metrics.map(&mut listen),
             links: self
                 .replication
@@ -214,6 +228,8 @@ impl Service for Dht {
             (Port::FramedText, self.config.frame)
         } else if listener == self.listeners.core {
             (Port::Core, self.config.core_ports.get(self.shard.core.index()).copied())
+        } else if listener == self.listeners.cluster_clients {
+            (Port::ClusterClient, self.replication.as_ref().and_then(|config| config.cluster_client_port))
         } else {
             (Port::Resp, self.config.resp)
         };
@@ -491,7 +507,7 @@ impl Dht {
     /// Handles the end of a connection to another node.
     fn on_other_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if let Some(session) = self.clients.take_by_link(conn) {
-            return self.end_link(session, None, cx);
+            return self.on_link_closed(session, conn, cx);
         }
         if self.opening_pipes.sources.remove(&conn).is_some() {
             return cx.abort(conn);
@@ -505,7 +521,7 @@ impl Dht {
     /// Handles the bytes of a connection that is not a client's.
     fn on_other_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         if let Some(session) = self.clients.take_by_link(conn) {
-            return self.on_link_bytes(session, input, cx);
+            return self.on_link_bytes(session, conn, input, cx);
         }
         if let Some(replica) = self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
             if input.bytes() == UPGRADE

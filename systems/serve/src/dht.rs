@@ -71,7 +71,8 @@ struct Serve {
     #[command(flatten)]
     tls: TlsSetupOptions,
     /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
-    /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes, or no with --key-file]
+    /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes; with --key-file, only with
+    /// --shard or once there are several shards]
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: Option<bool>,
@@ -99,6 +100,8 @@ impl Serve {
              out --cluster-enabled no"
         } else if is_on_ring && self.acl.defines_users() && self.limits.auth_file.is_none() {
             "nodes cannot authenticate to each other with `user` lines or an ACL file: use --auth-file"
+        } else if self.ports.cluster_client_port.is_some() && !self.replication.is_enabled() {
+            "--cluster-client-port is for replication, which needs --key-file FILE"
         } else if (has_nodes || self.cluster.prompt) && !self.ports.has_tcp() {
             "--nodes and --prompt need TCP, which --port none turns off"
         } else {
@@ -113,8 +116,8 @@ impl Serve {
             "a replicated node needs a data directory: set one with --data DIR"
         } else if self.cluster.nodes.is_some() {
             "--nodes divides the keys among nodes, while --key-file gives every node all keys: use only one of them"
-        } else if self.cluster_enabled == Some(true) {
-            "a replicated node presents itself as a standalone Redis: leave out --cluster-enabled yes"
+        } else if self.ports.cluster_client_port.is_some() && self.limits.cluster_announce == Announce::Node {
+            "--cluster-announce node sends cluster clients to --port: leave out --cluster-client-port"
         } else if self.ports.core_port.is_some() {
             "the cores of a replicated node have no ports of their own: leave out --core-port"
         } else if !self.ports.has_tcp() {
@@ -224,7 +227,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     doctor::before_start(count, args.limits.max_clients as usize)?;
     let announce = args.limits.cluster_announce;
     // Cluster clients address nodes by their TCP ports.
-    let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none()) && args.ports.has_tcp();
+    let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none() || args.replication.shard.is_some())
+        && args.ports.has_tcp();
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
     let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
     let mut tls_config = args.ports.tls.config()?;
@@ -245,6 +249,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         )?,
         None => args.ports.bind(&ports, main, common.listen, guard, this.as_ref(), core_count)?,
     };
+    if let Some((picked, main)) = picked.as_mut().zip(main).filter(|_| announce == Announce::Cores) {
+        listeners.cluster_clients =
+            Some(args.ports.bind_cluster_client_port(&ports, main, &listeners, guard, picked)?);
+    }
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;
     let tls = args.tls.setup(&args.ports.tls, &listeners, this.as_ref(), args.cluster.tls_addresses()?)?;
@@ -269,12 +277,14 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         terminate: Some(reactor::terminate),
         warn: Some(|sentence| logs::say(Level::Warn, sentence)),
     };
-    let resp_addresses = [&[listeners.resp], &config.core_ports[..]].concat();
+    let resp_addresses =
+        [&[listeners.resp], &config.core_ports[..], listeners.cluster_clients.as_slice()].concat();
     let mut config = FullConfig::new(config, settings);
     config.acl = Some(acl);
     config.page_tokens = args.acl.page_tokens(&args.limits)?;
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
+    config.replication.iter_mut().for_each(|config| config.cluster_client_port = listeners.cluster_clients);
     let prompt_tls =
         if args.cluster.prompt { args.tls.prompt_credentials(&args.ports.tls, &tls)? } else { None };
     let prompt_tls = prompt_tls.map(|credentials| client::Tls { credentials, nodes: tls.nodes.clone() });

@@ -14,6 +14,7 @@ impl Session {
     pub(crate) fn log_in(&mut self, user: Arc<User>, password: PasswordHash) {
         self.set_user(user);
         self.info.password = password;
+        self.routing.relay.iter_mut().for_each(|relay| relay.forget_settings());
         self.require_authentication(false);
     }
 

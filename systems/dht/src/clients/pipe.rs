@@ -6,7 +6,7 @@
 
 use crate::commands::needs::Change;
 use crate::protocol::reply_counter::{Farewell, ReplyCounter};
-use machine::{ConnId, Instant};
+use machine::{ConnId, Context, Instant};
 use std::collections::VecDeque;
 
 /// The maximum bytes of unanswered requests that are kept so that they can be sent again to a new leader. A client with more unanswered
@@ -20,7 +20,7 @@ const IDLE_CAPACITY_MAX: usize = 4096;
 pub(crate) enum Origin {
     #[default]
     Direct,
-    /// The connection is a pipe from the member with this number.
+    /// The connection is a pipe from the member with this number. The number is 0 for a [pipe to a shard](super::relay).
     Pipe(u16),
     /// The connection is a pipe that is being closed, although its client stays connected to the follower.
     EndingPipe(Farewell),
@@ -55,6 +55,16 @@ pub(crate) struct Link {
     pub(crate) counter: ReplyCounter,
     /// Reading is paused until the client has accepted the replies so far.
     pub(crate) is_paused: bool,
+}
+
+impl Link {
+    pub(super) fn set_paused(&mut self, is_paused: bool, cx: &mut impl Context) {
+        match (core::mem::replace(&mut self.is_paused, is_paused), is_paused) {
+            (false, true) => cx.pause(self.conn),
+            (true, false) => cx.resume(self.conn),
+            _ => {}
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

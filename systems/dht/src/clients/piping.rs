@@ -55,18 +55,24 @@ impl Clients {
             link.phase = Phase::HalfClosed;
             cx.close_write(link.conn);
         }
-        match (core::mem::replace(&mut link.is_paused, is_backlogged), is_backlogged) {
-            (false, true) => cx.pause(link.conn),
-            (true, false) => cx.resume(link.conn),
-            _ => {}
-        }
+        link.set_paused(is_backlogged, cx);
     }
 
     /// Ends the pipes from the members that `is_dismissed` selects, and cancels their blocked commands.
     pub(crate) fn dismiss_pipes(&mut self, is_dismissed: impl Fn(u16) -> bool, cx: &mut impl Context) {
-        for conn in
-            self.sessions.conns(|session| matches!(session.origin, Origin::Pipe(from) if is_dismissed(from)))
-        {
+        self.dismiss_pipes_if(
+            |session| matches!(session.origin, Origin::Pipe(from) if is_dismissed(from)),
+            cx,
+        );
+    }
+
+    /// Like [`dismiss_pipes`](Self::dismiss_pipes), with a predicate that must select only pipes.
+    pub(crate) fn dismiss_pipes_if(
+        &mut self,
+        is_dismissed: impl Fn(&Session) -> bool,
+        cx: &mut impl Context,
+    ) {
+        for conn in self.sessions.conns(is_dismissed) {
             let Some(mut session) = self.sessions.take(conn) else { continue };
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
             self.cancel_wait(&mut session);

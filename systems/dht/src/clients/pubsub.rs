@@ -79,6 +79,27 @@ impl Clients {
         session.subscriptions.take_if(|all| TopicKind::ALL.iter().all(|kind| all[*kind].is_empty()));
     }
 
+    /// Unsubscribes the cluster clients from the shard channels that `has_left` selects. The confirmation makes them subscribe again at the
+    /// new owner.
+    pub(crate) fn end_shard_subscriptions(
+        &mut self,
+        has_left: impl Fn(&[u8]) -> bool,
+        cx: &mut impl Context,
+    ) {
+        let channels = self.sessions.subscribers.topics[TopicKind::ShardChannel].iter();
+        let ended: Vec<_> = channels
+            .filter(|(name, _)| has_left(name))
+            .flat_map(|(name, conns)| conns.iter().map(|conn| (name.clone(), *conn)))
+            .collect();
+        for (name, conn) in ended {
+            let Some(mut session) = self.sessions.take(conn) else { continue };
+            if session.routing.is_cluster_client {
+                self.unsubscribe(&mut session, TopicKind::ShardChannel, &[&name]);
+            }
+            self.release(session, cx);
+        }
+    }
+
     /// Ends all subscriptions of a client without confirmations.
     pub(crate) fn end_subscriptions(&mut self, session: &mut Session) {
         self.sessions.end_subscriptions(session);

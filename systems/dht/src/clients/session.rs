@@ -9,6 +9,7 @@ use crate::clients::client_info::ClientInfo;
 use crate::clients::forwarding::Forwarding;
 use crate::clients::pace::Pace;
 use crate::clients::pipe::{Origin, Pipe};
+use crate::clients::relay::Routing;
 use crate::clients::subscribers::Subscriptions;
 use crate::clients::tracking::{Mode, Tracking};
 use crate::clients::waiting_replies::WaitingReplies;
@@ -63,6 +64,7 @@ pub(crate) struct Session {
     /// On a follower, the requests that have been forwarded to the leader.
     pub(crate) pipe: Option<Box<Pipe>>,
     pub(crate) origin: Origin,
+    pub(crate) routing: Routing,
     pub(crate) is_encrypted_pipe: bool,
     /// The client has sent READONLY.
     pub(crate) accepts_stale_reads: bool,
@@ -175,7 +177,9 @@ impl Session {
         let (bulk_max, request_max) = (limits.value_max, limits.request_max);
         let reader = || Reader::new(resp::Limits { bulk_max, request_max, ..resp::Limits::default() });
         let protocol = match port {
-            Port::Resp | Port::Core => Protocol::Resp { reader: reader(), version: Version::Two },
+            Port::Resp | Port::Core | Port::ClusterClient => {
+                Protocol::Resp { reader: reader(), version: Version::Two }
+            }
             Port::FramedText => Protocol::FramedText,
         };
         Self {
@@ -198,6 +202,7 @@ impl Session {
             unserved_since: None,
             pipe: None,
             origin: Origin::Direct,
+            routing: Routing { is_cluster_client: port == Port::ClusterClient, ..Routing::default() },
             is_encrypted_pipe: false,
             accepts_stale_reads: false,
             is_sentinel_client: false,
@@ -251,7 +256,7 @@ impl Session {
     /// Whether requests run normally: the client has full access, is not in MULTI, has no subscription, and has replies turned on.
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
-        !(self.must_authenticate | self.is_restricted)
+        !(self.must_authenticate | self.is_restricted | self.routing.needs_placement)
             && (self.multi.is_none() & self.subscriptions.is_none() & !self.has_caching)
             && self.reply_mode == ReplyMode::On
     }
@@ -456,7 +461,9 @@ impl Session {
 
     /// Whether the client's command may be blocked, here or on the leader.
     pub(super) fn may_wait_long(&self) -> bool {
-        self.wait.is_some() || (self.awaits_access && self.pipe.as_ref().is_some_and(|pipe| pipe.may_block()))
+        self.wait.is_some()
+            || self.routing.may_block()
+            || (self.awaits_access && self.pipe.as_ref().is_some_and(|pipe| pipe.may_block()))
     }
 
     /// Whether further input is discarded.

@@ -91,7 +91,8 @@ impl Sessions {
             self.abandoned_watches.push((session.conn, session.watched));
         }
         self.abandoned_tracking.extend(session.tracking.map(|tracking| (session.conn, tracking)));
-        if let Some(link) = session.pipe.and_then(|pipe| pipe.link) {
+        let shard_pipes = session.routing.relay.into_iter().flat_map(|relay| relay.pipes.into_values());
+        for link in shard_pipes.map(|pipe| pipe.link).chain(session.pipe.and_then(|pipe| pipe.link)) {
             self.link_owners.remove(&link.conn);
             self.abandoned_links.push(link.conn);
         }

@@ -11,7 +11,7 @@ use crate::protocol::reply::Reply;
 use state::Slot;
 
 const CONNECTION: &[&str] = &["connection"];
-const NO_EFFECT: &str = "Has no effect, because there are no migrating slots or replicas.";
+const NO_EFFECT: &str = "Has no effect, because the server never replies with ASK.";
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], commands: &[
@@ -24,6 +24,7 @@ pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], co
     on_server("cluster|keyslot", 3, STALE, key_slot, "Returns the slot of a key."),
     on_server("cluster|links", 2, STALE, |args| enabled(&args, ServerCommand::Fixed(FixedReply::EmptyArray)), "Returns an empty list."),
     on_server("cluster|myid", 2, STALE, |args| query(&args, ClusterQuery::MyId), "Returns the id of this node."),
+    on_server("cluster|myshardid", 2, STALE, |args| query(&args, ClusterQuery::MyShardId), "Returns the id of this node's shard."),
     on_server("cluster|nodes", 2, STALE, |args| query(&args, ClusterQuery::Nodes), "Returns the nodes and their slots as text."),
     on_server("cluster|replicas", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
     on_server("cluster|shards", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Shards), "Returns the nodes, each with its slots."),

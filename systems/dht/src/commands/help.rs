@@ -189,6 +189,8 @@ pub(super) const CLUSTER: &[&str] = &[
     "    Output format is an array where each array element is a map containing attributes of a link",
     "MYID",
     "    Return the node id.",
+    "MYSHARDID",
+    "    Return the node's shard id.",
     "NODES",
     "    Return cluster configuration seen by node. Output format:",
     "    <id> <ip:port> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",

@@ -119,6 +119,20 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
     }
 }
 
+/// Whether a request changes something that all shards share, so that the coordinator must execute it.
+pub(crate) fn is_for_coordinator(command: &Command, words: &[&[u8]]) -> bool {
+    match command.name.split_once('|') {
+        Some(
+            ("function", "load" | "delete" | "flush" | "restore")
+            | ("script", "flush")
+            | ("acl", "setuser" | "deluser" | "load" | "save"),
+        ) => true,
+        Some(("sharding", subcommand)) => !matches!(subcommand, "status" | "help"),
+        Some(("config", "set")) => new_password(&words[2..]).is_some(),
+        _ => false,
+    }
+}
+
 /// Whether a request has credentials.
 pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
     matches!(command.name, "auth" | "hello") && words.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"))

@@ -9,6 +9,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::Reply;
 use crate::values::Type;
+use state::Entry;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keyspace"], commands: &[
@@ -16,13 +17,14 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_stores("keys", 2, READONLY, Reach::Port, keys, "Returns all keys that match a pattern.").in_categories(DANGEROUS),
     on_stores("randomkey", 1, READONLY, Reach::Port, randomkey, "Returns a random key."),
     on_stores("scan", -2, READONLY, Reach::One(store_of_cursor), scan, "Iterates over the keys of the selected database."),
+    on_stores("scan-slots", -2, READONLY | INTERNAL, Reach::Node, scan_slots, ""),
 ]};
 
 /// A page of SCAN ends early once its keys have this many bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
 /// Parses a cursor. As in Redis 7.4, white space and a plus sign may precede it.
-pub(super) fn parse_cursor(text: &[u8]) -> Result<u64> {
+pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64> {
     let cursor = str::from_utf8(text.trim_ascii_start()).ok().and_then(|digits| digits.parse().ok());
     cursor.ok_or(Error::new("ERR invalid cursor"))
 }
@@ -99,11 +101,25 @@ fn store_of_cursor(args: &Args<'_>) -> Option<StoreOf> {
 }
 
 fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    scan_with(args, reply, |cursor, visit| keyspace.scan(cursor.into(), visit).map(u64::from))
+}
+
+/// SCAN for a client that sees the keys of all shards.
+fn scan_slots(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    scan_with(args, reply, |cursor, visit| keyspace.scan_slots(cursor.into(), visit).map(u64::from))
+}
+
+/// Writes one page. `walk` visits the keys from a cursor on, and returns the next cursor.
+fn scan_with(
+    args: &Args<'_>,
+    reply: &mut Reply<'_>,
+    walk: impl FnOnce(u64, &mut dyn FnMut(&Entry<'_>) -> bool) -> Option<u64>,
+) -> Result {
     let cursor = parse_cursor(args.at(1))?;
     let options = ScanOptions::parse(args, 2)?;
     let mut keys = Vec::new();
     let (mut seen, mut bytes) = (0, 0);
-    let next = keyspace.scan(cursor.into(), |entry| {
+    let next = walk(cursor, &mut |entry| {
         let has_type =
             options.type_name.is_none_or(|name| name.eq_ignore_ascii_case(Type::of(entry).name().as_bytes()));
         if has_type && options.matches(entry.key) {
@@ -113,7 +129,7 @@ fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
         seen += 1;
         seen < options.count && bytes <= PAGE_BYTES_MAX
     });
-    ScanOptions::write_page(next.map_or(0, u64::from), &keys, reply);
+    ScanOptions::write_page(next.unwrap_or(0), &keys, reply);
     Ok(())
 }
 

@@ -197,6 +197,7 @@ pub(crate) enum ReplyMode {
 pub(crate) enum ClusterQuery<'r> {
     Info,
     MyId,
+    MyShardId,
     /// Ranges of slots, each with its owner.
     Slots,
     /// Owners, each with its ranges of slots.

@@ -59,8 +59,15 @@ impl ReplyCounter {
     }
 
     pub(crate) fn scan(&mut self, bytes: &[u8]) -> Scanned {
+        self.scan_up_to(u64::MAX, bytes)
+    }
+
+    /// Like [`scan`](Self::scan), but stops after `replies_max` replies.
+    pub(crate) fn scan_up_to(&mut self, replies_max: u64, bytes: &[u8]) -> Scanned {
         let mut scanned = Scanned::default();
-        while let rest @ [_, ..] = &bytes[scanned.used..] {
+        while scanned.replies < replies_max
+            && let rest @ [_, ..] = &bytes[scanned.used..]
+        {
             let (used, position) = match self.position {
                 Position::BeforeValue => match self.begin_value(rest) {
                     Ok(step) => step,

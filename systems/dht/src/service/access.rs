@@ -52,12 +52,16 @@ impl Dht {
         &self.engine.replicated.as_ref().expect("only a replicated node has a view").view
     }
 
-    fn election_timeout(&self) -> Duration {
+    pub(super) fn election_timeout(&self) -> Duration {
         self.replication.as_ref().map_or(Duration::ZERO, |config| config.election_timeout)
     }
 
     pub(super) fn patience(&self) -> Duration {
         self.election_timeout() * PATIENCE_TIMEOUTS
+    }
+
+    pub(super) fn is_starting(&self, now: Instant) -> bool {
+        now.since(self.started_at) < START_UP_PATIENCE
     }
 
     /// Whether a client that has waited since `since` may keep waiting. It gets more time while the dial queue is advancing.
@@ -73,6 +77,7 @@ impl Dht {
     pub(super) fn check_access(&mut self, session: &mut Session, now: Instant) {
         if let Some(state) = &mut self.engine.replicated {
             self.access.needs_routing = !state.may_lead(now) || session.pipe.is_some();
+            self.check_routes(session);
             session.unserved_since.take_if(|_| !self.access.needs_routing);
         }
     }
@@ -85,7 +90,7 @@ impl Dht {
         }
         let (view, waited) = (self.view(), cx.now().since(since));
         let is_patient = self.may_wait_for_pipe(since, cx.now())
-            || (view.elections == 0 && cx.now().since(self.started_at) < START_UP_PATIENCE)
+            || (view.elections == 0 && self.is_starting(cx.now()))
             || (view.is_leader() && waited < LEADER_PATIENCE);
         if is_patient {
             session.awaits_access = true;
@@ -120,9 +125,14 @@ impl Dht {
 
     pub(super) fn retry_later(&mut self, session: &Session, cx: &mut impl DhtContext) {
         let since = session.unserved_since.or(session.pipe.as_ref().map(|pipe| pipe.unlinked_at));
-        let waited = cx.now().since(since.unwrap_or(cx.now()).max(self.access.leader_changed_at));
+        self.schedule_retry(session.conn, since.unwrap_or(cx.now()), cx);
+    }
+
+    /// Arranges for [`retry_client`](Self::retry_client) for a client that has waited since `since`.
+    pub(super) fn schedule_retry(&mut self, conn: ConnId, since: Instant, cx: &mut impl DhtContext) {
+        let waited = cx.now().since(since.max(self.access.leader_changed_at));
         let at = cx.now() + (waited / 4).clamp(RETRY_MIN, RETRY_MAX);
-        self.access.waiting.insert(session.reply_to().conn);
+        self.access.waiting.insert(conn);
         if self.access.retry_at.is_none_or(|earlier| at < earlier) {
             self.access.retry_at = Some(at);
             cx.set_timer_at(Timer::Access.id(), at);
@@ -145,6 +155,9 @@ impl Dht {
         if session.pipe.as_deref().is_some_and(lacks_link) {
             self.repeat_requests(&mut session, cx);
         }
+        if session.routing.relay.is_some() {
+            self.review_relay(&mut session, cx);
+        }
         self.clients.retry_request(session, cx);
     }
 
@@ -165,6 +178,7 @@ impl Dht {
             self.clients
                 .close_matching(|session| session.awaits_replies() || session.depends_on_leader(), cx);
         }
+        self.update_routes(cx);
     }
 
     /// Ends the pipes from followers that have become unreachable. Such a follower disconnects its clients, but cannot notify the leader.
@@ -189,6 +203,7 @@ impl Dht {
         if state.take_has_changed() {
             self.retry_waiting(cx);
         }
+        self.end_moved_subscriptions(cx);
         self.clients.close_abandoned_links(cx);
     }
 }

@@ -6,9 +6,8 @@ use crate::commands::request::{self, Request};
 use crate::commands::row::WRITE;
 use crate::commands::table::id_of;
 use crate::execution::blocking::FirstAttempt;
-use crate::execution::ownership::SLOT_HAS_MOVED;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::waiters::{WaitToken, Waiter};
+use crate::keyspace::waiters::WaitToken;
 use crate::message::DhtContext;
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
@@ -42,14 +41,6 @@ impl Dht {
                 self.clients.on_blocked(session, waiter, cx);
             }
         }
-    }
-
-    /// Ends the wait of a client whose slot has left the shard.
-    pub(super) fn on_displaced(&mut self, conn: ConnId, _: &Waiter, cx: &mut impl DhtContext) {
-        let Some(mut session) = self.clients.take(conn) else { return };
-        self.refuse(&mut session, SLOT_HAS_MOVED);
-        self.clients.end_wait(&mut session, false, cx);
-        self.clients.release(session, cx);
     }
 
     /// Lets the owners of the awaited keys remove the waiters whose waits have ended.

@@ -2,6 +2,7 @@
 
 use super::Dht;
 use super::acknowledgements::postpone_wait;
+use super::cluster_commands::explain_administration;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
 use crate::commands::needs::PIPE_COMMAND;
@@ -63,6 +64,7 @@ impl Dht {
             || command.is_some_and(|command| {
                 !command.has_one_key
                     && (self.postpone_for_messages(session, command)
+                        || self.postpone_for_shards(session, command, words)
                         || postpone_wait(session, command, self.replication.is_some()))
             })
     }
@@ -78,7 +80,8 @@ impl Dht {
                     && !self.engine.is_monitored()
                     && command.takes(parsed.words.len())
                     && parsed.words[1].len() <= self.config.limits.key_max
-                    && self.engine.cluster.is_on_this_node(parsed.key.0) =>
+                    && self.engine.cluster.is_on_this_node(parsed.key.0)
+                    && self.engine.serves(parsed.key.0) =>
             {
                 self.engine.stats.command_read(command);
                 self.execute_on_key(session, parsed.request(command, session), parsed.key.1);
@@ -89,6 +92,9 @@ impl Dht {
                     self.refuse_unqueued(session, error);
                 }
                 session.end_request();
+                if self.engine.cluster.routes.is_some() {
+                    self.end_placement(session);
+                }
                 if session.has_caching
                     && session.multi.is_none()
                     && parsed.command.is_none_or(|command| command.name != "client")
@@ -121,7 +127,9 @@ impl Dht {
             return if session.is_closing { Ok(()) } else { Err(table::unknown_command(words)) };
         };
         self.engine.stats.command_read(command);
-        let command = table::resolve(command, words)?;
+        let command = table::resolve(command, words).map_err(|error| {
+            self.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
+        })?;
         if session.must_authenticate
             && !command.has(NO_AUTH)
             && !self.is_open_to_sentinel_clients(session, command, words)
@@ -150,9 +158,13 @@ impl Dht {
         if !command.has(ALLOW_BUSY) {
             self.engine.check_busy()?;
         }
-        let request =
+        let mut request =
             Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
         session.forwarding.expect_reply_to(command);
+        if self.is_routed(session) || self.continues_cluster_scan(session, command, words) {
+            let Some(command) = self.route_to_shard(session, &request, cx)? else { return Ok(()) };
+            request.command = command;
+        }
         if self.enqueue(session, &request, &slots)? {
             return Ok(());
         }

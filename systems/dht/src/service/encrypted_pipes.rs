@@ -74,7 +74,7 @@ impl Dht {
         let Some([token @ .., is_client_tls]) = input.bytes().get(..=PROOF) else { return false };
         let Some((from, _)) = self.opening_pipes.sources.remove(&conn) else { return false };
         input.consume(PROOF + 1);
-        if !self.accepts_token(token) || !self.shutdown.is_running() {
+        if !(self.accepts_token(token) || self.accepts_shard_token(token)) || !self.shutdown.is_running() {
             cx.abort(conn);
             return false;
         }

@@ -71,6 +71,11 @@ impl Dht {
             frame::Request::Put { key, value } if !session.must_authenticate => (SET, key, Some(value)),
             frame::Request::Get { key } if !session.must_authenticate => (GET, key, None),
             frame::Request::Rem { key } if !session.must_authenticate => (DEL, key, None),
+            // A forwarded request may have to be sent again, which must not happen as another user.
+            _ if session.routing.has_forwarded_requests() => {
+                session.is_at_barrier = true;
+                return Ok(());
+            }
             _ if self.access.needs_routing && self.divert(session, None, &[], input, used, cx) => {
                 return Ok(());
             }
@@ -114,7 +119,10 @@ impl Dht {
         let (node, _) = self.engine.cluster.owner(slot);
         if node == self.shard.node {
             let parsed = Parsed { command: Some(command), words, blob: blob.as_ref(), key: (slot, None) };
-            self.execute_on_key(session, parsed.request(command, session), None);
+            let request = parsed.request(command, session);
+            if !self.is_routed(session) || self.route_to_shard(session, &request, cx)?.is_some() {
+                self.execute_on_key(session, request, None);
+            }
         } else if session.is_node {
             return Err("this node does not have that key".into());
         } else {

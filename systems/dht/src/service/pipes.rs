@@ -5,14 +5,46 @@
 
 use super::Dht;
 use super::encrypted_pipes::UPGRADE;
-use super::preamble::ACCEPTED;
+use super::preamble::{ACCEPTED, Token};
+use super::shard_pipes::shard_of_link;
 use crate::clients::pipe::{Link, Phase, Pipe};
 use crate::clients::session::Session;
 use crate::commands::needs::Change;
+use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
 use crate::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::blob::BLOB_MIN;
 use machine::{ConnId, Dial, Input, Piece, TlsRole};
+
+pub(super) enum Handshake {
+    Incomplete,
+    Refused,
+    Accepted,
+}
+
+/// Reads the leader's part of the handshake from a link that is opening.
+pub(super) fn continue_handshake(
+    link: &mut Link,
+    input: &mut Input<'_>,
+    cx: &mut impl DhtContext,
+) -> Handshake {
+    if !input.bytes().is_empty()
+        && let Some(opening) = link.after_upgrade.take()
+    {
+        if input.bytes() != UPGRADE {
+            return Handshake::Refused;
+        }
+        input.consume(UPGRADE.len());
+        cx.start_link_tls(link.conn, TlsRole::Client, input);
+        cx.write(link.conn, &opening);
+    }
+    if !input.bytes().starts_with(ACCEPTED) {
+        return if ACCEPTED.starts_with(input.bytes()) { Handshake::Incomplete } else { Handshake::Refused };
+    }
+    input.consume(ACCEPTED.len());
+    link.phase = Phase::Open;
+    Handshake::Accepted
+}
 
 impl Dht {
     /// Dials the leader. Does nothing if no leader is known, the session already has a link, or the session must wait in the dial queue. A
@@ -27,17 +59,31 @@ impl Dht {
         let Some(leader) = view.leader.and_then(|leader| view.member(leader)) else { return };
         let pipe = session.pipe.get_or_insert_with(|| Box::new(Pipe::new(cx.now())));
         pipe.has_new_settings = false;
-        let to =
-            if leader.is_plain { leader.endpoint.client_address() } else { leader.endpoint.link_address() };
-        let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
-        let preamble = self.access.token.preamble(view.node, session);
-        cx.write(conn, if leader.is_plain { &preamble } else { UPGRADE });
-        let after_upgrade = (!leader.is_plain)
-            .then(|| [self.access.token.bytes(), &[u8::from(session.info.is_tls)], &preamble].concat());
-        let counter = ReplyCounter::new(session.is_framed());
-        let link = Link { conn, term, phase: Phase::Opening, after_upgrade, counter, is_paused: false };
-        self.access.dial_queue.on_dial(conn, term);
+        let token = &self.access.token;
+        let preamble = token.preamble(view.node, session);
+        let mut link = self.dial_pipe(&leader.endpoint, leader.is_plain, token, &preamble, session, cx);
+        link.counter = ReplyCounter::new(session.is_framed());
+        self.access.dial_queue.on_dial(link.conn, term);
         self.clients.link(session, link);
+    }
+
+    /// Dials a leader, and begins the handshake of a link that carries RESP.
+    pub(super) fn dial_pipe(
+        &self,
+        leader: &Endpoint,
+        is_plain: bool,
+        token: &Token,
+        preamble: &[u8],
+        session: &Session,
+        cx: &mut impl DhtContext,
+    ) -> Link {
+        let to = if is_plain { leader.client_address() } else { leader.link_address() };
+        let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
+        cx.write(conn, if is_plain { preamble } else { UPGRADE });
+        let after_upgrade =
+            (!is_plain).then(|| [token.bytes(), &[u8::from(session.info.is_tls)], preamble].concat());
+        let counter = ReplyCounter::default();
+        Link { conn, term: self.view().term, phase: Phase::Opening, after_upgrade, counter, is_paused: false }
     }
 
     /// Whether a pipe leads to the node that is now known as the leader.
@@ -90,34 +136,22 @@ impl Dht {
     pub(super) fn on_link_bytes(
         &mut self,
         mut session: Box<Session>,
+        conn: ConnId,
         input: &mut Input<'_>,
         cx: &mut impl DhtContext,
     ) {
+        if let Some(shard) = shard_of_link(&session, conn) {
+            return self.on_shard_bytes(session, shard, input, cx);
+        }
         let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
         let link = pipe.link.as_mut().expect("the session was found by its link");
-        if !input.bytes().is_empty()
-            && let Some(opening) = link.after_upgrade.take()
-        {
-            if input.bytes() != UPGRADE {
-                return self.end_link(session, None, cx);
-            }
-            input.consume(UPGRADE.len());
-            cx.start_link_tls(link.conn, TlsRole::Client, input);
-            cx.write(link.conn, &opening);
-        }
         let was_opening = link.phase == Phase::Opening;
         if was_opening {
-            if !input.bytes().starts_with(ACCEPTED) {
-                let is_refused = !ACCEPTED.starts_with(input.bytes());
-                return if is_refused {
-                    self.end_link(session, None, cx)
-                } else {
-                    self.clients.release(session, cx)
-                };
+            match continue_handshake(link, input, cx) {
+                Handshake::Incomplete => return self.clients.release(session, cx),
+                Handshake::Refused => return self.end_link(session, None, cx),
+                Handshake::Accepted => {}
             }
-            input.consume(ACCEPTED.len());
-            link.phase = Phase::Open;
-            let conn = link.conn;
             if pipe.is_busy() {
                 cx.write_blob(conn, pipe.unanswered_requests().into());
             }
@@ -145,6 +179,13 @@ impl Dht {
         self.clients.reply_raw(session, Piece::Bytes(&input.bytes()[..scanned.used]));
         input.consume(scanned.used);
         scanned.farewell
+    }
+
+    pub(super) fn on_link_closed(&mut self, session: Box<Session>, conn: ConnId, cx: &mut impl DhtContext) {
+        match shard_of_link(&session, conn) {
+            Some(shard) => self.end_shard_pipe(session, shard, None, cx),
+            None => self.end_link(session, None, cx),
+        }
     }
 
     /// Closes the link of a session or handles its end, and decides whether the client can stay connected.

@@ -7,15 +7,21 @@
 //!
 //! `login` is the client's user name, a NUL, and the hash of its password. The leader checks the hash, because the users of a follower may
 //! be out of date. A follower of a version without ACLs sends only the name.
+//!
+//! A [pipe to a shard](crate::clients::relay) begins in the same way, with the disk ID of its node as `member`. Its token does not depend on
+//! the term, which that node may not know. Such a token never expires, so it is accepted only together with a password hash.
 
 use super::Dht;
 use crate::acl::user::{PasswordHash, User, hexadecimal};
 use crate::clients::pipe::Origin;
+use crate::clients::relay::Settings;
 use crate::clients::session::Session;
+use crate::cluster::shard_protocol::Control;
 use crate::commands::needs::PIPE_COMMAND;
 use crate::membership::view::View;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply_counter::Farewell;
+use crate::shard_map::ShardId;
 use machine::Address;
 use std::sync::Arc;
 use wire::auth::is_same;
@@ -25,6 +31,9 @@ use wire::resp::{Version, Writer};
 
 pub(super) const ACCEPTED: &[u8] = b"+OK\r\n";
 
+/// Replaces the term in the token of a pipe to a shard.
+const ANY_TERM: u64 = u64::MAX;
+
 const REFUSED: Error = Error::new("ERR this node is not the leader for which the token was made");
 
 /// Proves that its sender knows the cluster key. It is valid for one term of one cluster.
@@ -33,9 +42,13 @@ pub(super) struct Token([u8; PROOF]);
 
 impl Token {
     pub(super) fn new(key: &Key, view: &View) -> Self {
+        Self::for_term(key, view.cluster, view.term)
+    }
+
+    fn for_term(key: &Key, cluster: u64, term: u64) -> Self {
         let mut challenge = [0; CHALLENGE];
-        challenge[..8].copy_from_slice(&view.cluster.to_le_bytes());
-        challenge[8..16].copy_from_slice(&view.term.to_le_bytes());
+        challenge[..8].copy_from_slice(&cluster.to_le_bytes());
+        challenge[8..16].copy_from_slice(&term.to_le_bytes());
         // Links between nodes never use the system name `dht-pipe`, so their handshakes never reveal a token.
         let hello = Hello { system: "dht-pipe", version: 1, node: 0, core: 0, challenge: Some(challenge) };
         Self(key.proof(End::Dialler, &hello, &hello))
@@ -47,17 +60,28 @@ impl Token {
 
     /// Returns the request that describes a session of the node `member`.
     pub(super) fn preamble(&self, member: u16, session: &Session) -> Vec<u8> {
+        let protocol =
+            if session.is_framed() { b"framed" } else { protocol_word(session, session.version()) };
+        self.describe(&member.to_le_bytes(), session, session.database, protocol)
+    }
+
+    /// Like [`preamble`](Self::preamble), for a pipe to a shard from the node with this disk ID.
+    pub(super) fn shard_preamble(&self, disk: u64, session: &Session, settings: Settings) -> Vec<u8> {
+        self.describe(
+            &disk.to_le_bytes(),
+            session,
+            settings.database,
+            protocol_word(session, settings.version),
+        )
+    }
+
+    fn describe(&self, member: &[u8], session: &Session, database: u8, protocol: &[u8]) -> Vec<u8> {
         let info = &session.info;
-        let protocol: &[u8] = match session.version() {
-            _ if session.is_framed() => b"framed",
-            Version::Two => b"2",
-            Version::Three => b"3",
-        };
         self.request(&[
-            &member.to_le_bytes(),
+            member,
             info.address.to_string().as_bytes(),
             format!("{}\0{}", info.user.name, hexadecimal(&info.password.0)).as_bytes(),
-            &[session.database],
+            &[database],
             protocol,
             &info.name,
             &info.library,
@@ -79,6 +103,12 @@ impl Token {
     }
 }
 
+/// Returns the version of RESP, followed by `c` for a cluster client.
+fn protocol_word(session: &Session, version: Version) -> &'static [u8] {
+    let word = if version == Version::Three { b"3c" } else { b"2c" };
+    &word[..1 + usize::from(session.routing.is_cluster_client)]
+}
+
 impl core::fmt::Debug for Token {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("Token")
@@ -90,10 +120,44 @@ impl Dht {
         self.view().is_leader() && is_same(&self.access.token.0, token)
     }
 
+    pub(super) fn shard_token(&self, shard: ShardId) -> Token {
+        let config = self.replication.as_ref().expect("only a replicated node has shards");
+        Token::for_term(
+            &config.key,
+            self.routes().topology.state(shard).map_or(0, |state| state.group),
+            ANY_TERM,
+        )
+    }
+
+    pub(super) fn accepts_shard_token(&self, token: &[u8]) -> bool {
+        let routes = self.engine.cluster.routes.as_ref();
+        self.view().is_leader()
+            && routes.is_some_and(|routes| is_same(&self.shard_token(routes.own).0, token))
+    }
+
+    fn execute_control(&mut self, session: &mut Session, control: Control) -> Result {
+        match control {
+            Control::Resume => session.routing.declined.clear(),
+            Control::Unwatch => self.unwatch(session),
+            Control::Multi => self.multi(session)?,
+            Control::Digest => {
+                let digest = self.served_digest();
+                self.clients.reply(session, |reply| reply.integer(digest));
+            }
+        }
+        Ok(())
+    }
+
     /// Executes the hidden command on the leader. `words` follow its name.
     pub(super) fn accept_preamble(&mut self, session: &mut Session, words: &[&[u8]]) -> Result {
+        if let Some(control) = session.routing.entry_node.and(Control::parse(words)) {
+            return self.execute_control(session, control);
+        }
         let (token, settings) = words.split_first().ok_or(REFUSED)?;
-        if !self.accepts_token(token) {
+        let entry_node = settings.first().and_then(|disk| (*disk).try_into().ok()).map(u64::from_le_bytes);
+        let is_accepted =
+            if entry_node.is_some() { self.accepts_shard_token(token) } else { self.accepts_token(token) };
+        if !is_accepted {
             return Err(REFUSED);
         }
         // An eavesdropper may have captured the token earlier in this term, while a follower still used plain pipes.
@@ -105,9 +169,14 @@ impl Dht {
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);
             return Ok(());
         }
-        let &[&[low, high], address, login, &[database], protocol, name, library, library_version] = settings
+        let &[member, address, login, &[database], protocol, name, library, library_version] = settings
         else {
             return Err(Error::SYNTAX);
+        };
+        let member = match member {
+            &[low, high] => u16::from_le_bytes([low, high]),
+            _ if entry_node.is_some() && login.contains(&0) => 0,
+            _ => return Err(Error::SYNTAX),
         };
         let login = self.check_login(session, login);
         // A new leader may not have applied the log entry for this user yet. The follower tries again.
@@ -119,9 +188,7 @@ impl Dht {
             session.is_closing = true;
             return Err("ERR DB index is out of range".into());
         }
-        if core::mem::replace(&mut session.origin, Origin::Pipe(u16::from_le_bytes([low, high])))
-            == Origin::Direct
-        {
+        if core::mem::replace(&mut session.origin, Origin::Pipe(member)) == Origin::Direct {
             self.clients.reply(session, |reply| reply.ok());
         }
         if let Some((user, password)) = login {
@@ -131,9 +198,11 @@ impl Dht {
             session.require_authentication(true);
         }
         session.database = database;
+        session.routing.entry_node = entry_node;
+        session.routing.is_cluster_client = protocol.ends_with(b"c");
         match protocol {
             b"framed" => session.use_framed_text(),
-            b"3" => session.set_version(Version::Three),
+            b"3" | b"3c" => session.set_version(Version::Three),
             _ => session.set_version(Version::Two),
         }
         let address = String::from_utf8_lossy(address);

@@ -157,6 +157,7 @@ impl Dht {
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
         results.server.is_sentinel = session.info.purpose == Purpose::Sentinel;
+        results.server.is_cluster |= session.routing.is_cluster_client;
         results.server.is_tls = session.info.is_tls;
         results.add(self.answer(&query, cx));
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
@@ -341,7 +342,7 @@ impl Dht {
         stats
     }
 
-    fn server_info(&self, is_cluster: bool, now: Instant) -> ServerInfo {
+    fn server_info(&self, is_at_core_port: bool, now: Instant) -> ServerInfo {
         let running_seconds = self.snapshots.began_at.map(|began_at| now.since(began_at).as_secs());
         ServerInfo {
             pid: self.config.pid,
@@ -353,7 +354,8 @@ impl Dht {
             cores: self.shard.cores,
             durability: self.config.durability,
             snapshots: SnapshotInfo { running_seconds, ..self.snapshots.info },
-            is_cluster,
+            is_cluster: is_at_core_port,
+            is_at_core_port,
             is_sentinel: false,
             is_tls: false,
             core: self.shard.core.0,

@@ -4,13 +4,16 @@
 //! A client's requests are in progress either here or on the leader, but never in both places, so its replies keep their order.
 
 use super::Dht;
+use super::placement::Place;
 use crate::clients::pipe::{Origin, Phase};
+use crate::clients::relay::{Target, Watch};
 use crate::clients::session::Session;
 use crate::commands::needs::{Change, Need, Preferences, classify, is_login};
 use crate::commands::row::Command;
 use crate::commands::table;
 use crate::message::DhtContext;
 use crate::protocol::errors::Error;
+use crate::protocol::reply_counter::Farewell;
 use machine::{ConnId, Input};
 
 const JOINING: Error =
@@ -29,6 +32,10 @@ const LISTENS_TO_EVENTS: Error = Error::new(
 const WRONG_NODE: Error = Error::new(
     "ERR this command concerns one node, but the connection has state on the leader: use another connection for it",
 );
+const WATCHES_ELSEWHERE: Error =
+    Error::new("ERR with several shards, this command is not allowed between WATCH and EXEC");
+pub(super) const SLOT_IS_MOVING: Error =
+    Error::new("TRYAGAIN the slot is moving between shards, and this node has not executed the command");
 
 #[derive(Debug)]
 enum Route {
@@ -50,15 +57,21 @@ impl Dht {
         length: usize,
         cx: &mut impl DhtContext,
     ) -> bool {
-        let preferences = Preferences {
-            accepts_stale_reads: session.accepts_stale_reads && !self.view().lacks_data,
-            is_sentinel_client: session.is_sentinel_client,
+        if session.routing.entry_node.is_some() && !self.view().is_leader() {
+            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+            return true;
+        }
+        let resolved = command
+            .filter(|_| !session.must_authenticate)
+            .and_then(|command| table::resolve(command, words).ok());
+        let (need, change) = resolved.map_or((Need::Nothing, Change::None), |command| {
+            classify(command, words, self.preferences(session))
+        });
+        let route = match resolved.filter(|_| self.is_routed(session)) {
+            Some(command) => self.route_among_shards(session, command, words, (need, change), cx),
+            None => self.route(session, need, change, cx),
         };
-        let (need, change) = match command.and_then(|command| table::resolve(command, words).ok()) {
-            Some(command) if !session.must_authenticate => classify(command, words, preferences),
-            _ => (Need::Nothing, Change::None),
-        };
-        match self.route(session, need, change, cx) {
+        match route {
             Route::Here => {
                 return command.is_some_and(|command| is_login(command, words))
                     && self.await_current_users(session, cx);
@@ -88,6 +101,67 @@ impl Dht {
     /// Like [`divert`](Self::divert), for malformed input. Its error must follow the replies to all forwarded requests.
     pub(super) fn divert_fault(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
         !matches!(self.route(session, Need::NoPipe, Change::None, cx), Route::Here)
+    }
+
+    pub(super) fn preferences(&self, session: &Session) -> Preferences {
+        Preferences {
+            accepts_stale_reads: session.accepts_stale_reads && !self.view().lacks_data,
+            is_sentinel_client: session.is_sentinel_client,
+        }
+    }
+
+    /// Like [`route`](Self::route), for a session whose requests are [placed](super::placement) when they are dispatched. A follower queues
+    /// the transactions of such a session itself, and uses its ordinary pipe only for requests without keys. However, once that pipe has
+    /// state, it takes all requests and the leader places them.
+    fn route_among_shards(
+        &mut self,
+        session: &mut Session,
+        command: &Command,
+        words: &[&[u8]],
+        (need, change): (Need, Change),
+        cx: &mut impl DhtContext,
+    ) -> Route {
+        if need == Need::NoPipe || session.pipe.as_ref().is_some_and(|pipe| pipe.has_state()) {
+            return self.route(session, need, change, cx);
+        }
+        if self.view().is_leader() {
+            if !self.awaits_slot(session, command, words) {
+                return self.route(session, need, change, cx);
+            }
+            let waited = session.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
+            let waits = waited < self.forwarding_patience() && self.await_access(session, cx);
+            return if waits {
+                Route::Postponed
+            } else {
+                self.refuse_after_pipe(session, SLOT_IS_MOVING, cx)
+            };
+        }
+        let is_in_multi = session.multi.is_some() || change == Change::Multi;
+        match self.place(session, command, words) {
+            Ok(Place::Here) if !is_in_multi && change != Change::Unwatch => {
+                if session.routing.watch != Watch::None
+                    && matches!(change, Change::Tracking | Change::Uncountable)
+                {
+                    return self.refuse_after_pipe(session, WATCHES_ELSEWHERE, cx);
+                }
+                self.route(session, need, change, cx)
+            }
+            // During an election, there is no address to which the client could be redirected.
+            Ok(Place::Elsewhere(Target::Slot(slot)))
+                if session.routing.is_cluster_client
+                    && self.owner(slot) == self.routes().own
+                    && self.routes().leader(self.routes().own).is_none()
+                    && self.await_access(session, cx) =>
+            {
+                Route::Postponed
+            }
+            _ => self.route(session, Need::Nothing, Change::None, cx),
+        }
+    }
+
+    /// Refuses a request once the session's pipe has delivered all earlier replies.
+    fn refuse_after_pipe(&mut self, session: &mut Session, error: Error, cx: &mut impl DhtContext) -> Route {
+        self.route_by_pipe(session, Need::Nothing, Change::None, cx).unwrap_or(Route::Refuse(error))
     }
 
     fn route(

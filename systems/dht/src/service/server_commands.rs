@@ -2,7 +2,6 @@
 
 use super::Dht;
 use crate::clients::session::Session;
-use crate::cluster::topology::Client;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
@@ -15,7 +14,6 @@ use crate::protocol::errors::{Result, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
 use crate::stats::replication;
-use machine::Piece;
 use wire::resp::{Version, Writer};
 
 impl Dht {
@@ -114,18 +112,7 @@ impl Dht {
                 session.log_out(&self.clients.users);
                 return self.reply_resp(session, |writer| writer.simple("RESET"));
             }
-            ServerCommand::Cluster(query) => {
-                let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
-                let client = Client {
-                    is_at_core_port: session.is_at_core_port,
-                    host: session.info.listener.map(|at| at.ip()),
-                    tls: session.info.is_tls.then_some(&self.tls),
-                    server_name: server_name.as_deref(),
-                };
-                let text = self.engine.cluster.reply(query, &self.config, client, session.version());
-                self.clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
-                return Ok(());
-            }
+            ServerCommand::Cluster(query) => return self.describe_cluster(session, query, cx),
             ServerCommand::Describe(_)
             | ServerCommand::Ping(_)
             | ServerCommand::Echo(_)
@@ -209,7 +196,11 @@ impl Dht {
             Version::Two => 2,
             Version::Three => 3,
         };
-        let mode = if session.is_at_core_port { "cluster" } else { "standalone" };
+        let mode = if session.is_at_core_port || session.routing.is_cluster_client {
+            "cluster"
+        } else {
+            "standalone"
+        };
         let role = if self.optional_view().is_none_or(View::is_leader) { "master" } else { "replica" };
         let write = |writer: &mut Writer<'_>| {
             writer.map(7);

@@ -42,8 +42,9 @@ impl Dht {
         }
     }
 
-    pub(super) fn on_topology(&mut self, topology: Arc<Topology>, _cx: &mut impl DhtContext) {
+    pub(super) fn on_topology(&mut self, topology: Arc<Topology>, cx: &mut impl DhtContext) {
         self.engine.set_topology(topology);
+        self.update_routes(cx);
     }
 
     pub(super) fn reply_shard_status(&mut self, session: &mut Session) -> Result {

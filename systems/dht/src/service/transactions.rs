@@ -4,6 +4,7 @@
 //! carried out here afterwards, in their order, while the reply is put together.
 
 use super::Dht;
+use crate::clients::relay::Watch;
 use crate::clients::session::{Deferred, Multi, Session};
 use crate::commands::request::{Decoded, Request, RequestTracking};
 use crate::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
@@ -110,7 +111,7 @@ impl Dht {
         self.unwatch(session);
     }
 
-    pub(super) fn exec(&mut self, session: &mut Session, cx: &impl DhtContext) -> Result {
+    pub(super) fn exec(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> Result {
         if let Err(error) = self.check_queued_permissions(session, cx) {
             self.end_multi(session);
             return Err(error.aborts_exec());
@@ -120,6 +121,13 @@ impl Dht {
         if has_failed {
             self.unwatch(session);
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
+        }
+        if self.is_routed(session) {
+            let is_handled = self.route_transaction(session, &queued.requests, cx);
+            if is_handled != Ok(false) {
+                self.unwatch(session);
+                return is_handled.map(drop);
+            }
         }
         let is_pipelined = session.is_pipelining();
         if !needs_transaction && session.watched.is_empty() && self.engine.is_unlocked() {
@@ -176,6 +184,7 @@ impl Dht {
     }
 
     pub(super) fn unwatch(&mut self, session: &mut Session) {
+        session.routing.watch = Watch::None;
         for (database, key) in core::mem::take(&mut session.watched) {
             self.tell_owner(UNWATCH_KEY, session.reserve_reply_as(ReplyFormat::Silent), database, &key);
         }

@@ -27,6 +27,8 @@ pub(crate) struct ServerInfo {
     pub(crate) durability: Durability,
     pub(crate) snapshots: SnapshotInfo,
     /// The client is connected to a core's own port.
+    pub(crate) is_at_core_port: bool,
+    /// The client is treated as a cluster client.
     pub(crate) is_cluster: bool,
     /// The client uses this node as a Sentinel.
     pub(crate) is_sentinel: bool,
@@ -376,7 +378,8 @@ fn cluster(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
 
 /// A core's own port reports only that core's keys, as DBSIZE does, because cluster clients add up all nodes.
 fn keyspace(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
-    let cores: Vec<_> = cores.iter().filter(|stats| !info.is_cluster || stats.core == info.core).collect();
+    let cores: Vec<_> =
+        cores.iter().filter(|stats| !info.is_at_core_port || stats.core == info.core).collect();
     for database in 0..cores.iter().map(|stats| stats.databases.len()).max().unwrap_or(0) {
         let of_cores = cores.iter().filter_map(|stats| stats.databases.get(database));
         let (keys, expires) = of_cores.fold((0, 0), |sum, core| (sum.0 + core.0, sum.1 + core.1));

@@ -79,7 +79,8 @@ pub struct LimitOptions {
     /// The default user's password. Meant for configuration files, because other users can read a command line
     #[arg(long, hide = true, value_name = "PASSWORD")]
     pub requirepass: Option<String>,
-    /// Which ports are advertised to cluster clients: each core's own port, or the node's shared port
+    /// Which ports are advertised to cluster clients: each core's own port (with --key-file, the cluster client port), or
+    /// the node's shared port
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", default_value = "core", value_parser = one_of(ANNOUNCED))]
     pub cluster_announce: Announce,
     /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address; for a

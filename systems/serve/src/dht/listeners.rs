@@ -17,7 +17,7 @@ use tls::TlsConfig;
 const PORT: u16 = 6379;
 /// The default port for framed text.
 pub(crate) const FRAME_PORT: u16 = 5050;
-/// The default for the first core's own port.
+/// The default for the first core's own port, and for the cluster client port of a replicated node.
 const CORE_PORT: u16 = 7000;
 /// The default port for the status page and metrics.
 const METRICS_PORT: u16 = 9121;
@@ -41,6 +41,10 @@ pub(super) struct PortOptions {
     /// with --port 0]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     pub(super) core_port: Option<u16>,
+    /// With --key-file, the port that CLUSTER SLOTS names, and that redirects clients with MOVED [default: 7000, shifted with
+    /// --port, or a free port if that one is taken]
+    #[arg(long, env = "RINGWISE_CLUSTER_CLIENT_PORT", value_name = "PORT")]
+    pub(super) cluster_client_port: Option<u16>,
     /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0; with --key-file, it
     /// shifts with --port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
@@ -59,6 +63,7 @@ pub(super) struct Listeners {
     pub(super) frame: Option<SocketAddr>,
     pub(super) metrics: Option<SocketAddr>,
     pub(super) links: Option<SocketAddr>,
+    pub(super) cluster_clients: Option<SocketAddr>,
     unix: Option<String>,
 }
 
@@ -103,6 +108,7 @@ impl PortOptions {
                 cores: Vec::new(),
                 frame: bind_if("frame", self.frame_port)?,
                 metrics: bind_if("metrics", self.metrics_port)?,
+                cluster_clients: None,
                 links: None,
                 unix: None,
             });
@@ -128,6 +134,7 @@ impl PortOptions {
             frame: Some(frame),
             metrics: Some(metrics),
             links: None,
+            cluster_clients: None,
             unix: None,
         })
     }
@@ -188,8 +195,37 @@ impl PortOptions {
             frame: Some(frame),
             metrics: Some(metrics),
             links: Some(links),
+            cluster_clients: None,
             unix: None,
         })
+    }
+
+    /// Binds the cluster client port of a replicated node, after its other ports.
+    pub(super) fn bind_cluster_client_port(
+        &self,
+        ports: &Ports,
+        main: u16,
+        others: &Listeners,
+        guard: Guard,
+        picked: &mut PickedPorts,
+    ) -> Result<SocketAddr, ExitError> {
+        let listen = others.resp.ip();
+        let bind = |port| {
+            let at = SocketAddr::new(listen, port);
+            if [Some(others.resp), others.tls, others.frame, others.metrics, others.links].contains(&Some(at))
+            {
+                return Err(ExitError::misuse(format!(
+                    "port {port} has two uses: change --cluster-client-port"
+                )));
+            }
+            ports.bind("--listen", "cluster", at, guard)
+        };
+        let mut pick = || picked.bind("cluster", listen, LASTING, bind);
+        match (self.cluster_client_port, shifted(CORE_PORT, main)) {
+            (Some(0), _) | (None, 0) => pick(),
+            (Some(port), _) => bind(port),
+            (None, default) => bind(default).or_else(|_| pick()),
+        }
     }
 }
 
@@ -233,6 +269,7 @@ impl fmt::Display for Listeners {
             ("frame", self.frame.map(|at| at.to_string())),
             ("metrics", self.metrics.map(|at| at.to_string())),
             ("links", self.links.map(|at| at.to_string())),
+            ("cluster", self.cluster_clients.map(|at| at.to_string())),
             ("tls", self.tls.map(|at| at.to_string())),
             ("unixsocket", self.unix.clone()),
         ];

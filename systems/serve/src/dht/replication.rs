@@ -29,7 +29,7 @@ const SHARD_NAME_MAX: usize = 63;
 #[derive(Args)]
 pub(super) struct ReplicationOptions {
     /// Replicate the data among the nodes that have this secret key. The first node creates the file if it is missing.
-    /// Requires --data, and implies --durability sync and --cluster-enabled no
+    /// Requires --data, and implies --durability sync
     #[arg(long, env = "RINGWISE_DHT_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Join the cluster of the node with this address. PORT is its --port; add @LINKPORT if it has a --link-port. Without
@@ -39,7 +39,7 @@ pub(super) struct ReplicationOptions {
     /// Name of this node's shard. With --join, the node joins that shard, or creates it without slots [default: the shard of
     /// the node in --join, or main for a new cluster]
     #[arg(long, env = "RINGWISE_SHARD", value_name = "NAME", value_parser = shard_name)]
-    shard: Option<Box<str>>,
+    pub(super) shard: Option<Box<str>>,
     /// Port for links from the other nodes of a replicated cluster [default: --port plus 10000]
     #[arg(long, env = "RINGWISE_LINK_PORT", value_name = "PORT")]
     pub(super) link_port: Option<u16>,

@@ -2,6 +2,7 @@ use super::super::Cluster;
 use super::*;
 use crate::config::nodes::Node;
 use machine::{CoreId, NodeId};
+use state::Slot;
 
 const SHARD: ShardInfo = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 };
 

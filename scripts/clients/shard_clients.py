@@ -1,0 +1,234 @@
+"""Tests what cluster clients and plain clients see of a cluster with two shards, also while slots move.
+
+Each shard has one voter and one learner, so the leaders never change, however slow the machine is.
+"""
+
+import contextlib
+import itertools
+import json
+import os
+import struct
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import redis
+from _certificates import Authority
+from _ports import own_host
+from _replicas import PORT, WAIT_SECONDS_MAX, Cluster, ask, until
+from _resp import Error, Wire, decoded, encoded
+from _server import run
+from redis.crc import key_slot
+
+HERE = Path(__file__).resolve().parent
+NODE_MODULES = Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
+CLUSTER_PORT, FRAME_PORT, TLS_PORT = PORT + 1, PORT + 2, PORT + 3
+A, A_REPLICA, B, B_REPLICA = NODES = (1, 2, 3, 4)
+KEYS = [f"key:{number}" for number in range(200)]
+
+
+class Shards(Cluster):
+    def launch(self, node: int, *options: object) -> None:
+        host, _ = self.addresses.setdefault(node, (own_host(), PORT))
+        command = [self.program, "serve", "--listen", host, "--port", PORT, "--frame-port", FRAME_PORT, *options]
+        command += ["--data", self.data(node), "--key-file", self.key, "--shard", "a" if node < B else "b"]
+        self.spawn(node, [*command, "--join", self.endpoint(A), "--election-timeout", "500ms"])
+        until(lambda: self.check_running() or self.ask(node, "GET", "absent") is None, f"node {node}")
+
+    def ask(self, node: int, *words: object):
+        return ask(self.addresses[node], *words)
+
+    def at(self, node: int, port: int = CLUSTER_PORT) -> tuple[str, int]:
+        return self.addresses[node][0], port
+
+    def move(self, *words: str) -> None:
+        number = json.loads(self.ask(B, "SHARDING", *words, "CONFIRM"))["id"]
+
+        def has_ended(node: int) -> bool:
+            return (json.loads(self.ask(node, "SHARDING", "STATUS"))["last_operation"] or {}).get("id") == number
+
+        until(lambda: all(map(has_ended, self.processes)), "the end of the moves")
+
+    def key_of(self, leader: int) -> str:
+        slots = self.ask(A, "CLUSTER", "SLOTS")
+        ranges = [range(first, last + 1) for first, last, at, *_ in slots if at[0].decode() == self.at(leader)[0]]
+        return next(key for key in KEYS if any(key_slot(key.encode()) in owned for owned in ranges))
+
+    def moved(self, key: str, node: int, port: int = CLUSTER_PORT) -> bytes:
+        return f"MOVED {key_slot(key.encode())} {self.at(node)[0]}:{port}".encode()
+
+
+def send(wire: Wire, *lines: str) -> None:
+    wire.send(b"".join(encoded(line.encode().split()) for line in lines))
+
+
+def pipeline(wire: Wire, *lines: str) -> list:
+    send(wire, *lines)
+    return [decoded(wire.reply()) for _ in lines]
+
+
+def output(*command: object) -> str:
+    environment = {**os.environ, "NODE_PATH": str(NODE_MODULES)}
+    return subprocess.check_output(list(map(str, command)), text=True, timeout=WAIT_SECONDS_MAX, env=environment)
+
+
+def await_blocked(shards: Shards, node: int, count: int) -> None:
+    until(lambda: b"blocked_clients:%d\r" % count in shards.ask(node, "INFO", "clients"), f"{count} blocked clients")
+
+
+@contextlib.contextmanager
+def counting(shards: Shards) -> Iterator[None]:
+    """Pipelines increments through every node. A request that is reordered, lost or repeated gets a wrong reply."""
+    stop = threading.Event()
+
+    def count(node: int) -> None:
+        with Wire(shards.addresses[node]) as wire:
+            assert pipeline(wire, f"SELECT {node}", "FLUSHDB") == [b"OK", b"OK"]
+            for base in itertools.count(0, 3):
+                lines = [line for key in KEYS for line in (f"INCR {key}", "MULTI", f"INCR {key}", "EXEC")]
+                expected = [base + 1, b"OK", b"QUEUED", [base + 2]] * len(KEYS) + [base + 3] * len(KEYS)
+                replies = pipeline(wire, *lines, *(f"INCR {key}" for key in KEYS))
+                assert replies == expected, [pair for pair in zip(replies, expected, strict=True) if pair[0] != pair[1]]
+                assert pipeline(wire, "DBSIZE") == [len(KEYS)]
+                if stop.is_set():
+                    return
+
+    with ThreadPoolExecutor(len(NODES)) as pool:
+        results = pool.map(count, NODES)
+        try:
+            yield
+        finally:
+            stop.set()
+        list(results)
+
+
+def check_cluster_tools(shards: Shards) -> None:
+    for host, port in (shards.at(A, PORT), shards.at(B_REPLICA)):
+        report = output("redis-cli", "--cluster", "check", f"{host}:{port}")
+        assert f"{shards.ask(B, 'DBSIZE')} keys in 2 masters" in report and "All nodes agree" in report, report
+        assert output("redis-cli", "-c", "-h", host, "-p", port, "GET", shards.key_of(B)) == "1\n"
+        assert "SET" in output("redis-benchmark", "--cluster", "-h", host, "-p", port, "-c", 2, "-n", 50, "-t", "set")
+        with redis.RedisCluster(host, port) as client:
+            assert client.mget_nonatomic(KEYS) == [b"1"] * len(KEYS) and len(client.get_replicas()) == 2
+            assert len(list(client.scan_iter(count=100))) == shards.ask(A, "DBSIZE")
+        if (NODE_MODULES / "ioredis").exists():
+            output("node", HERE / "_shard_clients.js", host, port)
+
+
+def check_redirects(shards: Shards) -> None:
+    own, other = shards.key_of(A), shards.key_of(B)
+    with Wire(shards.at(A)) as wire:
+        assert pipeline(wire, f"GET {other}", f"SSUBSCRIBE {other}") == [shards.moved(other, B)] * 2
+        _, moved, aborted = pipeline(wire, "MULTI", f"GET {other}", "EXEC")
+        assert moved == shards.moved(other, B) and aborted.startswith(b"EXECABORT")
+        assert b"redis_mode:cluster" in wire.ask("INFO") and b"cluster" in wire.ask("HELLO")
+    with Wire(shards.at(A_REPLICA)) as wire:
+        replies = pipeline(wire, f"GET {own}", "READONLY", f"GET {own}", f"DEL {own}", f"GET {other}")
+        assert replies == [shards.moved(own, A), b"OK", b"1", shards.moved(own, A), shards.moved(other, B)], replies
+    [replica] = shards.ask(A, "CLUSTER", "REPLICAS", shards.ask(B, "CLUSTER", "MYID"))
+    assert replica.startswith(shards.ask(B_REPLICA, "CLUSTER", "MYID"))
+    assert len({shards.ask(node, "CLUSTER", "MYSHARDID") for node in NODES}) == 2
+    assert other.encode() in shards.ask(A, "CLUSTER", "GETKEYSINSLOT", key_slot(other.encode()), 100)
+    assert b"--join" in shards.ask(A, "CLUSTER", "MEET", *shards.at(B))
+
+
+def check_forwarding(shards: Shards, node: int) -> None:
+    own, other = shards.key_of(A), shards.key_of(B)
+    with Wire(shards.addresses[node]) as wire, redis.Redis(*shards.addresses[node], db=9) as client:
+        assert pipeline(wire, "SELECT 9", "FLUSHDB", "RANDOMKEY", f"GET {other}") == [b"OK", b"OK", None, None]
+        assert pipeline(wire, *(f"SET {key} 5" for key in KEYS), "DBSIZE", "WAIT 1 0")[-2:] == [len(KEYS), 1]
+        assert sorted(client.keys()) == sorted(client.scan_iter()) == sorted(key.encode() for key in KEYS)
+        assert client.randomkey().decode() in KEYS and client.eval("return redis.call('INCR', KEYS[1])", 1, other) == 6
+        assert wire.ask("MGET", own, other).startswith(b"-CROSSSLOT")
+        assert pipeline(wire, "MULTI", f"DEL {own}", f"DEL {other}", "EXEC")[-1].startswith(b"CROSSSLOT")
+        assert b"cluster client" in wire.ask("CLIENT", "TRACKING", "ON")
+        for key in (own, other):
+            for ending, expected in (("PING", None), ("UNWATCH", [2])):
+                assert wire.ask("WATCH", key) == b"+OK\r\n" and client.set(key, 1)
+                assert pipeline(wire, ending, "MULTI", f"INCR {key}", "EXEC")[-1] == expected
+            assert pipeline(wire, f"WATCH {key}", "MULTI", f"INCR {key}", "EXEC")[-1] == [3]
+        large = os.urandom(1 << 20)
+        assert client.set(other, large)
+        assert pipeline(wire, *[f"GET {own}", f"GET {other}"] * 10) == [b"3", large] * 10
+        send(wire, "CLIENT REPLY SKIP", f"DEL {other}")
+        assert wire.ask("HELLO", 3) and wire.ask("GET", other) == b"_\r\n"
+    with Wire(shards.addresses[node]) as wire:
+        send(wire, f"BLPOP {{{other}}}:abandoned 0", "PING")
+        await_blocked(shards, B, 1)
+    await_blocked(shards, B, 0)
+    with Wire(shards.at(node, FRAME_PORT)) as wire:
+        wire.send(struct.pack(">I", 4 + len(other)) + f"get {other}".encode())
+        assert wire.socket.makefile("rb").read(5) == b"\0\0\0\x011"
+
+
+def check_clients_follow_a_drain(shards: Shards) -> None:
+    tag = "{" + shards.key_of(B) + "}"
+    with contextlib.ExitStack() as stack:
+        plain = [stack.enter_context(Wire(shards.addresses[node])) for node in NODES]
+        redirected, subscriber, watcher = (
+            stack.enter_context(Wire(at)) for at in (shards.at(B), shards.at(B), shards.addresses[A])
+        )
+        for wire in (*plain, redirected):
+            send(wire, f"BLPOP {tag}:list 600", "PING")
+        await_blocked(shards, B, len(plain) + 1)
+        subscriber.ask("SSUBSCRIBE", tag)
+        watcher.ask("WATCH", tag)
+        scan = stack.enter_context(redis.Redis(*shards.addresses[B])).scan_iter()
+        scanned = set(itertools.islice(scan, len(KEYS) * 3 // 4))
+        with counting(shards):
+            shards.move("DRAIN", "b")
+        assert scanned | set(scan) == set(shards.ask(A, "KEYS", "*"))
+        assert decoded(redirected.reply()) == shards.moved(tag, A)
+        assert decoded(subscriber.reply()) == [b"sunsubscribe", tag.encode(), 0]
+        assert pipeline(watcher, "MULTI", f"INCR {tag}", "EXEC")[-1] is None
+        shards.ask(B, "RPUSH", f"{tag}:list", *["job"] * len(plain))
+        for wire in plain:
+            assert decoded(wire.reply())[1] == b"job" and wire.reply() == b"+PONG\r\n"
+    assert shards.ask(B_REPLICA, "EXISTS", *KEYS) == len(KEYS)
+
+
+def check_a_lost_shard_fails_only_its_keys(shards: Shards) -> None:
+    kept, lost = shards.key_of(A), shards.key_of(B)
+    shards.kill(B)
+    for node in (A, B_REPLICA):
+        with Wire(shards.addresses[node]) as wire:
+            refused, value, size = pipeline(wire, f"INCR {lost}", f"GET {kept}", "DBSIZE")
+            assert refused.startswith(b"CLUSTERDOWN") and value == b"1" and isinstance(size, Error), (refused, value)
+    until(lambda: b"master,fail" in shards.ask(A_REPLICA, "CLUSTER", "NODES"), "the failure flag")
+
+
+def test_clients_of_two_shards() -> None:
+    with Shards(sys.argv[1]) as shards:
+        for node in NODES:
+            shards.launch(node, "--cluster-client-port", CLUSTER_PORT)
+        assert shards.ask(B_REPLICA, "MSET", *(word for key in KEYS for word in (key, 1))) == b"OK"
+        with counting(shards):
+            shards.move("REBALANCE")
+        check_cluster_tools(shards)
+        check_redirects(shards)
+        for node in (A, A_REPLICA):
+            check_forwarding(shards, node)
+        check_clients_follow_a_drain(shards)
+        shards.move("REBALANCE", "INCLUDE", "b")
+        check_a_lost_shard_fails_only_its_keys(shards)
+
+
+def test_the_ordinary_ports_can_be_announced() -> None:
+    authority = Authority()
+    options = ["--cluster-announce", "node", "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
+    tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
+    with Shards(sys.argv[1]) as shards:
+        for node in (A, B):
+            shards.launch(node, *options, "--tls-links", "off")
+        with Wire(shards.addresses[B]) as wire:
+            before, _, after = pipeline(wire, "INCR key", "CLUSTER SLOTS", "INCR key")
+            assert (before, after) == (1, shards.moved("key", A, PORT))
+        with redis.RedisCluster(*shards.at(B, TLS_PORT), **tls) as client:
+            assert client.incr("key") == 2 and client.get_node_from_key("key").port == TLS_PORT
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

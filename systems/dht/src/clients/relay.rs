@@ -1,0 +1,193 @@
+//! The record of the requests that a node has forwarded to the leaders of shards for one client.
+//!
+//! The client has one pipe to each shard that it uses. Each request has a reserved place among the client's replies, and is kept until it is
+//! answered. A request that is known not to have been executed is *returned*, and is sent again later.
+//!
+//! Three rules keep the requests on one slot in order while the slot moves:
+//!
+//! - A leader that has declined a request also declines the pipe's later requests for that slot, until the pipe is resumed.
+//! - Once a request has been returned or the routes have changed, nothing is read from the client until all its requests are answered.
+//! - Returned requests are sent again in their original order, and only when no request is left in any pipe.
+
+use crate::clients::pipe::Link;
+use crate::cluster::gathering::Gathering;
+use crate::protocol::reply::ReplyTo;
+use crate::shard_map::ShardId;
+use machine::{Blob, ConnId, Instant};
+use state::Slot;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use wire::resp::Version;
+
+/// The part of a session that concerns shards.
+#[derive(Debug, Default)]
+pub(crate) struct Routing {
+    /// The client follows MOVED, so its requests on keys are not forwarded.
+    pub(crate) is_cluster_client: bool,
+    /// The previous request was CLUSTER NODES.
+    pub(crate) follows_cluster_nodes: bool,
+    /// The version of the routes with which the client's last request was read.
+    pub(crate) version: u64,
+    /// Even a request on a slot that this shard serves may not be executed here.
+    pub(crate) needs_placement: bool,
+    pub(crate) watch: Watch,
+    pub(crate) relay: Option<Box<Relay>>,
+    /// If the session is the leader's end of a [`ShardPipe`], the disk ID of the node at the other end.
+    pub(crate) entry_node: Option<u64>,
+    /// The slots for which this leader has declined a request since the pipe was last resumed.
+    pub(crate) declined: BTreeSet<Slot>,
+}
+
+impl Routing {
+    pub(crate) fn has_forwarded_requests(&self) -> bool {
+        self.relay.as_ref().is_some_and(|relay| relay.kept_bytes > 0)
+    }
+
+    /// Whether a forwarded command may be blocked.
+    pub(crate) fn may_block(&self) -> bool {
+        self.relay.as_ref().is_some_and(|relay| relay.may_block)
+    }
+}
+
+/// The state of those watches of a client that are not on this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Watch {
+    #[default]
+    None,
+    /// The watches belong to the other end of `link`.
+    Remote { slot: Slot, link: ConnId },
+    /// A watch was lost, so EXEC must fail.
+    Broken,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Relay {
+    pub(crate) pipes: BTreeMap<ShardId, ShardPipe>,
+    pub(crate) returned: Vec<Forwarded>,
+    /// The total length of the unanswered requests, in bytes.
+    pub(crate) kept_bytes: usize,
+    /// The only unanswered request is a blocking command or a WAIT.
+    pub(crate) may_block: bool,
+    /// The shards to which the client may have written. WAIT covers them.
+    pub(crate) written: BTreeSet<ShardId>,
+    pub(crate) gathering: Option<Gathering>,
+    /// A reply can never be completed, so the client must be disconnected.
+    pub(crate) has_failed: bool,
+}
+
+/// A pipe to the leader of a shard.
+#[derive(Debug)]
+pub(crate) struct ShardPipe {
+    pub(crate) link: Link,
+    /// The disk ID of the node that was dialled.
+    pub(crate) node: u64,
+    /// The unanswered requests. They are written once the link is open.
+    pub(crate) requests: VecDeque<Forwarded>,
+    /// The settings of the last preamble, or `None` if the preamble must be repeated.
+    pub(crate) settings: Option<Settings>,
+    /// The leader has declined a request.
+    pub(crate) must_resume: bool,
+    /// The number of complete replies to the first request.
+    pub(crate) replies: usize,
+    /// The bytes of those replies, if they cannot be passed to the client unchanged.
+    pub(crate) collected: Vec<u8>,
+    /// The time at which the pipe last received bytes or became busy.
+    pub(crate) active_at: Instant,
+    /// The time since which `node` has not been known as the shard's leader.
+    pub(crate) doubted_since: Option<Instant>,
+}
+
+/// The settings of a client that affect the execution of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) database: u8,
+    pub(crate) version: Version,
+}
+
+/// One request, or a whole transaction.
+#[derive(Debug)]
+pub(crate) struct Forwarded {
+    pub(crate) reply_to: ReplyTo,
+    pub(crate) database: u8,
+    pub(crate) target: Target,
+    pub(crate) purpose: Purpose,
+    pub(crate) bytes: Blob,
+    /// The number of replies that `bytes` cause. The client receives only the last one.
+    pub(crate) replies: usize,
+    /// Executing the request twice is harmless.
+    pub(crate) is_read: bool,
+    /// The slot's owner according to the leader that declined the request. It may be newer than this node's routes.
+    pub(crate) hint: Option<ShardId>,
+    /// The time since which the request has waited for a leader that accepts it.
+    pub(crate) since: Instant,
+    pub(crate) attempts: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    Slot(Slot),
+    Shard(ShardId),
+    Coordinator,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Command,
+    Watch(Slot),
+    /// A transaction that is valid only on the link that holds its watches.
+    WatchedExec(ConnId),
+    /// One shard's part of a [`Gathering`].
+    Part,
+}
+
+impl Forwarded {
+    pub(crate) fn new(reply_to: ReplyTo, database: u8, target: Target, bytes: Blob, now: Instant) -> Self {
+        Self {
+            reply_to,
+            database,
+            target,
+            purpose: Purpose::Command,
+            bytes,
+            replies: 1,
+            is_read: false,
+            hint: None,
+            since: now,
+            attempts: 0,
+        }
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        Settings { database: self.database, version: self.reply_to.format.version() }
+    }
+}
+
+impl ShardPipe {
+    pub(crate) fn new(link: Link, node: u64, settings: Settings, now: Instant) -> Self {
+        Self {
+            link,
+            node,
+            requests: VecDeque::new(),
+            settings: Some(settings),
+            must_resume: false,
+            replies: 0,
+            collected: Vec::new(),
+            active_at: now,
+            doubted_since: None,
+        }
+    }
+}
+
+impl Relay {
+    /// Returns the shard to which a link leads.
+    pub(crate) fn shard_of(&self, link: ConnId) -> Option<ShardId> {
+        self.pipes.iter().find(|(_, pipe)| pipe.link.conn == link).map(|(shard, _)| *shard)
+    }
+
+    pub(crate) fn has_requests_in_pipes(&self) -> bool {
+        self.pipes.values().any(|pipe| !pipe.requests.is_empty())
+    }
+
+    /// Makes each pipe repeat its preamble before its next request.
+    pub(crate) fn forget_settings(&mut self) {
+        self.pipes.values_mut().for_each(|pipe| pipe.settings = None);
+    }
+}

@@ -1,0 +1,127 @@
+//! Ties a [relay](super::relay) to its session: the order of replies, back-pressure, and the end of the connection.
+
+use super::Clients;
+use crate::clients::pipe::Phase;
+use crate::clients::relay::{Forwarded, Relay, ShardPipe};
+use crate::clients::session::Session;
+use crate::cluster::topology::Client;
+use crate::config::tls::TlsSetup;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::Result;
+use crate::protocol::reply::{Reply, ReplyTo};
+use crate::shard_map::ShardId;
+use machine::{Context, Instant, Piece, Ticket};
+
+impl Session {
+    /// Returns the properties that determine which addresses the client is given.
+    pub(crate) fn as_cluster_client<'a>(&self, tls: &'a TlsSetup) -> Client<'a> {
+        Client {
+            is_at_core_port: self.is_at_core_port,
+            host: self.info.listener.map(|at| at.ip()),
+            tls: self.info.is_tls.then_some(tls),
+            server_name: None,
+        }
+    }
+
+    /// Returns the time at which the client's blocked command times out.
+    pub(crate) fn wait_deadline(&self) -> Option<Instant> {
+        self.wait.as_ref()?.deadline
+    }
+
+    /// Returns the session's relay, which is created on first use.
+    pub(crate) fn relay(&mut self) -> &mut Relay {
+        self.routing.relay.get_or_insert_default()
+    }
+
+    /// Keeps a request that was not executed, and stops reading until all requests have their replies.
+    pub(crate) fn return_request(&mut self, mut request: Forwarded) {
+        request.attempts += 1;
+        self.is_at_barrier = true;
+        self.relay().returned.push(request);
+    }
+}
+
+impl Clients {
+    pub(crate) fn add_shard_pipe(&mut self, session: &mut Session, shard: ShardId, pipe: ShardPipe) {
+        self.sessions.link_owners.insert(pipe.link.conn, session.conn);
+        session.relay().pipes.insert(shard, pipe);
+    }
+
+    /// Closes a session's pipe to a shard. Its requests are returned if they can safely be sent again, and otherwise the client is
+    /// disconnected. `is_unexecuted` means that the leader has declared that it did not execute them.
+    pub(crate) fn close_shard_pipe(
+        &mut self,
+        session: &mut Session,
+        shard: ShardId,
+        is_unexecuted: bool,
+        cx: &mut impl Context,
+    ) {
+        let Some(ShardPipe { link, requests, .. }) = session.relay().pipes.remove(&shard) else { return };
+        self.sessions.link_owners.remove(&link.conn);
+        cx.abort(link.conn);
+        let may_block = session.relay().may_block;
+        let can_repeat = match link.phase {
+            Phase::Opening => true,
+            Phase::Open => {
+                link.counter.is_between_replies()
+                    && (is_unexecuted || requests.iter().all(|request| request.is_read))
+            }
+            Phase::Ending | Phase::HalfClosed => requests.is_empty(),
+        };
+        session.relay().has_failed |= !can_repeat;
+        for request in requests {
+            let since = if may_block && link.phase == Phase::Open { cx.now() } else { request.since };
+            session.return_request(Forwarded { hint: None, since, ..request });
+        }
+    }
+
+    /// Appends bytes to a reserved reply.
+    pub(crate) fn continue_reply(&mut self, session: &mut Session, ticket: Ticket, bytes: &[u8]) {
+        session.replies.part(ticket, Piece::Bytes(bytes), &mut |piece| self.writer.buffer.push(piece));
+    }
+
+    /// Completes a reserved reply with the output of `write`.
+    pub(crate) fn complete_reply(
+        &mut self,
+        session: &mut Session,
+        to: ReplyTo,
+        write: impl FnOnce(&mut Reply<'_>) -> Result,
+    ) {
+        let mut reply = Buffer::default();
+        let _ = Reply::write(&mut reply, to.format, write);
+        self.writer.complete(session, to.ticket, &reply, Mark::default(), reply.end());
+    }
+
+    /// Passes the client's back-pressure, and the end of its input, on to the shards. Returns false if the client must be disconnected.
+    pub(super) fn regulate_relay(&self, session: &mut Session, cx: &mut impl Context) -> bool {
+        let has_ended = session.is_read_closed || session.is_closing || self.is_shutting_down;
+        // Many clients read nothing until they have sent a whole pipeline, so replies are accepted up to the client's limits.
+        let is_full = self.reply_room(session, cx) == 0;
+        let is_backlogged = session.replies.buffered_bytes() >= self.limits.buffered_max;
+        let is_overfull = is_backlogged && !self.has_room_for_push(session);
+        let Some(relay) = &mut session.routing.relay else { return true };
+        // Returned requests wait until the pipes are empty, so later replies must be buffered meanwhile.
+        let must_drain = !relay.returned.is_empty();
+        if relay.has_failed || (must_drain && is_overfull) {
+            return false;
+        }
+        let was_blocked = relay.may_block;
+        relay.may_block &= !session.replies.is_idle();
+        for ShardPipe { link, requests, .. } in relay.pipes.values_mut() {
+            // The leader cancels a blocked command when its input ends.
+            if has_ended && relay.may_block && !requests.is_empty() && link.phase == Phase::Open {
+                link.phase = Phase::HalfClosed;
+                cx.close_write(link.conn);
+            }
+            let must_wait = |next: &Forwarded| {
+                is_full || (is_backlogged && !must_drain && !session.replies.is_first(next.reply_to.ticket))
+            };
+            link.set_paused(link.phase != Phase::Opening && requests.front().is_some_and(must_wait), cx);
+        }
+        // The runtime delivers the input that arrived during a blocking command only when a paused connection is resumed.
+        if was_blocked && !relay.may_block && session.has_unread {
+            session.pause(cx);
+        }
+        true
+    }
+}

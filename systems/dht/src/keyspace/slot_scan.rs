@@ -1,0 +1,86 @@
+//! Scans keys in the order of their slots, so that a SCAN can continue on whichever shard owns the next slot.
+
+use super::Keyspace;
+use state::{Entry, Slot};
+
+/// A page ends inside a slot only after it has visited this many keys of that slot. A position inside a slot is valid only for one table,
+/// so such a slot is scanned again from its start if it has moved or its leader has changed.
+const WHOLE_SLOT_MAX: usize = 1000;
+
+/// The low bits of a position that a cursor omits. They are 0 unless a slot has millions of segments.
+const OMITTED_BITS: u32 = 8;
+const SLOT_AT: u32 = 32 - OMITTED_BITS;
+const TABLE_AT: u32 = SLOT_AT + 14;
+const TABLE_MASK: u64 = (1 << 14) - 1;
+/// Distinguishes these cursors from those of [one node](super::scan::Cursor). All cursors stay below 2^53.
+const MARK: u64 = 1 << 52;
+
+/// A position in the keys of a sharded cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SlotCursor {
+    pub(crate) slot: Slot,
+    within_slot: u64,
+    /// A random tag of the table for which `within_slot` is valid.
+    table: u64,
+}
+
+impl SlotCursor {
+    pub(crate) fn is_marked(number: u64) -> bool {
+        number & MARK != 0
+    }
+}
+
+impl From<u64> for SlotCursor {
+    /// A scan that began before the cluster had several shards starts over.
+    fn from(number: u64) -> Self {
+        let number = if Self::is_marked(number) { number } else { 0 };
+        Self {
+            slot: Slot::new((number >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default(),
+            within_slot: u64::from((number << OMITTED_BITS) as u32),
+            table: number >> TABLE_AT & TABLE_MASK,
+        }
+    }
+}
+
+impl From<SlotCursor> for u64 {
+    fn from(cursor: SlotCursor) -> Self {
+        MARK | cursor.table << TABLE_AT
+            | u64::from(cursor.slot.number()) << SLOT_AT
+            | cursor.within_slot >> OMITTED_BITS
+    }
+}
+
+impl Keyspace<'_> {
+    /// Like [`scan`](Self::scan), but also stops at the first slot that this shard does not serve. It needs the stores of all cores.
+    pub(crate) fn scan_slots(
+        &self,
+        start: SlotCursor,
+        mut visit: impl FnMut(&Entry<'_>) -> bool,
+    ) -> Option<SlotCursor> {
+        let mut goes_on = true;
+        for slot in Slot::all().skip(start.slot.index()) {
+            if !goes_on || !self.serves(slot) {
+                return Some(SlotCursor { slot, ..SlotCursor::default() });
+            }
+            let Some(store) = self.stores.iter().find(|store| store.slots.contains(slot)) else { continue };
+            let table = state::hash::hash64(b"scan", store.hash_seed) & TABLE_MASK;
+            let mut within_slot =
+                if (slot, table) == (start.slot, start.table) { start.within_slot } else { 0 };
+            let mut visited = 0;
+            loop {
+                within_slot =
+                    store.databases.table(self.database).scan(slot, within_slot, self.now, |entry| {
+                        visited += 1;
+                        goes_on &= visit(&entry);
+                    });
+                if within_slot == 0 {
+                    break;
+                }
+                if !goes_on && visited >= WHOLE_SLOT_MAX && within_slot.trailing_zeros() >= OMITTED_BITS {
+                    return Some(SlotCursor { slot, within_slot, table });
+                }
+            }
+        }
+        None
+    }
+}

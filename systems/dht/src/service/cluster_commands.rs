@@ -1,0 +1,59 @@
+//! Answers the subcommands of CLUSTER that describe the nodes.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::cluster::topology::Client;
+use crate::commands::server_command::ClusterQuery;
+use crate::config::Announce;
+use crate::message::DhtContext;
+use crate::protocol::errors::{Error, Result, shown};
+use machine::Piece;
+
+impl Dht {
+    pub(super) fn describe_cluster(
+        &mut self,
+        session: &mut Session,
+        query: ClusterQuery<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
+        let client = Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&self.tls) };
+        if self.replication.is_none() {
+            let text = self.engine.cluster.reply(query, &self.config, client, session.version());
+            self.clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
+            return Ok(());
+        }
+        let routes = self
+            .engine
+            .cluster
+            .routes
+            .as_ref()
+            .ok_or("CLUSTERDOWN this node has not joined a cluster yet")?;
+        let listing = routes.listing(client, |slot| self.owner(slot));
+        let lists_slots = matches!(query, ClusterQuery::Slots | ClusterQuery::Shards | ClusterQuery::Nodes);
+        if lists_slots && self.config.announce == Announce::Node && session.routing.entry_node.is_none() {
+            session.routing.is_cluster_client = true;
+            session.pipe.iter_mut().for_each(|pipe| pipe.has_new_settings = true);
+        }
+        session.routing.follows_cluster_nodes = query == ClusterQuery::Nodes;
+        self.reply_resp(session, |writer| listing.write(query, writer))
+    }
+}
+
+/// If a request is one with which Redis Cluster is administered, returns an error that names the equivalent for a replicated node.
+pub(super) fn explain_administration(words: &[&[u8]]) -> Option<Error> {
+    let subcommand =
+        shown(words.get(1).filter(|_| words[0].eq_ignore_ascii_case(b"CLUSTER"))?).to_uppercase();
+    let advice = match subcommand.as_str() {
+        "MEET" | "REPLICATE" => "start the new node with `dht serve --join HOST:PORT --shard NAME`",
+        "ADDSLOTS" | "ADDSLOTSRANGE" | "DELSLOTS" | "DELSLOTSRANGE" | "FLUSHSLOTS" | "SETSLOT"
+        | "MIGRATION" | "MIGRATESLOTS" => "move slots with `dht cluster rebalance` or `dht cluster drain`",
+        "FORGET" | "RESET" => "remove a node or a shard with `dht cluster remove`",
+        "FAILOVER" => "choose a leader with `dht cluster transfer`",
+        "BUMPEPOCH" | "SET-CONFIG-EPOCH" | "SAVECONFIG" | "COUNT-FAILURE-REPORTS" => {
+            "the nodes maintain the configuration themselves, and `dht cluster status` shows it"
+        }
+        _ => return None,
+    };
+    Some(format!("ERR CLUSTER {subcommand} is not supported: {advice}").into())
+}

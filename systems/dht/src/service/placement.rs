@@ -1,0 +1,268 @@
+//! Decides which shard executes a request.
+//!
+//! If this node cannot execute a request, a cluster client is redirected with MOVED, and the request of any other client is
+//! [forwarded](super::shard_requests). A request that another node has forwarded is declined instead, so it never travels further.
+
+use super::Dht;
+use crate::clients::relay::{Target, Watch};
+use crate::clients::session::Session;
+use crate::cluster::gathering::Combination;
+use crate::cluster::routes::Routes;
+use crate::commands::needs::{Change, Need, Preferences, classify, is_for_coordinator};
+use crate::commands::request::{self, Request};
+use crate::commands::row::{Command, Handler};
+use crate::commands::scan::parse_cursor;
+use crate::commands::table::{COMMANDS, id_of};
+use crate::keyspace::slot_scan::SlotCursor;
+use crate::message::DhtContext;
+use crate::protocol::buffer::Buffer;
+use crate::protocol::errors::{Error, Result};
+use state::Slot;
+
+const SCAN_SLOTS: usize = id_of("scan-slots");
+
+const NO_TRACKING: Error = Error::new(
+    "ERR with several shards, CLIENT TRACKING needs a cluster client: connect to the ports that CLUSTER SLOTS lists",
+);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// The request is handled as in a cluster without shards.
+    Here,
+    Elsewhere(Target),
+    SeveralShards(Combination),
+}
+
+impl Dht {
+    /// # Panics
+    /// Panics if the node does not present itself as part of a sharded cluster.
+    pub(super) fn routes(&self) -> &Routes {
+        self.engine.cluster.routes.as_ref().expect("only a node with routes places requests")
+    }
+
+    /// Whether the requests of a session may belong to another node.
+    #[inline]
+    pub(super) fn is_routed(&self, session: &Session) -> bool {
+        let routing = &session.routing;
+        self.engine.cluster.routes.as_ref().is_some_and(|routes| {
+            routes.has_several_shards()
+                || routing.is_cluster_client
+                || routing.entry_node.is_some()
+                || routing.watch != Watch::None
+        })
+    }
+
+    /// Whether a session is served the keys of other shards.
+    fn spans_shards(&self, session: &Session) -> bool {
+        let routing = &session.routing;
+        !routing.is_cluster_client && routing.entry_node.is_none() && !self.routes().is_sole_owner()
+    }
+
+    /// Returns true, and blocks the session, if its next request must wait for the replies to all earlier ones. An earlier request may have
+    /// to be sent again, which must not happen as another user, behind a blocked command, or after a command on all keys.
+    pub(super) fn postpone_for_shards(
+        &self,
+        session: &mut Session,
+        command: &Command,
+        words: &[&[u8]],
+    ) -> bool {
+        let needs_order = || match command.handler {
+            Handler::Blocking(_) => !session.routing.is_cluster_client && command.may_block(words),
+            Handler::Stores(..) | Handler::Container => true,
+            Handler::Server(_) => matches!(command.name, "auth" | "hello" | "reset" | "watch"),
+            Handler::Keys(_) | Handler::Script(_) => false,
+        };
+        let must_wait =
+            self.is_routed(session) && session.multi.is_none() && session.is_pipelining() && needs_order();
+        session.is_at_barrier |= must_wait;
+        must_wait
+    }
+
+    /// Redirects, forwards or declines a request of a [routed](Self::is_routed) session, unless it belongs here. Returns the command that
+    /// the caller must execute or queue, if any.
+    pub(super) fn route_to_shard(
+        &mut self,
+        session: &mut Session,
+        request: &Request<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result<Option<&'static Command>> {
+        let Request { command, words, .. } = *request;
+        match self.place(session, command, words)? {
+            Place::Here if self.scans_slots(session, command, words) => {
+                return Ok(Some(&COMMANDS[SCAN_SLOTS]));
+            }
+            Place::Here => return Ok(Some(command)),
+            Place::Elsewhere(target) => {
+                self.check_redirect(session, target, cx.now())?;
+                let request = Request { reply_to: session.reserve_reply(), ..*request };
+                self.send_request(session, &request, target, cx);
+            }
+            Place::SeveralShards(combination) => self.gather(session, combination, words, cx)?,
+        }
+        Ok(None)
+    }
+
+    /// Must be called after a request has been dispatched with all checks.
+    pub(super) fn end_placement(&self, session: &mut Session) {
+        let command = session.last_command;
+        session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
+        // The digest that follows a part of a gathering must be computed after that part has run.
+        session.is_at_barrier |= session.routing.entry_node.is_some()
+            && session.is_pipelining()
+            && command.and_then(Combination::of).is_some();
+        self.update_needs_placement(session);
+    }
+
+    /// Returns the place of a request of a [routed](Self::is_routed) session. A transaction is placed as a whole, at its EXEC.
+    pub(super) fn place(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Result<Place> {
+        let routing = &session.routing;
+        let routes = self.routes();
+        let spans_shards = self.spans_shards(session);
+        let needs_coordinator = routes.has_several_shards() && is_for_coordinator(command, words);
+        if spans_shards && command.name == "client|tracking" && words[2].eq_ignore_ascii_case(b"ON") {
+            return Err(NO_TRACKING);
+        }
+        let watched = (command.name == "watch" && spans_shards).then(|| watched_slot(session)).flatten();
+        let slot = self.common_slot(session, slots_of(session, command, words).chain(watched))?;
+        if session.multi.is_some() {
+            if needs_coordinator || (spans_shards && routes.is_split && concerns_all_keys(command)) {
+                return Err(not_in_transaction(command));
+            }
+            if !routing.is_cluster_client {
+                return Ok(Place::Here);
+            }
+        }
+        if let Some(slot) = slot.or_else(|| self.implied_slot(session, command, words)) {
+            let is_here = self.executes(session, slot) || self.reads_here(session, command, words, slot);
+            return Ok(if is_here { Place::Here } else { Place::Elsewhere(Target::Slot(slot)) });
+        }
+        Ok(match Combination::of(command).filter(|_| spans_shards) {
+            // `redis-cli --cluster` sends DBSIZE right after CLUSTER NODES, and adds up the replies of all masters.
+            Some(Combination::Sum) if routing.follows_cluster_nodes => Place::Here,
+            Some(combination) => Place::SeveralShards(combination),
+            None if needs_coordinator && routes.coordinator != routes.own => {
+                Place::Elsewhere(Target::Coordinator)
+            }
+            None => Place::Here,
+        })
+    }
+
+    /// Returns the target of the session's transaction, or `None` if this node executes it.
+    pub(super) fn place_transaction(&self, session: &Session, requests: &Buffer) -> Result<Option<Target>> {
+        let mut slots = Vec::new();
+        request::for_each(requests, |request| {
+            slots.extend(slots_of(session, request.command, request.words))
+        });
+        slots.extend(watched_slot(session).filter(|_| !session.routing.is_cluster_client));
+        let slot = self.common_slot(session, slots.into_iter())?.or(self.slot_without_keys(session));
+        let has_remote_watch = matches!(session.routing.watch, Watch::Remote { .. });
+        Ok(match slot {
+            Some(slot) => (has_remote_watch || !self.executes(session, slot)).then_some(Target::Slot(slot)),
+            None => (!self.view().is_leader()).then_some(Target::Shard(self.routes().own)),
+        })
+    }
+
+    /// Returns the first of the slots. It fails if there are others, unless one shard is certain to own all of them.
+    pub(super) fn common_slot(
+        &self,
+        session: &Session,
+        mut slots: impl Iterator<Item = Slot>,
+    ) -> Result<Option<Slot>> {
+        let first = slots.next();
+        let needs_one_slot = self.routes().is_split || session.routing.is_cluster_client;
+        if needs_one_slot && slots.any(|slot| Some(slot) != first) {
+            Err(Error::CROSS_SLOT)
+        } else {
+            Ok(first)
+        }
+    }
+
+    /// Returns the slot that determines the shard of a request without keys.
+    fn implied_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Option<Slot> {
+        match command.name {
+            _ if self.scans_slots(session, command, words) => {
+                Some(SlotCursor::from(parse_cursor(words[1]).ok()?).slot)
+            }
+            "cluster|countkeysinslot" | "cluster|getkeysinslot" if !session.routing.is_cluster_client => {
+                Slot::new(wire::resp::integer(words[2])?.try_into().ok()?)
+            }
+            _ if matches!(command.handler, Handler::Script(_)) => self.slot_without_keys(session),
+            _ => None,
+        }
+    }
+
+    /// While another shard owns all slots, it also runs the scripts and transactions that declare no keys, because they may use any key.
+    fn slot_without_keys(&self, session: &Session) -> Option<Slot> {
+        (self.spans_shards(session) && !self.routes().is_split).then(Slot::default)
+    }
+
+    /// Whether a request continues a SCAN that began before the other shards were removed.
+    #[inline]
+    pub(super) fn continues_cluster_scan(
+        &self,
+        session: &Session,
+        command: &Command,
+        words: &[&[u8]],
+    ) -> bool {
+        self.engine.cluster.routes.is_some() && self.scans_slots(session, command, words)
+    }
+
+    /// Whether a request is a SCAN of the whole cluster.
+    fn scans_slots(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
+        command.name == "scan"
+            && session.multi.is_none()
+            && !session.routing.is_cluster_client
+            && (session.routing.entry_node.is_some()
+                || self.spans_shards(session)
+                || parse_cursor(words[1]).is_ok_and(SlotCursor::is_marked))
+    }
+
+    /// Whether this node, as the leader of its shard, executes the session's requests on a slot.
+    pub(super) fn executes(&self, session: &Session, slot: Slot) -> bool {
+        self.view().is_leader() && self.engine.serves(slot) && !session.routing.declined.contains(&slot)
+    }
+
+    /// Whether a follower answers a request from its own data.
+    fn reads_here(&self, session: &Session, command: &Command, words: &[&[u8]], slot: Slot) -> bool {
+        session.accepts_stale_reads
+            && session.multi.is_none()
+            && session.routing.watch == Watch::None
+            && self.engine.serves(slot)
+            && classify(command, words, self.preferences(session)).0 == Need::RecentData
+    }
+}
+
+/// Returns the slots of a request's keys. Shard channels are bound to their slots only for cluster clients.
+pub(super) fn slots_of<'r>(
+    session: &Session,
+    command: &Command,
+    words: &'r [&'r [u8]],
+) -> impl Iterator<Item = Slot> + use<'r> {
+    let has_channels = session.routing.is_cluster_client && command.name != "sunsubscribe";
+    command.keys_of(words).chain(command.shard_channels_of(words).filter(move |_| has_channels)).map(Slot::of)
+}
+
+fn watched_slot(session: &Session) -> Option<Slot> {
+    match session.routing.watch {
+        Watch::Remote { slot, .. } => Some(slot),
+        Watch::None | Watch::Broken => session.watched.first().map(|(_, key)| Slot::of(key)),
+    }
+}
+
+fn concerns_all_keys(command: &Command) -> bool {
+    command.name == "scan"
+        || Combination::of(command).is_some_and(|combination| combination != Combination::Minimum)
+}
+
+/// Fails if a queued request would change the state of the connection, because that would affect only the pipe to one shard.
+pub(super) fn check_forwardable(request: &Request<'_>) -> Result {
+    let preferences = Preferences { accepts_stale_reads: false, is_sentinel_client: false };
+    match classify(request.command, request.words, preferences).1 {
+        Change::Setting | Change::Tracking | Change::Uncountable => Err(not_in_transaction(request.command)),
+        _ => Ok(()),
+    }
+}
+
+fn not_in_transaction(command: &Command) -> Error {
+    format!("ERR with several shards, '{}' is not allowed inside a transaction", command.name).into()
+}

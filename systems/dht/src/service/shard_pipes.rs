@@ -1,0 +1,304 @@
+//! Runs a client's [relay](crate::clients::relay): it opens pipes to the leaders of shards, passes replies on, and repeats the requests
+//! that were not executed.
+
+use super::Dht;
+use super::pipes::{Handshake, continue_handshake};
+use super::preamble::Token;
+use crate::clients::pipe::Phase;
+use crate::clients::relay::{Forwarded, Purpose, Settings, ShardPipe, Watch};
+use crate::clients::session::Session;
+use crate::cluster::shard_protocol::{Control, Decline};
+use crate::message::DhtContext;
+use crate::protocol::errors::Result;
+use crate::protocol::reply::ReplyFormat;
+use crate::protocol::reply_counter::Farewell;
+use crate::shard_map::ShardId;
+use core::mem::take;
+use core::time::Duration;
+use machine::blob::BLOB_MIN;
+use machine::{ConnId, Input, Instant};
+use std::collections::BTreeMap;
+
+/// A request is repeated for this many times as long as it would wait for an election, because a move may involve several elections.
+const PATIENCE_FACTOR: u32 = 4;
+
+impl Dht {
+    pub(super) fn forwarding_patience(&self) -> Duration {
+        self.patience() * PATIENCE_FACTOR
+    }
+
+    /// Fails if a shard has been without a leader for longer than an election takes.
+    pub(super) fn check_shard(&self, shard: ShardId, now: Instant) -> Result {
+        let routes = self.routes();
+        let is_down = routes.leaderless_since(shard).is_some_and(|since| now.since(since) >= self.patience());
+        if is_down && !self.is_starting(now) { Err(routes.unavailable(shard)) } else { Ok(()) }
+    }
+
+    /// Adds a request to the session's pipe to a shard. The request is returned if no pipe can take it now.
+    pub(super) fn send_to_shard(
+        &mut self,
+        session: &mut Session,
+        shard: ShardId,
+        request: Forwarded,
+        cx: &mut impl DhtContext,
+    ) {
+        let is_overdue = cx.now().since(request.since) >= self.forwarding_patience();
+        if is_overdue || self.check_shard(shard, cx.now()).is_err() {
+            return self.finish_forwarded(session, &request, Err(self.routes().unavailable(shard)), cx);
+        }
+        let relay = session.relay();
+        if let Purpose::WatchedExec(link) = request.purpose
+            && (request.attempts > 0 || relay.shard_of(link) != Some(shard))
+        {
+            relay.kept_bytes -= request.bytes.len();
+            return self.clients.complete_reply(session, request.reply_to, |reply| {
+                reply.resp().null_array();
+                Ok(())
+            });
+        }
+        relay.written.extend((!request.is_read).then_some(shard));
+        if !relay.pipes.contains_key(&shard) {
+            self.open_shard_pipe(session, shard, &request, cx);
+        }
+        let routes = self.routes();
+        let is_usable =
+            |pipe: &&mut ShardPipe| pipe.link.phase != Phase::HalfClosed && routes.may_lead(shard, pipe.node);
+        let Some(pipe) = session.relay().pipes.get_mut(&shard).filter(is_usable) else {
+            return session.return_request(Forwarded { hint: None, ..request });
+        };
+        if pipe.requests.is_empty() {
+            pipe.active_at = cx.now();
+        }
+        if !routes.is_leader(shard, pipe.node) {
+            pipe.doubted_since.get_or_insert(cx.now());
+        }
+        if pipe.link.phase == Phase::Open {
+            self.write_to_shard(session, shard, request, cx);
+        } else {
+            pipe.requests.push_back(request);
+        }
+    }
+
+    fn open_shard_pipe(
+        &mut self,
+        session: &mut Session,
+        shard: ShardId,
+        first: &Forwarded,
+        cx: &mut impl DhtContext,
+    ) {
+        let Some(node) = self.routes().candidate(shard, first.attempts) else { return };
+        let token = self.shard_token(shard);
+        let preamble = self.shard_preamble(&token, session, first.settings());
+        let link = self.dial_pipe(&node.endpoint, node.is_plain, &token, &preamble, session, cx);
+        let pipe = ShardPipe::new(link, node.disk, first.settings(), cx.now());
+        self.clients.add_shard_pipe(session, shard, pipe);
+    }
+
+    fn shard_preamble(&self, token: &Token, session: &Session, settings: Settings) -> Vec<u8> {
+        token.shard_preamble(self.routes().own_disk, session, settings)
+    }
+
+    fn write_to_shard(
+        &self,
+        session: &mut Session,
+        shard: ShardId,
+        request: Forwarded,
+        cx: &mut impl DhtContext,
+    ) {
+        let settings = request.settings();
+        let mut prefix = Vec::new();
+        if pipe_of(session, shard).settings.replace(settings) != Some(settings) {
+            prefix = self.shard_preamble(&self.shard_token(shard), session, settings);
+        }
+        let pipe = pipe_of(session, shard);
+        if take(&mut pipe.must_resume) {
+            Control::Resume.write(&mut prefix);
+        }
+        if !prefix.is_empty() {
+            cx.write(pipe.link.conn, &prefix);
+        }
+        if request.bytes.len() >= BLOB_MIN {
+            cx.write_blob(pipe.link.conn, request.bytes.clone());
+        } else {
+            cx.write(pipe.link.conn, &request.bytes);
+        }
+        pipe.requests.push_back(request);
+    }
+
+    /// Handles the bytes that the leader of a shard has sent for a session.
+    pub(super) fn on_shard_bytes(
+        &mut self,
+        mut session: Box<Session>,
+        shard: ShardId,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        session.last_request_at = cx.now();
+        let pipe = pipe_of(&mut session, shard);
+        pipe.active_at = cx.now();
+        if pipe.link.phase == Phase::Opening {
+            match continue_handshake(&mut pipe.link, input, cx) {
+                Handshake::Incomplete => return self.clients.release(session, cx),
+                Handshake::Refused => return self.end_shard_pipe(session, shard, None, cx),
+                Handshake::Accepted => {
+                    for request in take(&mut pipe.requests) {
+                        self.write_to_shard(&mut session, shard, request, cx);
+                    }
+                }
+            }
+        }
+        while let unread @ 1.. = input.bytes().len() {
+            if let Some(farewell) = self.read_shard_reply(&mut session, shard, input, cx) {
+                return self.end_shard_pipe(session, shard, Some(farewell), cx);
+            }
+            if input.bytes().len() == unread {
+                break;
+            }
+        }
+        self.schedule_relay(&session, cx);
+        self.clients.release(session, cx);
+    }
+
+    /// Reads one reply, or as much of it as has arrived.
+    fn read_shard_reply(
+        &mut self,
+        session: &mut Session,
+        shard: ShardId,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Option<Farewell> {
+        let pipe = pipe_of(session, shard);
+        let bytes = input.bytes();
+        if pipe.link.counter.is_between_replies() {
+            if bytes[0] == Decline::MARK {
+                let (decline, used) = Decline::decode(bytes)?;
+                input.consume(used);
+                return on_decline(session, shard, decline, cx.now());
+            }
+            // The shard may not have known the user yet.
+            pipe.settings.take_if(|_| bytes.starts_with(b"-NOAUTH"));
+        }
+        let scanned = pipe.link.counter.scan_up_to(1, bytes);
+        let Some(request) = pipe.requests.front() else { return scanned.farewell.or(Some(Farewell::Close)) };
+        let bytes = &bytes[..scanned.used];
+        let to = request.reply_to;
+        let is_last = pipe.replies + 1 == request.replies;
+        pipe.replies += scanned.replies as usize;
+        if matches!(request.purpose, Purpose::Part | Purpose::Watch(_)) || to.format == ReplyFormat::Framed {
+            pipe.collected.extend_from_slice(bytes);
+        } else if is_last && to.format != ReplyFormat::Silent {
+            self.clients.continue_reply(session, to.ticket, bytes);
+        }
+        input.consume(scanned.used);
+        session.forwarding.expect_bytes(scanned.used);
+        if is_last && scanned.replies > 0 {
+            session.forwarding.on_reply(scanned.used);
+            let pipe = pipe_of(session, shard);
+            pipe.replies = 0;
+            let request = pipe.requests.pop_front()?;
+            let collected = take(&mut pipe.collected);
+            let link = pipe.link.conn;
+            if let (Purpose::Watch(slot), Some(b'+')) = (request.purpose, collected.first()) {
+                session.routing.watch = match session.routing.watch {
+                    Watch::None => Watch::Remote { slot, link },
+                    earlier @ Watch::Remote { link: same, .. } if same == link => earlier,
+                    Watch::Remote { .. } | Watch::Broken => Watch::Broken,
+                };
+            }
+            self.finish_forwarded(session, &request, Ok(&collected), cx);
+        }
+        scanned.farewell
+    }
+
+    pub(super) fn end_shard_pipe(
+        &mut self,
+        mut session: Box<Session>,
+        shard: ShardId,
+        farewell: Option<Farewell>,
+        cx: &mut impl DhtContext,
+    ) {
+        self.clients.close_shard_pipe(&mut session, shard, farewell == Some(Farewell::Retry), cx);
+        session.is_closing |= farewell == Some(Farewell::Close);
+        self.schedule_relay(&session, cx);
+        self.clients.release(session, cx);
+    }
+
+    /// Arranges for [`review_relay`](Self::review_relay) if requests wait to be repeated, or depend on a doubtful pipe.
+    pub(super) fn schedule_relay(&mut self, session: &Session, cx: &mut impl DhtContext) {
+        let Some(relay) = &session.routing.relay else { return };
+        let is_doubtful =
+            |pipe: &&ShardPipe| pipe.link.phase == Phase::Opening || pipe.doubted_since.is_some();
+        let doubtful = || relay.pipes.values().filter(is_doubtful).find_map(|pipe| pipe.requests.front());
+        if let Some(request) = relay.returned.first().or_else(doubtful) {
+            self.schedule_retry(session.conn, request.since, cx);
+        }
+    }
+
+    /// Closes the pipes that do not lead to a leader, and repeats the returned requests.
+    pub(super) fn review_relay(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let pipes = session.relay().pipes.iter_mut();
+        let lost: Vec<_> = pipes
+            .filter_map(|(shard, pipe)| self.is_lost(*shard, pipe, cx.now()).then_some(*shard))
+            .collect();
+        for shard in lost {
+            self.clients.close_shard_pipe(session, shard, false, cx);
+        }
+        let relay = session.relay();
+        if !relay.has_failed && !relay.has_requests_in_pipes() {
+            let mut requests = take(&mut relay.returned);
+            requests.sort_by_key(|request| request.reply_to.ticket);
+            // All requests on one slot must take the same pipe.
+            let mut shards = BTreeMap::new();
+            for request in requests {
+                let hint = request.hint.filter(|shard| self.routes().has_shard(*shard));
+                let shard =
+                    *shards.entry(request.target).or_insert(hint.unwrap_or(self.shard_of(request.target)));
+                self.send_to_shard(session, shard, request, cx);
+            }
+        }
+        self.schedule_relay(session, cx);
+    }
+
+    /// Whether a pipe must be given up. A node that may have been deposed first gets time to deliver its last replies.
+    fn is_lost(&self, shard: ShardId, pipe: &mut ShardPipe, now: Instant) -> bool {
+        let routes = self.routes();
+        let is_opening = pipe.link.phase == Phase::Opening;
+        if routes.is_leader(shard, pipe.node) {
+            pipe.doubted_since = None;
+            return is_opening && now.since(pipe.active_at) >= self.forwarding_patience();
+        }
+        let silence = now.since(pipe.active_at.max(*pipe.doubted_since.get_or_insert(now)));
+        let is_idle = pipe.requests.is_empty();
+        if routes.may_lead(shard, pipe.node) {
+            !is_idle && silence >= self.patience()
+        } else {
+            is_idle || is_opening || silence >= self.election_timeout()
+        }
+    }
+}
+
+/// Returns the shard to which a link of the session leads, or `None` for the link of a follower's ordinary pipe.
+pub(super) fn shard_of_link(session: &Session, link: ConnId) -> Option<ShardId> {
+    session.routing.relay.as_ref()?.shard_of(link)
+}
+
+fn pipe_of(session: &mut Session, shard: ShardId) -> &mut ShardPipe {
+    session.relay().pipes.get_mut(&shard).expect("the caller has found the pipe")
+}
+
+fn on_decline(session: &mut Session, shard: ShardId, decline: Decline<'_>, now: Instant) -> Option<Farewell> {
+    let pipe = pipe_of(session, shard);
+    let Some(mut request) = pipe.requests.pop_front() else { return Some(Farewell::Close) };
+    pipe.must_resume = true;
+    pipe.replies = 0;
+    if request.attempts == 0 || !decline.continuation.is_empty() {
+        request.since = now;
+    }
+    if !decline.continuation.is_empty() {
+        let relay = session.relay();
+        relay.kept_bytes = relay.kept_bytes - request.bytes.len() + decline.continuation.len();
+        request.bytes = decline.continuation.to_vec().into();
+    }
+    session.return_request(Forwarded { hint: Some(decline.owner), ..request });
+    None
+}

@@ -1,0 +1,167 @@
+//! Keeps the routes of a core current, and lets its clients follow the slots that move.
+
+use super::Dht;
+use super::placement::slots_of;
+use crate::clients::relay::Target;
+use crate::clients::session::Session;
+use crate::cluster::gathering::{Combination, digest};
+use crate::cluster::routes::Routes;
+use crate::commands::request::{self, Request};
+use crate::commands::row::Command;
+use crate::execution::ownership::SlotState;
+use crate::keyspace::waiters::Waiter;
+use crate::message::DhtContext;
+use crate::shard_map::ShardId;
+use core::time::Duration;
+use machine::ConnId;
+use state::Slot;
+use wire::resp::{integer, write_request};
+
+#[derive(Debug, Default)]
+pub(super) struct SlotChanges {
+    /// The number of times that this core has received a topology or a view.
+    updates: u64,
+    /// The version of the ownership for which the subscriptions were last checked.
+    checked_version: u64,
+    /// A version of the ownership, and the digest of the slots that it serves.
+    digest: Option<(u64, i64)>,
+}
+
+impl Dht {
+    /// Must be called after the topology or the view has changed.
+    pub(super) fn update_routes(&mut self, cx: &mut impl DhtContext) {
+        let Some(topology) = self.engine.topology().cloned() else { return };
+        if !self.config.limits.cluster_enabled {
+            if !topology.has_several_shards() {
+                return;
+            }
+            self.config.limits.cluster_enabled = true;
+            self.apply_limits(cx);
+        }
+        let old = self.engine.cluster.routes.take();
+        let own_disk = self.view().member(self.view().node).map_or(0, |member| member.disk);
+        let new =
+            &*self.engine.cluster.routes.insert(Routes::new(topology, own_disk, old.as_ref(), cx.now()));
+        self.slot_changes.updates += 1;
+        if !new.is_sole_owner() && old.as_ref().is_none_or(Routes::is_sole_owner) {
+            // These clients would miss the invalidations of other shards. A disconnect makes them clear their caches.
+            self.clients.close_matching(
+                |session| session.tracking.is_some() && !session.routing.is_cluster_client,
+                cx,
+            );
+        }
+        let Some(old) = old.filter(|old| old.topology.states != new.topology.states) else { return };
+        // A blocked command from a lost node would pop an element that no client receives.
+        let is_lost = |disk| !new.is_reachable(disk) && old.is_reachable(disk);
+        self.clients.dismiss_pipes_if(
+            |session| session.waiter().is_some() && session.routing.entry_node.is_some_and(is_lost),
+            cx,
+        );
+        for conn in self.clients.find(|session| session.routing.relay.is_some()) {
+            self.schedule_retry(conn, cx.now(), cx);
+        }
+    }
+
+    /// Must be called before the requests of an event are read. After the routes have changed, a new request could overtake a forwarded one.
+    #[inline]
+    pub(super) fn check_routes(&mut self, session: &mut Session) {
+        if self.engine.cluster.routes.is_some() {
+            let version = self.slot_changes.updates + self.engine.ownership_version();
+            let has_changed = core::mem::replace(&mut session.routing.version, version) != version;
+            session.is_at_barrier |= has_changed && session.routing.has_forwarded_requests();
+            self.access.needs_routing |= self.engine.has_changing_slots();
+            self.update_needs_placement(session);
+        }
+    }
+
+    pub(super) fn update_needs_placement(&self, session: &mut Session) {
+        let routing = &session.routing;
+        session.routing.needs_placement = self.is_routed(session)
+            && (!self.view().is_leader() || routing.follows_cluster_nodes || !routing.declined.is_empty());
+    }
+
+    /// Returns the shard that should receive the requests on a slot. They wait at this shard's leader while the slot leaves or arrives.
+    pub(super) fn owner(&self, slot: Slot) -> ShardId {
+        match self.engine.slot_state(slot) {
+            SlotState::Served | SlotState::Changing => self.routes().own,
+            SlotState::Elsewhere => self.engine.shard_of(slot).unwrap_or(self.routes().topology.owner(slot)),
+        }
+    }
+
+    /// Whether a request must wait on the leader until a slot has left or arrived.
+    pub(super) fn awaits_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
+        let must_wait = |command: &Command, words: &[&[u8]]| {
+            slots_of(session, command, words).any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
+                || (Combination::of(command) == Some(Combination::Flush) && self.engine.has_arriving_slots())
+        };
+        let mut result = must_wait(command, words);
+        if let Some(multi) = session.multi.as_ref().filter(|_| command.name == "exec") {
+            request::for_each(&multi.queued.requests, |queued| {
+                result |= must_wait(queued.command, queued.words)
+            });
+        }
+        result
+    }
+
+    pub(super) fn served_digest(&mut self) -> i64 {
+        let version = self.engine.ownership_version();
+        self.slot_changes.digest.take_if(|(known, _)| *known != version);
+        let compute = || (version, digest(Slot::all().filter(|slot| self.engine.serves(*slot))));
+        self.slot_changes.digest.get_or_insert_with(compute).1
+    }
+
+    /// Ends the subscriptions of cluster clients to the shard channels whose slots have left.
+    #[inline]
+    pub(super) fn end_moved_subscriptions(&mut self, cx: &mut impl DhtContext) {
+        let version = self.engine.ownership_version();
+        if core::mem::replace(&mut self.slot_changes.checked_version, version) != version {
+            let has_left = |name: &[u8]| self.engine.slot_state(Slot::of(name)) == SlotState::Elsewhere;
+            self.clients.end_shard_subscriptions(has_left, cx);
+        }
+    }
+
+    /// Continues a blocked command at the new owner of its slot, with the rest of its timeout.
+    pub(super) fn on_displaced(&mut self, conn: ConnId, waiter: &Waiter, cx: &mut impl DhtContext) {
+        let Some(mut session) = self.clients.take(conn) else { return };
+        let remaining = session.wait_deadline().map(|deadline| deadline.since(cx.now()));
+        self.clients.end_wait(&mut session, false, cx);
+        request::for_each(&waiter.request, |request| {
+            let mut words = request.words.to_vec();
+            let timeout = remaining.and_then(|remaining| timeout_word(request, waiter, remaining));
+            timeout.iter().for_each(|(index, text)| words[*index] = text.as_bytes());
+            let target = Target::Slot(Slot::of(words[waiter.condition.keys.start]));
+            let reply_to = session.reserve_reply_as(request.reply_to.format);
+            let slots = slots_of(&session, request.command, &words);
+            let checked = self
+                .common_slot(&session, slots)
+                .and_then(|_| self.check_redirect(&session, target, cx.now()));
+            if checked.is_err() {
+                self.clients.complete_reply(&mut session, reply_to, |_| checked);
+            } else if session.routing.entry_node.is_some() {
+                let mut continuation = Vec::new();
+                write_request(&mut continuation, &words);
+                self.decline(&mut session, reply_to, target, &continuation);
+            } else {
+                self.send_request(&mut session, &Request { words: &words, reply_to, ..*request }, target, cx);
+            }
+        });
+        self.clients.release(session, cx);
+    }
+}
+
+/// Returns the index of a blocking command's timeout, and the word that stands for `timeout`.
+fn timeout_word(request: &Request<'_>, waiter: &Waiter, timeout: Duration) -> Option<(usize, String)> {
+    // A timeout of 0 would never end.
+    let millis = timeout.as_millis() + 1;
+    let seconds = format!("{}.{:03}", millis / 1000, millis % 1000);
+    match request.command.name {
+        "xread" | "xreadgroup" => {
+            let mut options = request.words[..waiter.condition.keys.start].windows(2);
+            let index = options
+                .rposition(|pair| pair[0].eq_ignore_ascii_case(b"BLOCK") && integer(pair[1]).is_some())?;
+            Some((index + 1, millis.to_string()))
+        }
+        "blmpop" | "bzmpop" => Some((1, seconds)),
+        _ => Some((request.words.len() - 1, seconds)),
+    }
+}
