@@ -3,9 +3,8 @@
 WITHOUT_ARGUMENTS = """
     acl|cat acl|load acl|save acl|users acl|whoami
     asking bgrewriteaof client|getredir client|trackinginfo client|unpause cluster|info cluster|links
-    cluster|myid cluster|myshardid
-    cluster|nodes cluster|shards cluster|slots config|rewrite latency|doctor latency|latest memory|doctor
-    memory|malloc-stats memory|purge memory|stats module|list readonly readwrite role
+    cluster|myid cluster|myshardid cluster|nodes cluster|shards cluster|slots config|rewrite latency|doctor
+    latency|latest memory|doctor memory|malloc-stats memory|purge memory|stats module|list readonly readwrite role
     discard exec multi unwatch
 """.split()  # noqa: SIM905
 CONTAINERS = ["acl", "client", "cluster", "config", "function", "latency", "memory", "module", "object", "slowlog"]

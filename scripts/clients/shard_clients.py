@@ -86,13 +86,14 @@ def counting(shards: Shards) -> Iterator[None]:
 
     def count(node: int) -> None:
         with Wire(shards.addresses[node]) as wire:
-            assert pipeline(wire, f"SELECT {node}", "FLUSHDB") == [b"OK", b"OK"]
-            for base in itertools.count(0, 3):
+            _, first = pipeline(wire, f"SELECT {node}", f"GET {KEYS[0]}")
+            for base in itertools.count(int(first or 0), 3):
                 lines = [line for key in KEYS for line in (f"INCR {key}", "MULTI", f"INCR {key}", "EXEC")]
                 expected = [base + 1, b"OK", b"QUEUED", [base + 2]] * len(KEYS) + [base + 3] * len(KEYS)
                 replies = pipeline(wire, *lines, *(f"INCR {key}" for key in KEYS))
                 assert replies == expected, [pair for pair in zip(replies, expected, strict=True) if pair[0] != pair[1]]
-                assert pipeline(wire, "DBSIZE") == [len(KEYS)]
+                [keys] = pipeline(wire, "KEYS *")
+                assert keys.startswith(b"TRYAGAIN") if isinstance(keys, Error) else len(keys) == len(KEYS), keys
                 if stop.is_set():
                     return
 
@@ -124,6 +125,7 @@ def check_redirects(shards: Shards) -> None:
         assert pipeline(wire, f"GET {other}", f"SSUBSCRIBE {other}") == [shards.moved(other, B)] * 2
         _, moved, aborted = pipeline(wire, "MULTI", f"GET {other}", "EXEC")
         assert moved == shards.moved(other, B) and aborted.startswith(b"EXECABORT")
+        assert wire.ask("MGET", own, other).startswith(b"-CROSSSLOT")
         assert b"redis_mode:cluster" in wire.ask("INFO") and b"cluster" in wire.ask("HELLO")
     with Wire(shards.at(A_REPLICA)) as wire:
         replies = pipeline(wire, f"GET {own}", "READONLY", f"GET {own}", f"DEL {own}", f"GET {other}")
@@ -150,6 +152,8 @@ def check_forwarding(shards: Shards, node: int) -> None:
                 assert wire.ask("WATCH", key) == b"+OK\r\n" and client.set(key, 1)
                 assert pipeline(wire, ending, "MULTI", f"INCR {key}", "EXEC")[-1] == expected
             assert pipeline(wire, f"WATCH {key}", "MULTI", f"INCR {key}", "EXEC")[-1] == [3]
+        crowd = {f"{{{other}}}:{number}".encode(): 1 for number in range(3000)}
+        assert client.mset(crowd) and sorted(client.scan_iter("{*")) == sorted(crowd)
         large = os.urandom(1 << 20)
         assert client.set(other, large)
         assert pipeline(wire, *[f"GET {own}", f"GET {other}"] * 10) == [b"3", large] * 10
@@ -173,7 +177,9 @@ def check_clients_follow_a_drain(shards: Shards) -> None:
         )
         for wire in (*plain, redirected):
             send(wire, f"BLPOP {tag}:list 600", "PING")
-        await_blocked(shards, B, len(plain) + 1)
+        reader = stack.enter_context(Wire(shards.addresses[A]))
+        send(reader, f"XREAD BLOCK 600000 STREAMS {tag}:stream $")
+        await_blocked(shards, B, len(plain) + 2)
         subscriber.ask("SSUBSCRIBE", tag)
         watcher.ask("WATCH", tag)
         scan = stack.enter_context(redis.Redis(*shards.addresses[B])).scan_iter()
@@ -184,6 +190,7 @@ def check_clients_follow_a_drain(shards: Shards) -> None:
         assert decoded(redirected.reply()) == shards.moved(tag, A)
         assert decoded(subscriber.reply()) == [b"sunsubscribe", tag.encode(), 0]
         assert pipeline(watcher, "MULTI", f"INCR {tag}", "EXEC")[-1] is None
+        assert shards.ask(B, "XADD", f"{tag}:stream", "*", "field", "value") in reader.reply()
         shards.ask(B, "RPUSH", f"{tag}:list", *["job"] * len(plain))
         for wire in plain:
             assert decoded(wire.reply())[1] == b"job" and wire.reply() == b"+PONG\r\n"
@@ -193,11 +200,11 @@ def check_clients_follow_a_drain(shards: Shards) -> None:
 def check_a_lost_shard_fails_only_its_keys(shards: Shards) -> None:
     kept, lost = shards.key_of(A), shards.key_of(B)
     shards.kill(B)
+    until(lambda: b"master,fail" in shards.ask(A_REPLICA, "CLUSTER", "NODES"), "the failure flag")
     for node in (A, B_REPLICA):
         with Wire(shards.addresses[node]) as wire:
             refused, value, size = pipeline(wire, f"INCR {lost}", f"GET {kept}", "DBSIZE")
             assert refused.startswith(b"CLUSTERDOWN") and value == b"1" and isinstance(size, Error), (refused, value)
-    until(lambda: b"master,fail" in shards.ask(A_REPLICA, "CLUSTER", "NODES"), "the failure flag")
 
 
 def test_clients_of_two_shards() -> None:
@@ -205,6 +212,8 @@ def test_clients_of_two_shards() -> None:
         for node in NODES:
             shards.launch(node, "--cluster-client-port", CLUSTER_PORT)
         assert shards.ask(B_REPLICA, "MSET", *(word for key in KEYS for word in (key, 1))) == b"OK"
+        with Wire(shards.addresses[A_REPLICA]) as wire:
+            assert pipeline(wire, "MULTI", "SELECT 1", "MGET a b", "EXEC")[-1] == [b"OK", [None, None]]
         with counting(shards):
             shards.move("REBALANCE")
         check_cluster_tools(shards)

@@ -29,7 +29,7 @@ pub(crate) struct Routing {
     pub(crate) version: u64,
     /// Even a request on a slot that this shard serves may not be executed here.
     pub(crate) needs_placement: bool,
-    pub(crate) watch: Watch,
+    pub(crate) watch: WatchState,
     pub(crate) relay: Option<Box<Relay>>,
     /// If the session is the leader's end of a [`ShardPipe`], the disk ID of the node at the other end.
     pub(crate) entry_node: Option<u64>,
@@ -38,6 +38,11 @@ pub(crate) struct Routing {
 }
 
 impl Routing {
+    /// Returns the shard to which a link of the session leads, or `None` for the link of a follower's ordinary pipe.
+    pub(crate) fn shard_of_link(&self, link: ConnId) -> Option<ShardId> {
+        self.relay.as_ref()?.shard_of(link)
+    }
+
     pub(crate) fn has_forwarded_requests(&self) -> bool {
         self.relay.as_ref().is_some_and(|relay| relay.kept_bytes > 0)
     }
@@ -50,7 +55,7 @@ impl Routing {
 
 /// The state of those watches of a client that are not on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Watch {
+pub(crate) enum WatchState {
     #[default]
     None,
     /// The watches belong to the other end of `link`.

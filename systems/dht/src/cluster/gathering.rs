@@ -160,10 +160,11 @@ impl Gathering {
         let Attempt { error, number, bytes, .. } = self.attempt;
         error.map_or(Ok(()), Err)?;
         match self.combination {
+            // An approximate count is more useful than an error.
+            Combination::Sum => reply.integer(number),
             _ if is_inexact => {
                 return Err("TRYAGAIN slots kept moving while the shards executed the command".into());
             }
-            Combination::Sum => reply.integer(number),
             Combination::Concatenation => reply.array(number as usize),
             Combination::Any if bytes.is_empty() => reply.null(),
             Combination::Flush => reply.ok(),

@@ -6,7 +6,6 @@
 use super::Dht;
 use super::encrypted_pipes::UPGRADE;
 use super::preamble::{ACCEPTED, Token};
-use super::shard_pipes::shard_of_link;
 use crate::clients::pipe::{Link, Phase, Pipe};
 use crate::clients::session::Session;
 use crate::commands::needs::Change;
@@ -140,7 +139,7 @@ impl Dht {
         input: &mut Input<'_>,
         cx: &mut impl DhtContext,
     ) {
-        if let Some(shard) = shard_of_link(&session, conn) {
+        if let Some(shard) = session.routing.shard_of_link(conn) {
             return self.on_shard_bytes(session, shard, input, cx);
         }
         let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
@@ -182,7 +181,7 @@ impl Dht {
     }
 
     pub(super) fn on_link_closed(&mut self, session: Box<Session>, conn: ConnId, cx: &mut impl DhtContext) {
-        match shard_of_link(&session, conn) {
+        match session.routing.shard_of_link(conn) {
             Some(shard) => self.end_shard_pipe(session, shard, None, cx),
             None => self.end_link(session, None, cx),
         }

@@ -4,7 +4,7 @@
 //! [forwarded](super::shard_requests). A request that another node has forwarded is declined instead, so it never travels further.
 
 use super::Dht;
-use crate::clients::relay::{Target, Watch};
+use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::gathering::Combination;
 use crate::cluster::routes::Routes;
@@ -48,7 +48,7 @@ impl Dht {
             routes.has_several_shards()
                 || routing.is_cluster_client
                 || routing.entry_node.is_some()
-                || routing.watch != Watch::None
+                || routing.watch != WatchState::None
         })
     }
 
@@ -155,7 +155,7 @@ impl Dht {
         });
         slots.extend(watched_slot(session).filter(|_| !session.routing.is_cluster_client));
         let slot = self.common_slot(session, slots.into_iter())?.or(self.slot_without_keys(session));
-        let has_remote_watch = matches!(session.routing.watch, Watch::Remote { .. });
+        let has_remote_watch = matches!(session.routing.watch, WatchState::Remote { .. });
         Ok(match slot {
             Some(slot) => (has_remote_watch || !self.executes(session, slot)).then_some(Target::Slot(slot)),
             None => (!self.view().is_leader()).then_some(Target::Shard(self.routes().own)),
@@ -226,7 +226,7 @@ impl Dht {
     fn reads_here(&self, session: &Session, command: &Command, words: &[&[u8]], slot: Slot) -> bool {
         session.accepts_stale_reads
             && session.multi.is_none()
-            && session.routing.watch == Watch::None
+            && session.routing.watch == WatchState::None
             && self.engine.serves(slot)
             && classify(command, words, self.preferences(session)).0 == Need::RecentData
     }
@@ -244,8 +244,8 @@ pub(super) fn slots_of<'r>(
 
 fn watched_slot(session: &Session) -> Option<Slot> {
     match session.routing.watch {
-        Watch::Remote { slot, .. } => Some(slot),
-        Watch::None | Watch::Broken => session.watched.first().map(|(_, key)| Slot::of(key)),
+        WatchState::Remote { slot, .. } => Some(slot),
+        WatchState::None | WatchState::Broken => session.watched.first().map(|(_, key)| Slot::of(key)),
     }
 }
 

@@ -6,7 +6,7 @@
 use super::Dht;
 use super::placement::Place;
 use crate::clients::pipe::{Origin, Phase};
-use crate::clients::relay::{Target, Watch};
+use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
 use crate::commands::needs::{Change, Need, Preferences, classify, is_login};
 use crate::commands::row::Command;
@@ -136,10 +136,15 @@ impl Dht {
                 self.refuse_after_pipe(session, SLOT_IS_MOVING, cx)
             };
         }
+        // Adding a shard changes nothing for the plain clients of the first one until slots move.
+        let has_transaction = session.multi.is_some() || session.routing.watch != WatchState::None;
+        if self.routes().is_sole_owner() && !session.routing.is_cluster_client && !has_transaction {
+            return self.route(session, need, change, cx);
+        }
         let is_in_multi = session.multi.is_some() || change == Change::Multi;
         match self.place(session, command, words) {
             Ok(Place::Here) if !is_in_multi && change != Change::Unwatch => {
-                if session.routing.watch != Watch::None
+                if session.routing.watch != WatchState::None
                     && matches!(change, Change::Tracking | Change::Uncountable)
                 {
                     return self.refuse_after_pipe(session, WATCHES_ELSEWHERE, cx);

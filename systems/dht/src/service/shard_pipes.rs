@@ -5,7 +5,7 @@ use super::Dht;
 use super::pipes::{Handshake, continue_handshake};
 use super::preamble::Token;
 use crate::clients::pipe::Phase;
-use crate::clients::relay::{Forwarded, Purpose, Settings, ShardPipe, Watch};
+use crate::clients::relay::{Forwarded, Purpose, Settings, ShardPipe, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::shard_protocol::{Control, Decline};
 use crate::message::DhtContext;
@@ -16,7 +16,7 @@ use crate::shard_map::ShardId;
 use core::mem::take;
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
-use machine::{ConnId, Input, Instant};
+use machine::{Input, Instant};
 use std::collections::BTreeMap;
 
 /// A request is repeated for this many times as long as it would wait for an election, because a move may involve several elections.
@@ -200,9 +200,9 @@ impl Dht {
             let link = pipe.link.conn;
             if let (Purpose::Watch(slot), Some(b'+')) = (request.purpose, collected.first()) {
                 session.routing.watch = match session.routing.watch {
-                    Watch::None => Watch::Remote { slot, link },
-                    earlier @ Watch::Remote { link: same, .. } if same == link => earlier,
-                    Watch::Remote { .. } | Watch::Broken => Watch::Broken,
+                    WatchState::None => WatchState::Remote { slot, link },
+                    earlier @ WatchState::Remote { link: same, .. } if same == link => earlier,
+                    WatchState::Remote { .. } | WatchState::Broken => WatchState::Broken,
                 };
             }
             self.finish_forwarded(session, &request, Ok(&collected), cx);
@@ -275,11 +275,6 @@ impl Dht {
             is_idle || is_opening || silence >= self.election_timeout()
         }
     }
-}
-
-/// Returns the shard to which a link of the session leads, or `None` for the link of a follower's ordinary pipe.
-pub(super) fn shard_of_link(session: &Session, link: ConnId) -> Option<ShardId> {
-    session.routing.relay.as_ref()?.shard_of(link)
 }
 
 fn pipe_of(session: &mut Session, shard: ShardId) -> &mut ShardPipe {

@@ -3,7 +3,7 @@
 use super::Dht;
 use super::placement::check_forwardable;
 use super::routing::SLOT_IS_MOVING;
-use crate::clients::relay::{Forwarded, Purpose, Target, Watch};
+use crate::clients::relay::{Forwarded, Purpose, Target, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::gathering::{Combination, Gathering, take_reply};
 use crate::cluster::shard_protocol::{Control, Decline};
@@ -51,7 +51,7 @@ impl Dht {
         let may_block = command.has(BLOCKING) && command.may_block(words);
         let mut bytes = Vec::new();
         // Earlier watches stay on their pipe until it is used for the next WATCH or transaction.
-        if is_watch && session.routing.watch == Watch::None {
+        if is_watch && session.routing.watch == WatchState::None {
             Control::Unwatch.write(&mut bytes);
         }
         write_request(&mut bytes, words);
@@ -73,7 +73,7 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) -> Result<bool> {
         let target = self.place_transaction(session, requests)?;
-        let has_lost_watch = session.routing.watch == Watch::Broken
+        let has_lost_watch = session.routing.watch == WatchState::Broken
             || session
                 .watched
                 .iter()
@@ -101,7 +101,7 @@ impl Dht {
             return self.decline(session, reply_to, target, &[]);
         }
         let mut bytes = Vec::new();
-        let purpose = if let Watch::Remote { link, .. } = session.routing.watch {
+        let purpose = if let WatchState::Remote { link, .. } = session.routing.watch {
             Purpose::WatchedExec(link)
         } else {
             Control::Unwatch.write(&mut bytes);

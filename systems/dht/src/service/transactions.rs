@@ -4,7 +4,7 @@
 //! carried out here afterwards, in their order, while the reply is put together.
 
 use super::Dht;
-use crate::clients::relay::Watch;
+use crate::clients::relay::WatchState;
 use crate::clients::session::{Deferred, Multi, Session};
 use crate::commands::request::{Decoded, Request, RequestTracking};
 use crate::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
@@ -184,7 +184,7 @@ impl Dht {
     }
 
     pub(super) fn unwatch(&mut self, session: &mut Session) {
-        session.routing.watch = Watch::None;
+        session.routing.watch = WatchState::None;
         for (database, key) in core::mem::take(&mut session.watched) {
             self.tell_owner(UNWATCH_KEY, session.reserve_reply_as(ReplyFormat::Silent), database, &key);
         }
