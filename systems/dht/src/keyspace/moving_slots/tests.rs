@@ -1,0 +1,130 @@
+//! Changes keys and ownership at random while a snapshot is being copied.
+
+use super::*;
+use crate::keyspace::apply::{apply, apply_on_follower};
+use crate::keyspace::databases::visit_slot;
+use crate::keyspace::effect::{self, Consumer};
+use crate::keyspace::ownership::Import;
+use crate::shard_map::ShardId;
+use crate::values::Type;
+use crate::keyspace::field_expiries::FieldExpiries;
+use crate::values::hash::Field;
+use crate::values::list::End;
+use machine::{CoreId, Rng};
+
+const TAGS: [&str; 4] = ["a", "b", "c", "d"];
+
+fn slots() -> [Slot; 4] {
+    TAGS.map(|tag| Slot::of(tag.as_bytes()))
+}
+
+fn new_store(seed: u64) -> Box<Store> {
+    Box::new(Store::new(CoreId(0), slots().into_iter().collect(), Seed::new(seed)))
+}
+
+/// Returns the keys and pending jobs of a store and of its import, in a form that does not depend on the hash seeds.
+fn contents(store: &Store) -> Vec<Vec<u8>> {
+    let mut items = Vec::new();
+    for ((database, table), slot) in store.databases.iter().flat_map(|table| slots().map(|slot| (table, slot))) {
+        visit_slot(table, slot, |entry| {
+            assert!(store.ownership.serves(slot));
+            let mut item = [&[database], entry.key].concat();
+            effect::write_value(&entry, &mut item);
+            items.push(item);
+        });
+    }
+    items.sort();
+    let mut rest = store.moving.imported_bytes.to_le_bytes().to_vec();
+    store.pending_jobs.write(|_| true, &mut rest);
+    store.ownership.write(&mut rest);
+    items.push(rest);
+    items.extend(store.moving.staging.iter().flat_map(|staging| contents(staging)));
+    items
+}
+
+fn write_key_changes(tag: &str, random: &mut Rng, into: &mut Vec<u8>) {
+    let database = random.below(2) as u8;
+    if random.below(12) == 0 {
+        Effect::Flush { database, slots: &[u8::MAX; _] }.write(into);
+    }
+    for _ in 0..random.below(100) {
+        let number = random.below(300);
+        let name = format!("{{{tag}}}{number}").into_bytes();
+        let element = random.next_u64().to_le_bytes();
+        Effect::Key { database, slot: Slot::of(&name), name: &name }.write(into);
+        match random.below(10) {
+            0 => Effect::Delete,
+            1 => Effect::AddPendingJob(Consumer { term: 1, client: 1 }, End::Back, &element),
+            _ if number < 30 => Effect::SetField(Field::new(b"field", &element, Some(5))),
+            _ => Effect::Push(End::Back, &element),
+        }
+        .write(into);
+    }
+}
+
+fn change(store: &mut Box<Store>, random: &mut Rng) {
+    let tag = TAGS[random.below(4) as usize];
+    let slot = Slot::of(tag.as_bytes());
+    let slots = SlotRanges::from_iter([slot.number()]);
+    let mut ownership = Ownership { is_logged: true, ..(*store.ownership).clone() };
+    let is_imported = ownership.import.as_ref().is_some_and(|import| import.slots == slots);
+    let mut effects = Vec::new();
+    match random.below(8) {
+        0 if ownership.serves(slot) => ownership.absent = ownership.absent.union(&slots),
+        _ if ownership.serves(slot) => write_key_changes(tag, random, &mut effects),
+        0 if is_imported => ownership.import = None,
+        1 | 2 if is_imported => (ownership.import, ownership.absent) = (None, ownership.absent.without(&slots)),
+        _ if is_imported => {
+            let mut imported = Vec::new();
+            write_key_changes(tag, random, &mut imported);
+            Effect::Import { total: random.next_u64(), effects: &imported }.write(&mut effects);
+        }
+        _ => {
+            let number = random.next_u64();
+            ownership.import.get_or_insert(Import { number, move_id: 1, source: ShardId::FIRST, slots, is_prepared: false });
+        }
+    }
+    ownership.write(&mut effects);
+    apply_on_follower(&effects, store).unwrap();
+}
+
+#[test]
+fn snapshot_has_the_keys_and_the_import_of_its_start_while_slots_come_and_go() {
+    let mut random = Seed::new(1).stream("changes");
+    let mut store = new_store(0);
+    for round in 0..200 {
+        let expected = contents(&store);
+        let mut output = Effects::default();
+        store.begin_ownership_copy(&mut output.effects);
+        store.pending_jobs.write(|_| true, &mut output.effects);
+        store.snapshot = Some(Box::new(Snapshot::new(output)));
+        while !store.snapshot.as_ref().unwrap().is_complete() {
+            (0..random.below(6)).for_each(|_| change(&mut store, &mut random));
+            store.free_some();
+            if store.is_copying_import() {
+                store.copy_import(8, 1024);
+            } else {
+                store.snapshot.as_mut().unwrap().copy_some(&store.databases, 8, 1024);
+            }
+        }
+        let mut loaded = new_store(round);
+        apply(&store.snapshot.as_ref().unwrap().output.effects, &mut loaded).unwrap();
+        assert!(contents(&loaded) == expected, "round {round}");
+        store.end_snapshot();
+    }
+}
+
+#[test]
+fn index_of_field_expiries_follows_the_served_slots() {
+    let mut random = Seed::new(2).stream("changes");
+    let mut store = new_store(0);
+    for _ in 0..1000 {
+        change(&mut store, &mut random);
+        while store.free_some() {}
+        let mut expected = FieldExpiries::default();
+        for slot in slots() {
+            visit_slot(store.databases.table(0), slot, |entry| expected.set(entry.key, (Type::of(&entry) == Type::Hash).then_some(5)));
+        }
+        assert_eq!(store.field_expiries[0].bytes(), expected.bytes());
+    }
+}
