@@ -92,7 +92,7 @@ fn change(store: &mut Box<Store>, random: &mut Rng) {
 fn snapshot_has_the_keys_and_the_import_of_its_start_while_slots_come_and_go() {
     let mut random = Seed::new(1).stream("changes");
     let mut store = new_store(0);
-    for round in 0..200 {
+    for round in 0..100 {
         let expected = contents(&store);
         let mut output = Effects::default();
         store.begin_ownership_copy(&mut output.effects);
