@@ -19,6 +19,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
+    /// Sets the rate for the current step. A new rate does not apply to the data that were already copied.
     pub(super) fn set_rate(&mut self, rate: u64) {
         if rate != self.rate {
             *self = Self { rate, ..Self::default() };

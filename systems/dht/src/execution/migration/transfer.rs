@@ -185,18 +185,17 @@ impl Transfer {
     /// Asks the cores for more of the snapshot, as far as the window and the rate allow.
     fn copy(&mut self, pace: &mut Pace, step: &mut Step<'_>) {
         let Stage::Copying(copying) = &mut self.stage else { return };
-        let is_paced = self.tail_bytes <= PACED_TAIL_MAX;
-        let (bytes, keys) = take(&mut copying.uncharged);
-        if is_paced {
-            pace.charge(bytes, keys, step.now);
+        if self.tail_bytes > PACED_TAIL_MAX {
+            pace.set_rate(0);
         }
+        let (bytes, keys) = take(&mut copying.uncharged);
+        pace.charge(bytes, keys, step.now);
         if copying.busy == 0 && copying.idle.is_empty() {
             self.backlog.append(take(&mut copying.tail));
             self.stage = Stage::SendingTail;
-        } else if self.backlog.remainder_bytes() < WINDOW_BYTES
-            && (!is_paced || step.has_reached(pace.next_copy(step.now)))
+        } else if self.backlog.remainder_bytes() < WINDOW_BYTES && step.has_reached(pace.next_copy(step.now))
         {
-            let bytes = if is_paced { pace.bytes_in(COPY_PERIOD, CHUNK_BYTES) } else { CHUNK_BYTES };
+            let bytes = pace.bytes_in(COPY_PERIOD, CHUNK_BYTES);
             while let Some(core) = copying.idle.pop_front_if(|_| copying.busy < COPYING_MAX) {
                 copying.busy += 1;
                 step.engine.ship_for_migration(

@@ -4,10 +4,10 @@ use super::*;
 use crate::keyspace::apply::{apply, apply_on_follower};
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::effect::{self, Consumer};
+use crate::keyspace::field_expiries::FieldExpiries;
 use crate::keyspace::ownership::Import;
 use crate::shard_map::ShardId;
 use crate::values::Type;
-use crate::keyspace::field_expiries::FieldExpiries;
 use crate::values::hash::Field;
 use crate::values::list::End;
 use machine::{CoreId, Rng};
@@ -25,7 +25,9 @@ fn new_store(seed: u64) -> Box<Store> {
 /// Returns the keys and pending jobs of a store and of its import, in a form that does not depend on the hash seeds.
 fn contents(store: &Store) -> Vec<Vec<u8>> {
     let mut items = Vec::new();
-    for ((database, table), slot) in store.databases.iter().flat_map(|table| slots().map(|slot| (table, slot))) {
+    for ((database, table), slot) in
+        store.databases.iter().flat_map(|table| slots().map(|slot| (table, slot)))
+    {
         visit_slot(table, slot, |entry| {
             assert!(store.ownership.serves(slot));
             let mut item = [&[database], entry.key].concat();
@@ -73,7 +75,9 @@ fn change(store: &mut Box<Store>, random: &mut Rng) {
         0 if ownership.serves(slot) => ownership.absent = ownership.absent.union(&slots),
         _ if ownership.serves(slot) => write_key_changes(tag, random, &mut effects),
         0 if is_imported => ownership.import = None,
-        1 | 2 if is_imported => (ownership.import, ownership.absent) = (None, ownership.absent.without(&slots)),
+        1 | 2 if is_imported => {
+            (ownership.import, ownership.absent) = (None, ownership.absent.without(&slots))
+        }
         _ if is_imported => {
             let mut imported = Vec::new();
             write_key_changes(tag, random, &mut imported);
@@ -81,7 +85,13 @@ fn change(store: &mut Box<Store>, random: &mut Rng) {
         }
         _ => {
             let number = random.next_u64();
-            ownership.import.get_or_insert(Import { number, move_id: 1, source: ShardId::FIRST, slots, is_prepared: false });
+            ownership.import.get_or_insert(Import {
+                number,
+                move_id: 1,
+                source: ShardId::FIRST,
+                slots,
+                is_prepared: false,
+            });
         }
     }
     ownership.write(&mut effects);
@@ -123,7 +133,9 @@ fn index_of_field_expiries_follows_the_served_slots() {
         while store.free_some() {}
         let mut expected = FieldExpiries::default();
         for slot in slots() {
-            visit_slot(store.databases.table(0), slot, |entry| expected.set(entry.key, (Type::of(&entry) == Type::Hash).then_some(5)));
+            visit_slot(store.databases.table(0), slot, |entry| {
+                expected.set(entry.key, (Type::of(&entry) == Type::Hash).then_some(5))
+            });
         }
         assert_eq!(store.field_expiries[0].bytes(), expected.bytes());
     }
