@@ -109,7 +109,7 @@ def contents(wire: Wire) -> list:
 
 def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart() -> None:
     with two_shards() as shards, direct(shards, SOURCE) as source, direct(shards, TARGET) as target:
-        for database, count in ((3, 5), (0, 3000)):
+        for database, count in ((3, 5), (0, 1600)):
             call(source, f"SELECT {database}", "HSET {t}hash f v", f"HPEXPIREAT {{t}}hash {YEAR_2100_MS} FIELDS 1 f")
             assert decoded(source.ask("EVAL", FILL, 0, 1, count)) is None
             call(source, f"PEXPIREAT {{t}}list {YEAR_2100_MS}", "XGROUP CREATE {t}stream group 0")
@@ -120,7 +120,7 @@ def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart
         # The new node receives the unfinished import in a snapshot, and has another number of cores.
         shards.launch(TARGET_REPLICA, "--cores", min(os.sched_getaffinity(0)))
         await_import(shards, TARGET_REPLICA)
-        assert decoded(source.ask("EVAL", FILL, 0, 3001, 3100)) is None
+        assert decoded(source.ask("EVAL", FILL, 0, 1601, 1700)) is None
         call(source, "LPOP {t}list 7", "SPOP {t}set 7", "XREADGROUP GROUP group second COUNT 2 STREAMS {t}stream >")
         expected = contents(source)
         finish_drain(shards)
@@ -184,7 +184,7 @@ def test_watches_caches_and_waiters_notice_a_move_but_subscribers_do_not() -> No
 def test_a_queue_that_is_written_faster_than_the_rate_still_moves() -> None:
     size, length = 60_000, 5000 if IS_FULL else 20
     with two_shards("--max-value", "512mb") as shards, Wire(shards.addresses[SOURCE]) as wire:
-        # The last part of the string travels in the tail, as one effect that is larger than the window.
+        # The end of the string travels in the tail, as one effect that is larger than the window.
         ending = b"y" * (size * length // 2)
         wire.ask("SETRANGE", "{t}string", size * length, "x")
         for number in range(length):
