@@ -29,6 +29,7 @@ pub(crate) mod permissions;
 mod pops;
 mod pubsub;
 mod random_elements;
+pub(crate) mod replicaof;
 pub(crate) mod request;
 mod restore;
 pub(crate) mod row;

@@ -10,6 +10,7 @@ mod durability;
 mod exec;
 mod executor;
 mod exports;
+mod following;
 mod forwarded;
 mod job_reviews;
 mod last_stop;
@@ -62,6 +63,7 @@ use crate::stats::core_stats::{CoreStats, StoreStats};
 use checks::CheckSteps;
 use durability::HeldReplies;
 use exports::Exports;
+use following::Following;
 use job_reviews::JobReviews;
 use locks::Locks;
 use long_script::LongScript;
@@ -138,6 +140,7 @@ pub(crate) struct Engine {
     snapshot: SnapshotCopy,
     check_steps: CheckSteps,
     exports: Exports,
+    following: Following,
     recovery: Recovery,
     recovered: Summary,
     pub(crate) stats: Stats,
@@ -186,6 +189,7 @@ impl Engine {
             snapshot: SnapshotCopy::default(),
             check_steps: CheckSteps::default(),
             exports: Exports::default(),
+            following: Following::default(),
             recovery: Recovery::default(),
             recovered: Summary::default(),
             stats: Stats::new(shard),
@@ -240,6 +244,7 @@ impl Engine {
             store.users.context = rule_context(self.settings.grants_all_channels);
         }
         self.copy_users();
+        self.copy_upstream();
         self.run_instructions();
     }
 
@@ -301,7 +306,7 @@ impl Engine {
         let command = request.command;
         self.surveys.record(request);
         let result = Reply::write(into, request.reply_to.format, |reply| {
-            if command.has(WRITE) {
+            if command.has(WRITE | self.following.refused) {
                 if request.is_pipelined {
                     self.pipelined_writes.record_keys(request);
                 }
@@ -323,6 +328,7 @@ impl Engine {
     /// Checks that the log accepts writes and, for a write that needs memory, makes room for its bytes.
     #[inline]
     fn admit_write(&mut self, bytes: Option<impl FnOnce() -> usize>) -> Result {
+        self.following.check(WRITE)?;
         match (self.log_state, bytes) {
             (LogState::Refusing(error), _) => Err(error.into()),
             (_, Some(bytes)) if self.limits.memory_max > 0 => self.make_room(bytes() as u64),
@@ -369,6 +375,7 @@ impl Engine {
                 self.replica.iter_mut().for_each(|replica| replica.on_check_point(cutoff, term, cx))
             }
             Shipment::Directive(directive) => self.on_directive(directive, cx),
+            Shipment::ReplicaOf(event) => self.on_replicaof_event(event, cx),
             Shipment::Migration(shipment) => self.on_migration_shipment(from, *shipment, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Topic(change) => self.on_topic_change(from, change),
@@ -417,6 +424,7 @@ impl Engine {
             stats.blocking_keys = waiters.count_keys(|_| true);
             stats.blocking_keys_on_deletion = waiters.count_keys(|condition| condition.wanted.is_none());
         }
+        stats.replicaof = self.replicaof_status();
         stats.log_held = self.held.len() as u64;
         stats.topics = [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
             .map(|kind| self.journal.events.directory.topics(kind).len() as u64);

@@ -41,6 +41,7 @@ mod strings;
 pub(crate) mod tracked_keys;
 mod tracking;
 mod undo;
+pub(crate) mod upstream;
 pub(crate) mod user_store;
 mod users;
 pub(crate) mod waiters;
@@ -73,7 +74,7 @@ pub(crate) struct Keyspace<'a> {
     journal: &'a mut Journal,
     /// The time at which keys and fields are checked for expiry.
     pub(crate) now: WallTime,
-    /// The time that commands read, in Unix milliseconds. It equals `now`, except in an import, where nothing may expire.
+    /// The time that commands read, in Unix milliseconds. It equals `now`, except in an import or for REPLICAOF, where nothing may expire.
     pub(crate) clock_ms: u64,
     /// The database that the client has selected.
     pub(crate) database: u8,
@@ -321,7 +322,7 @@ impl<'a> Keyspace<'a> {
 
     #[cold]
     fn expire(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
-        if self.journal.is_following {
+        if self.journal.keeps_expired {
             return None;
         }
         self.store(key).counters.expired += 1;

@@ -13,7 +13,7 @@
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
 //! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `shard_map`, `values`,
-//! `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows
+//! `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows
 //! about sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
@@ -31,6 +31,7 @@ mod message;
 mod protocol;
 #[doc(hidden)]
 pub mod rdb;
+mod replicaof;
 mod replication;
 mod service;
 mod shard_map;
@@ -43,6 +44,7 @@ pub use config::eviction_policy::EvictionPolicy;
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
+pub use config::replica_of::{Primary, ReplicaOf};
 pub use config::replication::Replication;
 pub use config::settings::{FullConfig, Settings};
 pub use config::tls::{TlsAddress, TlsSetup};

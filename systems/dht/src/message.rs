@@ -67,8 +67,6 @@ pub enum QueryResult {
     Latency(Vec<LatencySeries>),
     /// `None` if the core has not finished a survey yet.
     KeySurvey(Option<KeyReport>),
-    /// Only core 0 of a replicated node has the view with current indexes.
-    View(Option<Box<View>>),
     /// The runtime's counters, which the asking core collects itself.
     Runtime(Box<RuntimeStats>),
     AclLog(Vec<AclLogEntry>),

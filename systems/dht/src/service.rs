@@ -10,6 +10,7 @@ mod dial_queue;
 mod dispatch;
 mod encrypted_pipes;
 mod exports;
+mod following;
 mod framed;
 mod health;
 mod invalidations;
@@ -279,6 +280,8 @@ impl Service for Dht {
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_read_closed(conn, cx);
+        } else if let Some(receiver) = self.engine.receiver_of(conn) {
+            receiver.on_close(DisconnectReason::Closed, cx);
         } else if !self.clients.on_read_closed(conn, cx) {
             self.on_other_closed(conn, cx);
         }
@@ -287,6 +290,8 @@ impl Service for Dht {
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = Message>) {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_close(conn, reason, cx);
+        } else if let Some(receiver) = self.engine.receiver_of(conn) {
+            receiver.on_close(reason, cx);
         } else if !self.clients.on_close(conn) {
             self.on_other_closed(conn, cx);
         } else if reason == DisconnectReason::BufferLimit {
@@ -345,6 +350,7 @@ impl Service for Dht {
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
         self.handle_shard_events(cx);
+        self.continue_following(cx);
         self.engine.limit_tracked_keys();
         self.end_abandoned_tracking();
         self.deliver_own_shipments(cx);
@@ -398,6 +404,7 @@ impl Service for Dht {
             Some(Timer::LastSnapshot) => self.on_shutdown_deadline(cx),
             Some(Timer::ExportStep) => self.engine.on_export_timer(cx),
             Some(Timer::ExportCheck) => self.check_exports(cx),
+            Some(Timer::PrimaryLink | Timer::PrimaryBatch) => {}
             Some(Timer::Pause) => self.set_pause(None, cx),
             Some(Timer::Waits) => self.clients.on_wait_timer(cx),
             Some(Timer::LongScript) => self.engine.on_long_script_timer(cx),
@@ -429,6 +436,7 @@ impl Service for Dht {
     fn metrics(&self, into: &mut Metrics) {
         metrics::write(&self.engine.stats.since_start(self.core_stats()), into);
         self.engine.replica.iter().for_each(|replica| replica.write_metrics(into));
+        self.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
         self.metrics_server.metrics(into);
     }
 }
@@ -531,6 +539,10 @@ impl Dht {
                 return self.assign_pipe(conn, from, cx);
             }
             return replica.on_bytes(conn, input, cx);
+        }
+        if let Some(receiver) = self.engine.receiver_of(conn) {
+            receiver.on_bytes(input.bytes(), cx);
+            return input.consume(input.bytes().len());
         }
         if self.opening_pipes.sources.contains_key(&conn) {
             if self.admit_pipe(conn, input, cx) && !input.bytes().is_empty() {

@@ -30,6 +30,10 @@ pub(crate) enum Timer {
     ExportCheck,
     /// Ends the blocking commands whose timeouts have passed.
     Waits,
+    /// Begins a turn in which the link to a Redis primary is dialled or checked.
+    PrimaryLink,
+    /// Begins a turn for the next batch from a Redis primary.
+    PrimaryBatch,
     /// Ends CLIENT PAUSE.
     Pause,
     /// Fires when a long script makes the server busy, and again when the script reaches its time limit.
@@ -53,7 +57,7 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 25] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -67,6 +71,8 @@ impl Timer {
         Self::ExportStep,
         Self::ExportCheck,
         Self::Waits,
+        Self::PrimaryLink,
+        Self::PrimaryBatch,
         Self::Pause,
         Self::LongScript,
         Self::Replica,

@@ -11,6 +11,7 @@ mod loading;
 pub mod nodes_file;
 mod picked_ports;
 mod redis_options;
+mod replica_of;
 mod replication;
 pub mod shard_map;
 mod static_nodes;
@@ -32,7 +33,8 @@ use loading::Loading;
 use picked_ports::PickedPorts;
 use reactor::log::Keeping;
 use reactor::{ExitError, RecoveryScope};
-use redis_options::RedisOptions;
+use redis_options::{RedisOptions, yes_or_no};
+use replica_of::ReplicaOfOptions;
 use replication::ReplicationOptions;
 use static_nodes::This;
 use tls_setup::TlsSetupOptions;
@@ -89,6 +91,8 @@ struct Serve {
     #[command(flatten)]
     redis: RedisOptions,
     #[command(flatten)]
+    replica_of: ReplicaOfOptions,
+    #[command(flatten)]
     acl: AclOptions,
 }
 
@@ -102,6 +106,8 @@ impl Serve {
             "nodes cannot authenticate to each other with `user` lines or an ACL file: use --auth-file"
         } else if self.ports.cluster_client_port.is_some() && !self.replication.is_enabled() {
             "--cluster-client-port is for replication, which needs --key-file FILE"
+        } else if is_on_ring && self.replica_of.settings()?.primary.is_some() {
+            "nodes that share their keys through --nodes cannot follow a Redis server: use dht export and dht import"
         } else if (has_nodes || self.cluster.prompt) && !self.ports.has_tcp() {
             "--nodes and --prompt need TCP, which --port none turns off"
         } else {
@@ -176,15 +182,6 @@ impl Serve {
     }
 }
 
-/// Reads `yes` or `no`, or a boolean from the configuration file.
-fn yes_or_no(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "yes" | "true" => Ok(true),
-        "no" | "false" => Ok(false),
-        _ => Err("it must be yes or no".into()),
-    }
-}
-
 /// Runs the program and exits.
 pub fn main() -> ! {
     options::run("dht", |cli: Cli| match cli.what {
@@ -205,7 +202,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let users = args.limits.users()?;
-    let settings = args.acl.settings(args.redis.settings());
+    let mut settings = args.acl.settings(args.redis.settings());
+    settings.replica_of = args.replica_of.settings()?;
     let acl = args.acl.access_control(&args.limits, &users, &settings)?;
     let (mut ports, guard) = (Ports::new(common), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
@@ -233,8 +231,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
     let mut tls_config = args.ports.tls.config()?;
     args.replication.links.add_to(&mut tls_config, key.as_ref())?;
-    if !nodes.is_empty() {
-        tls_config.dial = args.tls.dial_config(&args.ports.tls)?;
+    if args.ports.tls.has_tls() || args.tls.dial.is_given() || settings.replica_of.uses_tls {
+        tls_config.dial = Some(args.tls.dial_config(&args.ports.tls)?);
     }
     let main = args.ports.secure(&mut ports, tls_config, this.as_ref())?;
     args.replication.check_ports(&ports)?;

@@ -16,6 +16,7 @@ const PYTHON: &[(&str, &str, &[&str])] = &[
         "requirements.txt",
         "frameworks/python",
         &[
+            "celery_cutover.py",
             "celery_jobs.py",
             "channels_layers.py",
             "django_cache.py",

@@ -36,6 +36,7 @@ const TABLE: &[Layers] = &[
             "stats",
             "message",
             "log",
+            "replicaof",
             "replication",
             "cluster",
             "execution",

@@ -435,7 +435,7 @@ impl Session {
     }
 
     /// Whether the client's command has blocked.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.wait.as_ref().is_some_and(Wait::has_blocked)
     }
 

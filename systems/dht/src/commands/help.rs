@@ -99,6 +99,8 @@ pub(super) const REPLICATION: &[&str] = &[
     "    Begin to remove the member with this number.",
     "TRANSFER [<node>]",
     "    Begin to make another member the leader.",
+    "PROMOTE",
+    "    Stops following a Redis server even if the copy of its data is incomplete.",
     "RECOVER",
     "    After a lost majority, start a new cluster with this node's data. This can",
     "    lose acknowledged writes.",

@@ -1,5 +1,6 @@
 //! Classifies requests for a replicated node: which node can answer a request, and what state the request leaves on the connection.
 
+use crate::commands::replicaof::in_config_set;
 use crate::commands::row::{Command, Handler, READONLY};
 use crate::config::parameters::new_password;
 
@@ -82,6 +83,8 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         "sharding|rebalance" | "sharding|drain" | "sharding|cancel" | "sharding|remove" => {
             (Need::Lease, Change::None)
         }
+        "config|set" if in_config_set(&words[2..]).is_some() => (Need::Lease, Change::None),
+        "replicaof" | "slaveof" | "replication|promote" => (Need::Lease, Change::None),
         "sync" => (Need::RecentData, Change::None),
         "multi" => (Need::Leader, Change::Multi),
         "exec" => (Need::Lease, Change::EndOfMulti),

@@ -3,11 +3,12 @@
 use crate::commands::args::Args;
 use crate::commands::help;
 use crate::commands::keys::{INSPECTS_SECOND, describe_entry};
+use crate::commands::replicaof::{psync, replicaof};
 use crate::commands::row::*;
 use crate::commands::server_command::{
-    ClusterChange, FixedReply, InfoSections, LatencyQuery, Query, ServerCommand, SnapshotRequest,
+    ClusterChange, FixedReply, InfoSections, LatencyQuery, Query, RoleChange, ServerCommand, SnapshotRequest,
 };
-use crate::commands::server_replication::{NO_REPLICAS, replconf, wait, waitaof};
+use crate::commands::server_replication::{replconf, wait, waitaof};
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result, shown};
 use crate::protocol::reply::Reply;
@@ -61,11 +62,13 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_keys("memory|usage", -3, READONLY, INSPECTS_SECOND, memory_usage, "Returns the bytes that a key and its value use."),
     container("module", "Inspects modules."),
     on_server("module|list", 2, ADMIN | NOSCRIPT, |_| fixed(FixedReply::EmptyArray), "Returns an empty list."),
-    on_server("psync", -3, SNAPSHOT | NO_MULTI, |_| Err(NO_REPLICAS), "Is refused."),
+    on_server("psync", -3, SNAPSHOT | NO_MULTI, psync, "Is refused, except as the last step of the primary's FAILOVER."),
     on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC."),
-    on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
+    on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Follows a Redis or Valkey server, or with NO ONE stops following it."),
     container("replication", "Administers a replicated cluster."),
     on_server("replication|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::REPLICATION)), HELP),
+    on_server("replication|promote", 2, OPERATOR | NO_MULTI, |_| Ok(ServerCommand::ChangeRole(RoleChange::ForcePromotion)),
+        "Stops following a Redis server even if the copy of its data is incomplete."),
     on_server("replication|recover", 2, OPERATOR | NO_MULTI, |_| query(Query::ChangeCluster(ClusterChange::Recover)),
         "Starts a new cluster with this node's data after a lost majority, which can lose writes."),
     on_server("replication|remove", 3, OPERATOR | NO_MULTI, remove_member, "Begins to remove a member."),
@@ -75,7 +78,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| query(Query::Role), "Returns the role of the node in replication.").in_categories(DANGEROUS),
     on_server("save", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::Save)), "Writes a snapshot and waits for it, while other clients are served."),
     on_server("shutdown", -1, OPERATOR | NO_MULTI | ALLOW_BUSY, shutdown, "Stops the server."),
-    on_server("slaveof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
+    on_server("slaveof", 3, SNAPSHOT | STALE, replicaof, "Is the old name of REPLICAOF."),
     container("slowlog", "Inspects slow commands."),
     on_server("slowlog|get", -2, ADMIN | ANY_STATE, slowlog_get, "Returns the newest entries."),
     on_server("slowlog|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::SLOWLOG)), HELP),
@@ -218,9 +221,4 @@ fn bgsave(args: Args<'_>) -> Result<ServerCommand<'_>> {
         _ => return Err(Error::SYNTAX),
     };
     Ok(ServerCommand::Snapshot(SnapshotRequest::BgSave { is_scheduled }))
-}
-
-/// REPLICAOF and SLAVEOF.
-fn replicaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
-    Ok(ServerCommand::ReplicaOf { is_no_one: args.is(1, "NO") && args.is(2, "ONE") })
 }

@@ -3,6 +3,7 @@
 use crate::commands::args::Args;
 use crate::commands::tracking::TrackingCommand;
 use crate::config::parameters::ConfigChange;
+use crate::config::replica_of::Primary;
 use crate::keyspace::directory::TopicKind;
 use crate::membership::discovery::SentinelQuery;
 use crate::shard_map::request::ShardRequest;
@@ -45,10 +46,7 @@ pub(crate) enum ServerCommand<'r> {
     Cluster(ClusterQuery<'r>),
     ConfigGet(Args<'r>),
     ConfigSet(Args<'r>),
-    /// REPLICAOF. The flag is true for NO ONE.
-    ReplicaOf {
-        is_no_one: bool,
-    },
+    ChangeRole(RoleChange),
     Sentinel(SentinelCommand<'r>),
     Failover {
         /// The host and the port of the successor.
@@ -77,6 +75,21 @@ pub(crate) enum ServerCommand<'r> {
     /// SCRIPT KILL or FUNCTION KILL.
     KillScript {
         is_function: bool,
+    },
+}
+
+/// A command that begins or ends following a Redis server.
+#[derive(Debug)]
+pub(crate) enum RoleChange {
+    Follow(Primary),
+    /// REPLICAOF NO ONE.
+    Promote,
+    /// REPLICATION PROMOTE, which also accepts an incomplete copy.
+    ForcePromotion,
+    /// The primary hands over its role, and has sent the stream with this ID up to `next_offset`.
+    TakeOver {
+        id: Box<[u8]>,
+        next_offset: u64,
     },
 }
 
@@ -276,7 +289,6 @@ pub enum Query {
     ChangeCluster(ClusterChange),
     /// The number of keys in these slots, for the plan of a rebalance or a drain.
     CountKeys(SlotRanges),
-    /// ROLE, which only core 0 answers.
     Role,
     /// The newest entries of the ACL LOG, at most this many.
     AclLog(u64),

@@ -17,7 +17,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
 
 /// A limit that CONFIG SET changes on every core.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
     ClientsMax(u32),
     MemoryMax(u64),
@@ -36,6 +36,9 @@ pub enum ConfigChange {
     GrantsAllChannels(bool),
     AclLogMax(u32),
     FailedLoginsMax(u32),
+    PrimaryUser(String),
+    PrimaryPassword(Vec<u8>),
+    PrimaryTls(bool),
     Encoding { index: u8, value: i64 },
 }
 
@@ -64,6 +67,9 @@ impl ConfigChange {
             Self::GrantsAllChannels(value) => settings.grants_all_channels = value,
             Self::AclLogMax(value) => settings.acl_log_max = value,
             Self::FailedLoginsMax(value) => settings.failed_logins_max = value,
+            Self::PrimaryUser(value) => settings.replica_of.user = value,
+            Self::PrimaryPassword(value) => settings.replica_of.password = value,
+            Self::PrimaryTls(value) => settings.replica_of.uses_tls = value,
             Self::Encoding { index, value } => encoding.set(index, value),
         }
     }
@@ -110,6 +116,7 @@ pub(crate) fn all(
         ("databases", limits.databases.to_string()),
         ("latency-monitor-threshold", limits.latency_ms.to_string()),
         ("lua-time-limit", settings.script_busy_after.as_millis().to_string()),
+        ("masteruser", settings.replica_of.user.clone()),
         ("max-failed-logins", settings.failed_logins_max.to_string()),
         ("maxclients", limits.clients_max.to_string()),
         ("maxmemory", limits.memory_max.to_string()),
@@ -125,6 +132,7 @@ pub(crate) fn all(
         ("slowlog-max-len", limits.slow_max.to_string()),
         ("timeout", limits.idle_max_s.to_string()),
         ("tls-port", tls.port.unwrap_or(0).to_string()),
+        ("tls-replication", yes_or_no(settings.replica_of.uses_tls)),
         ("tracking-table-max-keys", settings.tracked_keys_max.to_string()),
         ("unixsocket", unix_socket.to_owned()),
     ];
@@ -146,7 +154,8 @@ pub(crate) fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
 pub(crate) fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result<Vec<ConfigChange>> {
     let mut known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
-    known.push(("requirepass", String::new()));
+    // CONFIG GET reports no passwords.
+    known.extend(["requirepass", "masterauth"].map(|name| (name, String::new())));
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a name repeats it as given. An error about a value uses the lowercase name.
@@ -174,6 +183,9 @@ pub(crate) fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) ->
 /// The maximum length of a core's SLOWLOG. An entry usually takes a few hundred bytes, and at most a few thousand.
 const SLOW_MAX: u32 = 65_536;
 
+/// Redis accepts no longer argument from a client that has not logged in.
+const CREDENTIAL_MAX: usize = 16 * 1024;
+
 /// Parameter names are truncated to this many bytes.
 const NAME_MAX: usize = 128;
 
@@ -192,6 +204,15 @@ fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result
     }
     Ok(Some(match name {
         "requirepass" => return Ok(None),
+        "masteruser" | "masterauth" if value.len() > CREDENTIAL_MAX => {
+            return Err(failed(name, "argument is too long"));
+        }
+        "masteruser" => ConfigChange::PrimaryUser(text.into_owned()),
+        "masterauth" => ConfigChange::PrimaryPassword(value.to_vec()),
+        "tls-replication" => match &*text.to_ascii_lowercase() {
+            word @ ("yes" | "no") => ConfigChange::PrimaryTls(word == "yes"),
+            _ => return Err(failed(name, "argument must be 'yes' or 'no'")),
+        },
         "acl-pubsub-default" => match &*text.to_ascii_lowercase() {
             "allchannels" => ConfigChange::GrantsAllChannels(true),
             "resetchannels" => ConfigChange::GrantsAllChannels(false),
@@ -270,7 +291,7 @@ fn out_of_range<N: core::fmt::Display>(name: &str, min: N, max: N) -> Error {
     failed(name, &format!("argument must be between {min} and {max} inclusive"))
 }
 
-fn failed(name: &str, why: &str) -> Error {
+pub(crate) fn failed(name: &str, why: &str) -> Error {
     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
 }
 

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::config::access_control::AccessControl;
 use crate::config::keyspace_events::KeyspaceEvents;
+use crate::config::replica_of::ReplicaOf;
 use crate::config::replication::Replication;
 use crate::config::tls::TlsSetup;
 use core::time::Duration;
@@ -65,6 +66,8 @@ pub struct Settings {
     /// The limit on failed logins per minute for each pair of a user and an address (`max-failed-logins`). At the limit, that address
     /// cannot log in as that user for the rest of the minute. Zero means no limit. The default is 200.
     pub failed_logins_max: u32,
+    /// The settings for following a Redis or Valkey server. By default, the node follows none.
+    pub replica_of: ReplicaOf,
 }
 
 impl Settings {
@@ -87,6 +90,7 @@ impl Default for Settings {
             grants_all_channels: false,
             acl_log_max: 128,
             failed_logins_max: 200,
+            replica_of: ReplicaOf::default(),
         }
     }
 }

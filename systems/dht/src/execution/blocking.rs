@@ -230,6 +230,7 @@ impl Engine {
                 if let (LogState::Refusing(error), true) = (self.log_state, header.is_write) {
                     return Err(error.into());
                 }
+                self.following.check(request.command.flags)?;
                 attempt(request, &self.limits, &mut keyspace, reply, wake)
             })
         });

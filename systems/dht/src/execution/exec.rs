@@ -30,7 +30,11 @@ impl Engine {
         into: &mut Buffer,
     ) -> bool {
         let bytes = (queued.flags & DENYOOM != 0).then_some(|| queued.requests.len());
-        let admission = if queued.flags & WRITE != 0 { self.admit_write(bytes) } else { Ok(()) };
+        let admission = if queued.flags & (WRITE | self.following.refused) != 0 {
+            self.admit_write(bytes)
+        } else {
+            Ok(())
+        };
         let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
         let opening = Reply::write(into, format, |reply| {
             open(queued.count, &WatchedKeys::new(), admission, &mut keyspace, reply).map(drop)

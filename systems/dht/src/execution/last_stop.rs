@@ -21,6 +21,9 @@ impl Engine {
             let needs_memory = transaction.needs_memory || transaction.has_scripts;
             transaction.admission = self.admit(needs_memory.then(|| transaction.requests.len()));
         }
+        if self.follows_primary() {
+            self.admit_on_replica(&mut transaction);
+        }
         let mut stores: Vec<Box<Store>> =
             transaction.stops.iter_mut().filter_map(|stop| stop.store.take()).collect();
         let mut own = self.store.take().expect(AT_HOME);
@@ -30,16 +33,17 @@ impl Engine {
         self.surveys.record_all(&transaction.requests);
         let mut collected = Collected { transaction, stores, changes: self.journal.changes };
         let Collected { transaction, stores, .. } = &mut collected;
-        match &transaction.purpose {
-            Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, *start),
-            Purpose::BeginCheck(cutoff) => self.begin_check_on(stores, *cutoff),
-            Purpose::BeginExport(id) => self.begin_export_on(stores, *id),
+        match transaction.purpose {
+            Purpose::PrimaryBatch(ref mut batch) => self.apply_primary_batch(core::mem::take(batch), stores),
+            Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, start),
+            Purpose::BeginCheck(cutoff) => self.begin_check_on(stores, cutoff),
+            Purpose::BeginExport(id) => self.begin_export_on(stores, id),
             Purpose::Migration => return self.lend_stores_to_migration(collected),
-            Purpose::Wait(token) if token.is_abandoned() => {}
-            Purpose::Wait(token) => self.begin_wait(transaction, token, stores),
-            Purpose::Wake { database, key } => {
+            Purpose::Wait(ref token) if token.is_abandoned() => {}
+            Purpose::Wait(ref token) => self.begin_wait(transaction, token, stores),
+            Purpose::Wake { database, ref key } => {
                 let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
-                keyspace.end_waking(keyspace.key(key).in_database(*database));
+                keyspace.end_waking(keyspace.key(key).in_database(database));
             }
             Purpose::Commands | Purpose::Exec { .. } if transaction.needs_thread => {
                 return self.move_to_thread(collected);
@@ -154,6 +158,7 @@ impl Engine {
         }
         self.store = Some(own);
         self.copy_users();
+        self.copy_upstream();
         self.run_instructions();
         core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
         lock.into_iter().for_each(|lock| self.locks.release(lock));

@@ -16,6 +16,8 @@ use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::ReplyTo;
+use crate::replicaof::Order;
+use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use machine::{ConnId, CoreId, Parcel, ShardInfo, WallTime};
@@ -48,6 +50,7 @@ pub(crate) enum Shipment {
     Topic(TopicChange),
     Tracking(Box<TrackingMessage>),
     Acl(Box<AclEvent>),
+    ReplicaOf(ReplicaOfEvent),
     Log(LogInput),
     Directive(Directive),
     Topology(Arc<Topology>),
@@ -58,6 +61,15 @@ pub(crate) enum Shipment {
     },
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
+}
+
+/// A message between cores about REPLICAOF.
+#[derive(Debug)]
+pub(crate) enum ReplicaOfEvent {
+    Order(Box<Order>),
+    Applied(Box<Batch>),
+    /// Core 0 has stored or dismissed the primary of the configuration.
+    Started,
 }
 
 /// A message between cores about denied access.
@@ -175,6 +187,7 @@ impl Shipment {
                 | Self::EndStrictOrder
                 | Self::CheckPoint { .. }
                 | Self::Tracking(_)
+                | Self::ReplicaOf(_)
                 | Self::Topology(_)
                 | Self::Blocked(..)
                 | Self::Displaced(..)

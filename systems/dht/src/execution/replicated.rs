@@ -86,10 +86,15 @@ impl Replicated {
         }
     }
 
+    /// Whether this core leads, and is not handing over.
+    pub(super) fn is_leading(&self) -> bool {
+        matches!(self.role, Role::Leading { .. })
+    }
+
     /// Whether this core may execute any request that has arrived by `now`.
     #[inline]
     pub(crate) fn may_lead(&mut self, now: Instant) -> bool {
-        matches!(self.role, Role::Leading { .. }) && self.use_lease(now)
+        self.is_leading() && self.use_lease(now)
     }
 
     /// Whether this core is a follower whose data are recent enough for a READONLY request that has arrived by `now`.
@@ -216,8 +221,10 @@ impl Engine {
     pub(super) fn apply_role(&mut self) {
         let role = self.replicated.as_ref().map(|state| state.role);
         self.journal.is_following = role == Some(Role::Following);
-        self.journal.are_removals_suspended =
-            self.is_client_paused || matches!(role, Some(Role::Following | Role::Pausing { .. }));
+        self.journal.keeps_expired = self.journal.is_following || self.follows_primary();
+        self.journal.are_removals_suspended = self.follows_primary()
+            || self.is_client_paused
+            || matches!(role, Some(Role::Following | Role::Pausing { .. }));
         if let Some(state) = &self.replicated {
             self.journal.term = state.term();
             self.log_state = if self.journal.is_following {
@@ -290,6 +297,7 @@ impl Engine {
                     }
                     self.were_users_outdated |= !Arc::ptr_eq(&store.users.table, &self.users);
                     self.copy_users();
+                    self.copy_upstream();
                     self.copy_ownership();
                     self.journal.changes += u64::from(!effects.is_empty());
                     self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));

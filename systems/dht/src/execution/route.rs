@@ -15,6 +15,7 @@ use crate::keyspace::loan::Loan;
 use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::ReplyTo;
+use crate::replicaof::batch::Batch;
 use machine::{CoreId, ShardInfo, WallTime};
 use state::Slot;
 
@@ -169,6 +170,12 @@ impl Transaction {
 
     pub(super) fn for_snapshot(start: SnapshotStart, shard: ShardInfo) -> Box<Self> {
         let mut transaction = Self::new(Purpose::BeginSnapshot(start), shard.core, Access::Store);
+        transaction.stops = shard.all_cores().map(Stop::new).collect();
+        transaction
+    }
+
+    pub(super) fn for_primary_batch(batch: Box<Batch>, shard: ShardInfo) -> Box<Self> {
+        let mut transaction = Self::new(Purpose::PrimaryBatch(batch), shard.core, Access::Store);
         transaction.stops = shard.all_cores().map(Stop::new).collect();
         transaction
     }

@@ -69,6 +69,7 @@ fn begin_copy(store: &mut Store) {
         if let Some(changes) = store.users.snapshot() {
             Effect::ChangeUsers(&users::encode(&changes)).write(&mut output.effects);
         }
+        store.upstream.write(&mut output.effects);
         store.programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
         store
             .programs

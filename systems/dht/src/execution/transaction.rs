@@ -16,6 +16,7 @@ use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::ReplyTo;
+use crate::replicaof::batch::Batch;
 use machine::id::Key;
 use machine::{CoreId, Instant, ShardInfo, WallTime};
 use state::Slot;
@@ -96,6 +97,8 @@ pub(super) enum Purpose {
     },
     BeginSnapshot(SnapshotStart),
     BeginExport(ExportId),
+    /// Applies changes from a Redis primary.
+    PrimaryBatch(Box<Batch>),
     /// Begins a checksum with this cutoff.
     BeginCheck(WallTime),
     /// Lends all stores to a step of the [migration](super::migration).

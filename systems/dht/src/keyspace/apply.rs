@@ -60,6 +60,7 @@ fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, 
                 }
                 .into(),
             ),
+            Effect::Upstream(archived) => keyspace.set_upstream(archive::decode(archived)?),
             Effect::FlushScripts => keyspace.flush_scripts(),
             Effect::ChangeUsers(encoded) => effect::users::decode(encoded)?
                 .iter()
@@ -113,7 +114,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,
         Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
-        Effect::SetOwnership(_) | Effect::Import { .. } => return None,
+        Effect::SetOwnership(_) | Effect::Import { .. } | Effect::Upstream(_) => return None,
         Effect::AddScript(_) | Effect::FlushScripts | Effect::ChangeUsers(_) => return None,
     }
     Some(())

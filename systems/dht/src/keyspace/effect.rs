@@ -92,6 +92,8 @@ pub(crate) enum Effect<'a> {
     FlushScripts,
     /// Applies [encoded](users::encode) changes of the users, which are logged only on a replicated node.
     ChangeUsers(&'a [u8]),
+    /// Replaces the archived [state of REPLICAOF](super::upstream).
+    Upstream(&'a [u8]),
     /// Installs an archived [ownership](super::ownership).
     SetOwnership(&'a [u8]),
     /// Applies another shard's effects to the current import, which has then received `total` bytes of effects.
@@ -139,6 +141,7 @@ const ADD_PENDING_JOB: u8 = 80;
 const REMOVE_PENDING_JOB: u8 = 81;
 const SET_OWNERSHIP: u8 = 96;
 const IMPORT: u8 = 97;
+const UPSTREAM: u8 = 120;
 
 impl<'a> Effect<'a> {
     pub(crate) fn scope(&self) -> Scope {
@@ -152,7 +155,7 @@ impl<'a> Effect<'a> {
             Self::Flush { .. } | Self::Swap(..) => Scope::Databases,
             Self::AddLibrary(_) | Self::RemoveLibrary(_) | Self::FlushLibraries => Scope::Shard,
             Self::AddScript(_) | Self::FlushScripts | Self::ChangeUsers(_) => Scope::Shard,
-            Self::SetOwnership(_) | Self::Import { .. } => Scope::Shard,
+            Self::SetOwnership(_) | Self::Import { .. } | Self::Upstream(_) => Scope::Shard,
         }
     }
 
@@ -200,6 +203,7 @@ impl<'a> Effect<'a> {
             Self::RemoveLibrary(name) => write(&[REMOVE_LIBRARY], &[], &[name], into),
             Self::FlushLibraries => into.push(FLUSH_LIBRARIES),
             Self::AddScript(body) => write(&[ADD_SCRIPT], &[], &[body], into),
+            Self::Upstream(archived) => write(&[UPSTREAM], &[], &[archived], into),
             Self::SetOwnership(encoded) => write(&[SET_OWNERSHIP], &[], &[encoded], into),
             Self::Import { total, effects } => write(&[IMPORT], &[total], &[effects], into),
             Self::FlushScripts => into.push(FLUSH_SCRIPTS),
@@ -245,6 +249,7 @@ impl<'a> Effect<'a> {
             REMOVE_LIBRARY => Self::RemoveLibrary(reader.bytes()?),
             FLUSH_LIBRARIES => Self::FlushLibraries,
             ADD_SCRIPT => Self::AddScript(reader.bytes()?),
+            UPSTREAM => Self::Upstream(reader.bytes()?),
             FLUSH_SCRIPTS => Self::FlushScripts,
             CHANGE_USERS => Self::ChangeUsers(reader.bytes()?),
             SET_OWNERSHIP => Self::SetOwnership(reader.bytes()?),
@@ -326,6 +331,7 @@ mod tests {
             Effect::FlushLibraries,
             Effect::AddScript(b"return 1"),
             Effect::FlushScripts,
+            Effect::Upstream(b"archived"),
             Effect::ChangeUsers(b"encoded"),
             Effect::SetOwnership(b"encoded"),
             Effect::Import { total: 300, effects: b"effects" },

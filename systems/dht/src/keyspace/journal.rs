@@ -36,8 +36,10 @@ pub(crate) struct Journal {
     must_wait: bool,
     /// During CLIENT PAUSE, expired keys stay in their tables, where they are invisible, and no key is evicted.
     pub(crate) are_removals_suspended: bool,
-    /// The node is not the leader of its cluster. No command removes an expired key or field, because only the leader changes the data.
+    /// The node is not the leader of its cluster.
     pub(crate) is_following: bool,
+    /// No command removes an expired key or field, because only the leader or a Redis primary changes the data.
+    pub(crate) keeps_expired: bool,
     /// The term in which this core executes writes, or 0 if it does not lead a cluster.
     pub(crate) term: u64,
     /// The patterns of `--job-queues`.
@@ -208,6 +210,7 @@ impl Journal {
     pub(crate) fn fork(&self) -> Self {
         Self {
             is_enabled: self.is_enabled,
+            keeps_expired: self.keeps_expired,
             events: self.events.fork(),
             notifications: self.notifications,
             invalidations: self.invalidations.fork(),

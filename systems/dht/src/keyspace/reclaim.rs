@@ -60,7 +60,7 @@ impl Keyspace<'_> {
 
     /// Removes a bounded number of expired keys. A snapshot in progress may miss these keys, which is harmless because they have expired.
     pub(super) fn expire_keys(&mut self, store: usize, database: u8) {
-        if self.journal.are_removals_suspended {
+        if self.journal.are_removals_suspended || self.journal.keeps_expired {
             return;
         }
         if self.journal.undo.is_some() {

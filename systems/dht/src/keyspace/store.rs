@@ -11,6 +11,7 @@ use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
 use crate::keyspace::tracked_keys::TrackedKeys;
+use crate::keyspace::upstream::Upstream;
 use crate::keyspace::user_store::UserStore;
 use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
@@ -72,6 +73,7 @@ pub(crate) struct Store {
     pub(crate) tracked: TrackedKeys,
     pub(crate) programs: Programs,
     pub(crate) users: UserStore,
+    pub(crate) upstream: Arc<Upstream>,
     /// The snapshot that is being copied, if there is one.
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
     /// The snapshots that clients are reading.
@@ -167,6 +169,7 @@ impl Store {
             tracked: TrackedKeys::default(),
             programs: Programs::default(),
             users: UserStore::default(),
+            upstream: Arc::default(),
             snapshot: None,
             exports: Vec::new(),
             check: None,
@@ -282,6 +285,7 @@ impl Store {
         self.pending_jobs = PendingJobs::default();
         self.programs.clear_libraries();
         self.programs.clear_scripts();
+        self.upstream = Arc::default();
     }
 
     pub(super) fn swap(&mut self, one: u8, other: u8) {

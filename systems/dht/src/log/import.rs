@@ -7,8 +7,8 @@
 //! replaced and deleted like any key, and is reported only if it exists at the end.
 
 mod loaded;
-mod logged_commands;
-mod stream_deletion;
+pub(crate) mod logged_commands;
+pub(crate) mod stream_deletion;
 
 pub use crate::rdb::read::file::{RdbKey, RdbReader, RdbRecord};
 pub use crate::rdb::read::input::ReadError;

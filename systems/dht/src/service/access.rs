@@ -196,8 +196,9 @@ impl Dht {
 
     #[inline]
     pub(super) fn end_access_turn(&mut self, cx: &mut impl DhtContext) {
+        let is_applying = self.engine.is_applying_primary_batch();
         let Some(state) = &mut self.engine.replicated else { return };
-        if state.must_settle() && !self.clients.have_running_requests() {
+        if state.must_settle() && !is_applying && !self.clients.have_running_requests() {
             state.settle(cx);
         }
         if state.take_has_changed() {

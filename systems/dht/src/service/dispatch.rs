@@ -155,6 +155,7 @@ impl Dht {
         if session.is_subscribed() {
             check_subscriber(session, command)?;
         }
+        self.engine.check_replica_allows(command)?;
         if !command.has(ALLOW_BUSY) {
             self.engine.check_busy()?;
         }

@@ -18,6 +18,9 @@ impl Dht {
         if !self.shutdown.is_running() {
             return Some("draining".to_owned());
         }
+        if must_lead && let Some(primary) = self.engine.primary() {
+            return Some(format!("this node is a read-only replica of {primary}"));
+        }
         let view = self.optional_view()?;
         match view.reachable_leader() {
             None => Some(view.explain_missing_leader()),

@@ -8,7 +8,6 @@ use crate::commands::permissions::allows_on_all_keys;
 use crate::commands::server_command::{LatencyQuery, Query};
 use crate::commands::table::{COMMANDS, id_of};
 use crate::log::SEQUENCER;
-use crate::membership::view::View;
 use crate::message::{DhtContext, Message, QueryResult};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyTo};
@@ -59,7 +58,6 @@ struct Results {
     latency: Vec<LatencySeries>,
     /// `None` if a core has no report.
     keys: Option<KeyReport>,
-    view: Option<Box<View>>,
 }
 
 impl Results {
@@ -75,7 +73,6 @@ impl Results {
             acl_log: Vec::new(),
             latency: Vec::new(),
             keys: Some(KeyReport::default()),
-            view: None,
         }
     }
 
@@ -92,7 +89,6 @@ impl Results {
                 self.keys.iter_mut().for_each(|keys| keys.merge(report.clone()))
             }
             QueryResult::KeySurvey(None) => self.keys = None,
-            QueryResult::View(view) => self.view = self.view.take().or(view),
             QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
         }
     }
@@ -130,8 +126,12 @@ impl Results {
             Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
             Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
             Query::Role => {
-                let view = self.view.as_ref().map(|view| view.for_client(self.server.is_tls));
-                replication::write_role(view.as_deref(), &mut reply.resp());
+                let view = self.cores.iter().find_map(|stats| stats.view.as_ref());
+                let view = view.map(|view| view.for_client(self.server.is_tls));
+                let replicaof = self.cores.iter().find_map(|stats| stats.replicaof.as_ref());
+                if !replicaof.is_some_and(|status| status.write_role(&mut reply.resp())) {
+                    replication::write_role(view.as_deref(), &mut reply.resp());
+                }
             }
             Query::KeySurvey | Query::CountKeys(_) => unreachable!("no client sends this query"),
         }
@@ -215,6 +215,12 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) -> Result {
         self.replication.as_ref().ok_or(NOT_REPLICATED)?;
+        if self.engine.follows_primary() && matches!(request, ShardRequest::Start(_)) {
+            return Err(
+                "ERR slots cannot move while the cluster follows a Redis server: send REPLICAOF NO ONE first"
+                    .into(),
+            );
+        }
         let results = Results::new(Query::ClusterStatus, self.server_info(false, cx.now()));
         let asker = Asker::Client(session.reserve_reply());
         let id = self.queries.insert(PendingQuery { asker, missing: 1, results }).to_bits();
@@ -279,7 +285,9 @@ impl Dht {
     pub(super) fn answer(&mut self, query: &Query, cx: &mut impl DhtContext) -> QueryResult {
         let stats = &mut self.engine.stats;
         match query {
-            Query::Info(_) | Query::MemoryStats => return QueryResult::Stats(Box::new(self.core_stats())),
+            Query::Info(_) | Query::MemoryStats | Query::Role => {
+                return QueryResult::Stats(Box::new(self.core_stats()));
+            }
             Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),
             Query::KillClients { filter, .. } => {
                 return QueryResult::Count(self.clients.kill(filter, cx) as u64);
@@ -301,11 +309,6 @@ impl Dht {
                     self.engine.replica.iter().map(|replica| replica.view().status_json()).collect(),
                 );
             }
-            Query::Role => {
-                return QueryResult::View(
-                    self.engine.replica.as_ref().map(|replica| Box::new(replica.view())),
-                );
-            }
             Query::ChangeCluster(change) => {
                 if let Some(Err(why)) =
                     self.engine.replica.as_mut().map(|replica| replica.administer(*change, cx))
@@ -325,7 +328,7 @@ impl Dht {
             }
             Query::Configure(changes) => {
                 for change in changes {
-                    change.apply(&mut self.config.limits, &mut self.settings, &mut self.encoding);
+                    change.clone().apply(&mut self.config.limits, &mut self.settings, &mut self.encoding);
                 }
                 self.apply_limits(cx);
             }

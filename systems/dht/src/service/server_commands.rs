@@ -3,6 +3,7 @@
 use super::Dht;
 use crate::clients::session::Session;
 use crate::commands::args::Args;
+use crate::commands::replicaof::in_config_set;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
 use crate::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
@@ -98,6 +99,9 @@ impl Dht {
             ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
             ServerCommand::ConfigSet(args) => {
+                if let Some(change) = in_config_set(&args.words[1..]) {
+                    return self.configure_role(session, change?, cx);
+                }
                 let changes = parameters::parse_changes(&args.words[1..], &self.config, &self.tls)?;
                 if let Some(password) = parameters::new_password(&args.words[1..]) {
                     return self.set_default_password(session, password, changes, cx);
@@ -131,14 +135,7 @@ impl Dht {
                     .try_reply(session, |reply| self.engine.write_function_stats(&mut reply.resp()));
                 return Ok(());
             }
-            ServerCommand::ReplicaOf { is_no_one: true }
-                if self.optional_view().is_none_or(View::is_leader) => {}
-            ServerCommand::ReplicaOf { .. } if self.replication.is_some() => {
-                return Err(ELECTED_LEADER.into());
-            }
-            ServerCommand::ReplicaOf { .. } => {
-                return Err("ERR REPLICAOF not allowed in cluster mode.".into());
-            }
+            ServerCommand::ChangeRole(change) => return self.change_role(session, change),
             ServerCommand::Sentinel(command) => return self.execute_sentinel_command(session, command, cx),
             ServerCommand::Failover { to } => return self.fail_over(session, to, cx),
             ServerCommand::LastSave => {
@@ -201,7 +198,8 @@ impl Dht {
         } else {
             "standalone"
         };
-        let role = if self.optional_view().is_none_or(View::is_leader) { "master" } else { "replica" };
+        let is_master = self.optional_view().is_none_or(View::is_leader) && !self.engine.follows_primary();
+        let role = if is_master { "master" } else { "replica" };
         let write = |writer: &mut Writer<'_>| {
             writer.map(7);
             write_field(writer, "server", "redis");
@@ -227,16 +225,14 @@ impl Dht {
                 matches.then_some(if is_same { pattern } else { name.as_bytes() })
             })
         };
+        let view = self.optional_view().map(|view| view.for_client(session.info.is_tls));
         let acl_file = self.acl.file.as_ref().map(|file| file.path.display().to_string());
         let wanted: Vec<(&[u8], String)> =
             parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket, &self.tls)
                 .into_iter()
                 .chain([("aclfile", acl_file.unwrap_or_default())])
-                .chain(
-                    self.optional_view()
-                        .into_iter()
-                        .flat_map(|view| replication::parameters(&view.for_client(session.info.is_tls))),
-                )
+                .chain(replication::replicaof_parameter(view.as_deref(), self.engine.primary()))
+                .chain(view.iter().flat_map(|view| replication::parameters(view)))
                 .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
                 .collect();
         self.reply_resp(session, |writer| {
@@ -253,6 +249,3 @@ impl Dht {
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same \
     time";
-
-const ELECTED_LEADER: &str =
-    "ERR REPLICAOF not allowed, because the nodes elect their leader: use FAILOVER to choose another one";

@@ -52,7 +52,9 @@ impl Dht {
     #[inline]
     pub(super) fn continue_shutdown(&mut self, cx: &mut impl DhtContext) {
         match self.shutdown {
-            Shutdown::Draining { saves } if !self.clients.have_requests() => {
+            Shutdown::Draining { saves }
+                if !self.clients.have_requests() && !self.engine.is_applying_primary_batch() =>
+            {
                 self.shutdown = Shutdown::Drained;
                 cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
             }

@@ -62,6 +62,7 @@ impl Service for DhtWithSettings {
             dht.acl = acl.clone();
         }
         config.replication.iter().for_each(|replication| dht.engine.enable_replication(replication));
+        dht.engine.configure_primary(config.settings.replica_of.primary.as_ref());
         dht.set_tls(&config.tls);
         dht.metrics_server.set_tokens(config.page_tokens.clone());
         Self(dht)

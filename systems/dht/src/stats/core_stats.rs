@@ -4,6 +4,7 @@ use crate::commands::table::COMMANDS;
 use crate::keyspace::store::{Counters, Store};
 use crate::membership::view::View;
 use crate::stats::recent_traffic::RecentTraffic;
+use crate::stats::replicaof::ReplicaOfStatus;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -113,6 +114,8 @@ pub struct CoreStats {
     pub errors: Vec<(String, u64)>,
     /// The current state of the cluster. Only core 0 of a replicated node reports it.
     pub view: Option<View>,
+    /// The state of REPLICAOF. Only core 0 reports it.
+    pub replicaof: Option<ReplicaOfStatus>,
 }
 
 /// The scripts and functions of a core. The three counts are the same on all cores.

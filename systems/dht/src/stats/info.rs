@@ -198,7 +198,9 @@ fn program_lines(text: &mut String, cores: &[CoreStats]) {
 
 fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let snapshots = &info.snapshots;
-    line(text, "loading", 0);
+    let is_loading =
+        cores.iter().flat_map(|stats| &stats.replicaof).any(|status| status.upstream.is_loading());
+    line(text, "loading", u8::from(is_loading));
     line(text, "async_loading", 0);
     let seconds = |seconds: Option<u64>| seconds.map_or(-1, |seconds| seconds as i64);
     let took = (snapshots.finished > 0 || snapshots.has_last_failed).then_some(snapshots.last_took_ms / 1000);
@@ -288,7 +290,9 @@ fn cpu(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
 
 fn replication(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let view = cores.iter().find_map(|stats| stats.view.as_ref()).map(|view| view.for_client(info.is_tls));
-    for field in info_lines(view.as_deref()) {
+    let mut lines = info_lines(view.as_deref());
+    cores.iter().flat_map(|stats| &stats.replicaof).for_each(|status| status.amend_info(&mut lines));
+    for field in lines {
         let _ = write!(text, "{field}\r\n");
     }
 }

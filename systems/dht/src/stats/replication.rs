@@ -1,5 +1,6 @@
 //! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Redis's offsets are log indexes here.
 
+use crate::config::replica_of::Primary;
 use crate::membership::discovery::{priority, run_id};
 use crate::membership::view::{MemberView, Standing, View};
 use machine::Metrics;
@@ -94,13 +95,21 @@ pub(crate) fn info_lines(view: Option<&View>) -> Vec<String> {
     lines
 }
 
+/// Returns the parameter `replicaof` under both its names. The followers of a shard report their leader.
+pub(crate) fn replicaof_parameter(
+    view: Option<&View>,
+    primary: Option<&Primary>,
+) -> [(&'static str, String); 2] {
+    let leader = view.filter(|view| !view.is_leader()).map(leader_address);
+    let address = leader.or(primary.map(|primary| (primary.host.as_str(), primary.port)));
+    ["replicaof", "slaveof"]
+        .map(|name| (name, address.map_or_else(String::new, |(host, port)| format!("{host} {port}"))))
+}
+
 /// Returns the parameters that CONFIG GET reports only on a replicated node.
 pub(crate) fn parameters(view: &View) -> Vec<(&'static str, String)> {
-    let (host, port) = leader_address(view);
-    let leader = if view.is_leader() { String::new() } else { format!("{host} {port}") };
     let priority = view.member(view.node).map_or(0, priority).to_string();
     let synonyms = [
-        (["replicaof", "slaveof"], leader),
         (["replica-priority", "slave-priority"], priority),
         (["replica-read-only", "slave-read-only"], "no".to_owned()),
         (["replica-serve-stale-data", "slave-serve-stale-data"], "no".to_owned()),

@@ -99,7 +99,12 @@ impl SlowRequest {
                 && start.iter().zip(&words).all(|(known, word)| word.eq_ignore_ascii_case(known.as_bytes()))
         };
         let public_words = if begins_with(&["config", "set"]) {
-            words.iter().position(|word| word.eq_ignore_ascii_case(b"requirepass")).map(|index| index + 1)
+            words
+                .iter()
+                .position(|word| {
+                    word.eq_ignore_ascii_case(b"requirepass") || word.eq_ignore_ascii_case(b"masterauth")
+                })
+                .map(|index| index + 1)
         } else {
             SECRET_REQUESTS.iter().find(|start| begins_with(start)).map(|start| start.len())
         };

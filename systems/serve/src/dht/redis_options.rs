@@ -78,6 +78,15 @@ impl RedisOptions {
     }
 }
 
+/// Reads `yes` or `no`, or a boolean from the configuration file.
+pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "yes" | "true" => Ok(true),
+        "no" | "false" => Ok(false),
+        _ => Err("it must be yes or no".into()),
+    }
+}
+
 fn script_memory(text: &str) -> Result<usize, String> {
     let size = isize::try_from(bytes(text)?).map_err(|_| "it is too large")? as usize;
     if size < Settings::SCRIPT_MEMORY_MIN { Err("it must be at least 1mb".to_owned()) } else { Ok(size) }

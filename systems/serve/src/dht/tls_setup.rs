@@ -24,18 +24,17 @@ pub(super) struct TlsSetupOptions {
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_TLS_PORT", default_value_t = 0, value_name = "PORT")]
     cluster_announce_tls_port: u16,
     #[command(flatten)]
-    dial: DialOptions,
+    pub(super) dial: DialOptions,
 }
 
 impl TlsSetupOptions {
-    /// Returns the settings for dialling static nodes, or `None` without TLS. As in Redis, a node by default presents its server
+    /// Returns the settings for dialling static nodes or a Redis primary. As in Redis, a node by default presents its server
     /// certificate, and trusts the authority that issues its clients' certificates.
-    pub(super) fn dial_config(&self, accept: &AcceptOptions) -> Result<Option<DialConfig>, ExitError> {
-        let Some(own) = accept.config()?.certificates.into_iter().next() else { return Ok(None) };
+    pub(super) fn dial_config(&self, accept: &AcceptOptions) -> Result<DialConfig, ExitError> {
         let mut dial = self.dial.config()?;
-        dial.certificate.get_or_insert(own);
+        dial.certificate = dial.certificate.or(accept.config()?.certificates.into_iter().next());
         dial.ca = dial.ca.or_else(|| accept.tls_client_ca.clone());
-        Ok(Some(dial))
+        Ok(dial)
     }
 
     /// Returns the certificates with which `--prompt` connects, or `None` if it uses plain connections.
@@ -44,7 +43,10 @@ impl TlsSetupOptions {
         accept: &AcceptOptions,
         setup: &TlsSetup,
     ) -> Result<Option<Arc<Credentials>>, ExitError> {
-        let Some(mut dial) = self.dial_config(accept)?.filter(|_| setup.dials_nodes) else { return Ok(None) };
+        if !(accept.has_tls() && setup.dials_nodes) {
+            return Ok(None);
+        }
+        let mut dial = self.dial_config(accept)?;
         // Without a list of nodes, the prompt connects only to its own process. The certificate does not have to contain that address.
         dial.skips_verification = setup.nodes.is_empty();
         let mut config = TlsConfig::default();

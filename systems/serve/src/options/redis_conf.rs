@@ -23,7 +23,10 @@ const ALIASES: &[(&str, &str)] = &[
     ("maxclients", "max-clients"),
     ("maxmemory", "max-memory"),
     ("maxmemory-policy", "max-memory-policy"),
+    ("primaryauth", "masterauth"),
+    ("primaryuser", "masteruser"),
     ("proto-max-bulk-len", "max-value"),
+    ("slaveof", "replicaof"),
     ("tls-ca-cert-dir", "tls-client-ca"),
     ("tls-ca-cert-file", "tls-client-ca"),
     ("tls-cert-file", "tls-cert"),
@@ -52,8 +55,8 @@ const WITHOUT_OPTION: &str = "
     jemalloc-bg-thread latency-tracking latency-tracking-info-percentiles
     lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del lazyfree-lazy-user-del
     lazyfree-lazy-user-flush lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-entries
-    list-max-listpack-size list-max-listpack-value loadmodule locale-collate logfile masterauth
-    masteruser max-new-connections-per-cycle max-new-tls-connections-per-cycle maxmemory-eviction-tenacity
+    list-max-listpack-size list-max-listpack-value loadmodule locale-collate logfile
+    max-new-connections-per-cycle max-new-tls-connections-per-cycle maxmemory-eviction-tenacity
     maxmemory-samples min-replicas-max-lag min-replicas-to-write no-appendfsync-on-rewrite
     oom-score-adj oom-score-adj-values pidfile proc-title-template propagation-error-behavior rdb-del-sync-files
     rdb-key-save-delay rdb-save-incremental-fsync rdbchecksum rdbcompression repl-backlog-size repl-backlog-ttl
@@ -66,7 +69,7 @@ const WITHOUT_OPTION: &str = "
     shutdown-timeout socket-mark-id stop-writes-on-bgsave-error
     stream-node-max-bytes stream-node-max-entries supervised syslog-enabled syslog-facility syslog-ident
     tcp-backlog tls-ciphers tls-ciphersuites tls-client-key-file-pass tls-cluster tls-dh-params-file
-    tls-key-file-pass tls-prefer-server-ciphers tls-replication tls-session-cache-size
+    tls-key-file-pass tls-prefer-server-ciphers tls-session-cache-size
     tls-session-cache-timeout tls-session-caching
     zset-max-listpack-entries zset-max-listpack-value";
 
@@ -144,7 +147,14 @@ pub(super) fn options(
             }
             "loglevel" => option("log-level", &word),
             "protected-mode" => option("insecure-open", if is_yes(&name, &word)? { "false" } else { "true" }),
-            "aclfile" | "requirepass" | "cluster-announce-ip" | "cluster-announce-hostname"
+            "aclfile"
+            | "requirepass"
+            | "replicaof"
+            | "slaveof"
+            | "masterauth"
+            | "masteruser"
+            | "cluster-announce-ip"
+            | "cluster-announce-hostname"
                 if value.is_empty() => {}
             "appendonly" | "appendfsync" | "save" => {}
             "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
@@ -255,9 +265,6 @@ fn refusal(name: &str, value: &str) -> Option<&'static str> {
         }
         "rdma-port" if value != "0" => "RDMA is not supported",
         "rename-command" => "commands cannot be renamed or disabled, so every client could use this one",
-        "replicaof" | "slaveof" if !matches!(value, "" | "no one") => {
-            "dht cannot be a replica of Redis; copy the keys with dht export and dht import, and replicate them with --key-file and --join"
-        }
         "sentinel" => {
             "dht needs no separate Sentinel; with --key-file, every node answers Sentinel's clients"
         }

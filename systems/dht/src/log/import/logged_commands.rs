@@ -17,7 +17,7 @@ pub enum Failure {
 
 /// The way in which a logged command is replayed.
 #[derive(Debug)]
-pub(super) enum Translation<'a> {
+pub(crate) enum Translation<'a> {
     Same,
     Words(Vec<&'a [u8]>),
     /// The command changes nothing that dht stores.
@@ -35,7 +35,7 @@ pub(super) enum Translation<'a> {
     },
 }
 
-pub(super) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
+pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     let mut buffer = [0; NAME_MAX];
     let name = buffer.get_mut(..words[0].len()).unwrap_or_default();
     name.iter_mut().zip(words[0]).for_each(|(upper, letter)| *upper = letter.to_ascii_uppercase());
@@ -48,6 +48,13 @@ pub(super) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
         ) => Translation::Nothing,
         (b"RESTORE-ASKING", arguments) => Translation::Words([&[&b"RESTORE"[..]], arguments].concat()),
         (b"XADD" | b"XTRIM", _) => without_newer_options(words),
+        (b"HPEXPIREAT", [_, _, options @ ..]) => {
+            with_one_condition(&words[..3], options).unwrap_or(Translation::Same)
+        }
+        // Redis 7.0 accepts this count, and removes all matches.
+        (b"LREM", [key, b"-9223372036854775808", element]) => {
+            Translation::Words(vec![words[0], key, b"0", element])
+        }
         (b"XDELEX", [key, options @ ..]) => Translation::DeleteEntries { key, group: None, options },
         (b"XACKDEL", [key, group, options @ ..]) => {
             Translation::DeleteEntries { key, group: Some(group), options }
@@ -98,6 +105,20 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     }
     kept.extend(rest);
     Translation::Words(kept)
+}
+
+/// Normalizes the options of HPEXPIREAT. Newer servers accept a condition after the fields, or redundant conditions.
+fn with_one_condition<'a>(start: &[&'a [u8]], options: &[&'a [u8]]) -> Option<Translation<'a>> {
+    let (before, rest) =
+        options.split_at(options.iter().position(|word| word.eq_ignore_ascii_case(b"FIELDS"))?);
+    let count = usize::try_from(wire::resp::integer(rest.get(1)?)?).ok()?;
+    let (fields, after) = rest.split_at_checked(count + 2)?;
+    let mut conditions = [before, after].concat();
+    if conditions.iter().any(|word| word.eq_ignore_ascii_case(b"GT")) {
+        conditions.retain(|word| !word.eq_ignore_ascii_case(b"XX"));
+    }
+    conditions.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
+    Some(Translation::Words([start, &conditions, fields].concat()))
 }
 
 /// Translates XNACK, which releases pending entries, into a claim. The entries go to the consumer with the empty name, and other consumers

@@ -5,7 +5,7 @@ use crate::values::stream::Id;
 
 /// `options` are the words `[KEEPREF | DELREF | ACKED] IDS count id…`. With a `group`, only entries that are pending in that group are
 /// acknowledged and deleted. Returns `None` if the command is malformed.
-pub(super) fn delete_entries(
+pub(crate) fn delete_entries(
     keyspace: &mut Keyspace<'_>,
     key: &[u8],
     group: Option<&[u8]>,

@@ -37,6 +37,16 @@ pub struct RdbKey<'a> {
     pub(crate) expiry_ms: Option<i64>,
 }
 
+impl RdbKey<'_> {
+    pub(crate) fn into_owned(self) -> RdbKey<'static> {
+        RdbKey {
+            name: self.name.into_owned().into(),
+            value: self.value.into_owned(),
+            expiry_ms: self.expiry_ms,
+        }
+    }
+}
+
 /// The state of reading an RDB file.
 #[derive(Debug, Default)]
 pub struct RdbReader {
@@ -46,6 +56,8 @@ pub struct RdbReader {
     expiry_ms: Option<i64>,
     /// The checksum of the records so far.
     checksum: u64,
+    /// In a snapshot for a replica, the database in which the stream of commands continues.
+    pub(crate) stream_database: u64,
 }
 
 impl RdbReader {
@@ -89,7 +101,11 @@ impl RdbReader {
             SLOT_INFO => input.skip_lengths(3)?,
             IDLE_TIME => input.skip_lengths(1)?,
             FREQUENCY => _ = input.byte()?,
-            AUX => _ = (input.string()?, input.string()?),
+            AUX => {
+                if let (b"repl-stream-db", value) = (&*input.string()?, input.string()?) {
+                    self.stream_database = wire::resp::integer(&value).unwrap_or(0).max(0) as u64;
+                }
+            }
             TABLE_SIZES => input.skip_lengths(2)?,
             EXPIRY_MS => self.expiry_ms = Some(input.time()?),
             EXPIRY_SECONDS => self.expiry_ms = Some(i64::from(u32::from_le_bytes(input.array()?)) * 1000),

@@ -19,6 +19,18 @@ pub(crate) enum Decoded<'a> {
 }
 
 impl Decoded<'_> {
+    pub(super) fn into_owned(self) -> Decoded<'static> {
+        match self {
+            Self::String(bytes) => Decoded::String(bytes.into_owned().into()),
+            Self::List(elements) => Decoded::List(elements),
+            Self::Set(members) => Decoded::Set(members),
+            Self::SortedSet(members, scores) => Decoded::SortedSet(members, scores),
+            Self::Hash(fields, expiries) => Decoded::Hash(fields, expiries),
+            Self::Stream(stream) => Decoded::Stream(stream),
+            Self::Unsupported(description) => Decoded::Unsupported(description),
+        }
+    }
+
     pub(super) fn is_empty_collection(&self) -> bool {
         match self {
             Self::List(strings)

@@ -13,7 +13,7 @@ const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 
 /// Settings that must have exactly one argument. Otherwise a comment at the end of the line would become part of a password or a
 /// path.
-const SINGLE_ARGUMENT: &[&str] = &["aclfile", "dir", "include", "requirepass", "unixsocket"];
+const SINGLE_ARGUMENT: &[&str] = &["aclfile", "dir", "include", "masterauth", "requirepass", "unixsocket"];
 
 /// Returns whether a text consists of `name value` lines, judging by the first one.
 pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
@@ -54,7 +54,9 @@ impl File {
             _ if arguments.len() > 1 && SINGLE_ARGUMENT.contains(&&*name) => {
                 return Err(format!("{name} takes one value; put it in quotes if it contains spaces"));
             }
-            "requirepass" | "user" | "dir" | "unixsocket" if value.contains(char::REPLACEMENT_CHARACTER) => {
+            "masterauth" | "requirepass" | "user" | "dir" | "unixsocket"
+                if value.contains(char::REPLACEMENT_CHARACTER) =>
+            {
                 return Err(format!("the value of {name} is not UTF-8"));
             }
             "include" => return self.include(&self.path(&value)),

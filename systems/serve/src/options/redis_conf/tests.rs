@@ -54,7 +54,7 @@ fn unknown_settings_are_ignored_in_a_redis_conf_but_not_in_toml() {
         "from-the-future 1\nsearch.timeout 5\nlog-format legacy",
         " | from-the-future, search.timeout, log-format",
     );
-    check("aclfile \"\"\nreplicaof no one\nmin-replicas-to-write 0", " | replicaof, min-replicas-to-write");
+    check("aclfile \"\"\nreplicaof \"\"\nmin-replicas-to-write 0", " | min-replicas-to-write");
     let setting = |name: &str| (name.to_owned(), "1".to_owned());
     let converted = options(vec![setting("from-the-future"), setting("hz")], |_| false);
     assert_eq!(converted, Ok((vec![setting("from-the-future")], vec!["hz".to_owned()])));
@@ -85,7 +85,6 @@ fn users_and_the_acl_file_become_options() {
 fn unsupported_access_and_persistence_settings_are_refused() {
     check_error("rename-command FLUSHALL \"\"", "cannot be renamed");
     check_error("tls-port 6380", "TLS");
-    check_error("replicaof 10.0.0.1 6379", "dht import");
     check_error("min-slaves-to-write 1", "--key-file");
     check_error("unixsocketgroup redis", "setgid");
     check_error("bind 10.0.0.1 127.0.0.1", "one address");

@@ -16,6 +16,20 @@ pub(super) const PATHS: [&str; 6] = [
 /// Redis's other settings that `dht` has options for.
 const OTHERS: [&str; 3] = ["tls-auth-clients", "tls-port", "tls-protocols"];
 
+/// Turns the certificates into options for outgoing connections, for a node that uses TLS only towards its primary.
+fn keep_for_dialling(settings: &mut [Setting]) {
+    let has_client_certificate = value_of(settings, "tls-client-cert-file").is_some();
+    for (name, _) in settings {
+        let option = match (name.as_str(), has_client_certificate) {
+            ("tls-ca-cert-file" | "tls-ca-cert-dir", _) => "tls-ca",
+            ("tls-client-cert-file", true) | ("tls-cert-file", false) => "tls-client-cert",
+            ("tls-client-key-file", true) | ("tls-key-file", false) => "tls-client-key",
+            _ => continue,
+        };
+        *name = option.to_owned();
+    }
+}
+
 /// Removes the settings that would have no effect in Redis, and returns their names. A file that names its certificate with `tls-cert`
 /// follows the rules of the command line instead.
 ///
@@ -30,6 +44,9 @@ pub(super) fn apply(settings: &mut Vec<Setting>, is_redis_conf: bool) -> Result<
         return Ok(Vec::new());
     }
     if is_port_zero || !has("tls-port") {
+        if value_of(settings, "tls-replication").is_some_and(|value| value.eq_ignore_ascii_case("yes")) {
+            keep_for_dialling(settings);
+        }
         return Ok(settings.extract_if(.., |(name, _)| is_about_tls(name)).map(|(name, _)| name).collect());
     }
     if let Some(name) = ["tls-key-file-pass", "tls-client-key-file-pass"].into_iter().find(|name| has(name)) {

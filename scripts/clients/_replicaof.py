@@ -1,0 +1,66 @@
+"""Helpers for the tests in which dht follows a Redis server."""
+
+from _replicas import ask, until
+from _resp import Error, Wire
+from redis_files import READ, ask_all, comparable, read_hashes
+
+Address = tuple[str, int]
+
+
+def info(address: Address, section: str = "replication") -> dict[str, str]:
+    lines = ask(address, "INFO", section).decode().splitlines()
+    return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+def catch_up(replica: Address, primary: Address) -> None:
+    """Waits until dht has applied everything that the primary has executed so far."""
+    offset = int(info(primary)["master_repl_offset"])
+
+    def has_caught_up() -> bool:
+        state = info(replica)
+        assert state.get("replicaof_stopped") != "1", state["replicaof_error"]
+        is_up = state.get("master_link_status") == "up" and state.get("master_port") == str(primary[1])
+        return is_up and int(state["slave_repl_offset"]) >= offset
+
+    until(has_caught_up, "dht to catch up")
+
+
+def follow(replica: Address, primary: Address) -> None:
+    assert ask(replica, "REPLICAOF", *primary) == b"OK"
+    catch_up(replica, primary)
+
+
+def await_error(replica: Address, text: str) -> None:
+    until(lambda: text in info(replica).get("replicaof_error", ""), f"the error {text!r}")
+
+
+def contents(address: Address, is_old: bool) -> dict:
+    """Returns all keys and libraries. Redis 6 can only show whether a key has an expiry, and has no libraries."""
+    found: dict = {}
+    with Wire(address) as wire:
+        for database in info(address, "keyspace"):
+            for key in ask_all(wire, [["SELECT", database[2:]], ["KEYS", "*"]])[1]:
+                kind, expiry = ask_all(wire, [["TYPE", key], ["PTTL" if is_old else "PEXPIRETIME", key]])
+                if kind in READ:
+                    command, *arguments = READ[kind]
+                    value = comparable(wire, kind, key, ask_all(wire, [[command, key, *arguments]])[0])
+                else:
+                    value = list(read_hashes(wire, [key]))
+                found[database, key] = kind, expiry >= 0 if is_old else expiry, value
+        if not is_old:
+            found["libraries"] = sorted(each[-1] for each in ask_all(wire, [["FUNCTION", "LIST", "WITHCODE"]])[0])
+    return found
+
+
+def check_equal(replica: Address, primary: Address, witness: Address | None = None) -> None:
+    """A key may also equal that of `witness`, a real replica, because Redis does not replicate every detail."""
+    is_old = isinstance(ask(primary, "PEXPIRETIME", "key"), Error)
+    theirs = contents(primary, is_old)
+    catch_up(replica, primary)
+    ours = contents(replica, is_old)
+    keys = [key for key in ours | theirs if ours.get(key) != theirs.get(key)]
+    if keys and witness:
+        catch_up(witness, primary)
+        theirs = contents(witness, is_old)
+    for key in keys:
+        assert ours.get(key) == theirs.get(key), f"{key} in dht and in Redis:\n{ours.get(key)}\n{theirs.get(key)}"

@@ -1,0 +1,235 @@
+"""REPLICAOF against the installed redis-server: roles, resynchronization, errors, crashes, and a replicated shard."""
+
+import contextlib
+import socket
+import sys
+import time
+import urllib.request
+from collections.abc import Iterator
+
+from _certificates import Authority
+from _ports import claim
+from _redis_server import Redis
+from _replicaof import Address, await_error, catch_up, check_equal, follow, info
+from _replicas import WAIT_SECONDS_MAX, Cluster, Processes, ask, until
+from _resp import Wire, decoded, encoded
+from _server import Server, run
+from redis_files import ask_all
+
+LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
+WAIT_MS = WAIT_SECONDS_MAX * 1000
+# The start of a snapshot with the key `k`, and an end without a checksum.
+RDB_START, RDB_END = b"REDIS0009\x00\x01k\x01v", b"\xff" + bytes(8)
+
+
+def primary(**options: object) -> Redis:
+    return Redis(**{"repl_diskless_sync": "no", "repl_diskless_sync_delay": 0, "hz": 100, **options})
+
+
+def promote(address: Address) -> bytes:
+    return ask(address, "REPLICAOF", "NO", "ONE")
+
+
+def stream(*lines: str) -> bytes:
+    return b"".join(encoded(line.encode().split()) for line in lines)
+
+
+@contextlib.contextmanager
+def scripted_primary(replica: Address) -> Iterator[socket.socket]:
+    """Lets dht follow a socket, which has sent all of a snapshot except for RDB_END."""
+    with socket.create_server(("127.0.0.1", claim())) as listener:
+        listener.settimeout(WAIT_SECONDS_MAX)
+        assert ask(replica, "REPLICAOF", *listener.getsockname()) == b"OK"
+        with listener.accept()[0] as link:
+            link.settimeout(WAIT_SECONDS_MAX)
+            link.sendall(b"+OK\r\n" * 4 + b"+FULLRESYNC %b 0\r\n" % (b"a" * 40))
+            link.sendall(b"$%d\r\n%b" % (len(RDB_START + RDB_END), RDB_START))
+            until(lambda: info(replica)["replicaof_copy"] == "partial", "the first key")
+            yield link
+
+
+class Durable(Processes):
+    """One dht with a data directory."""
+
+    def restart(self, *options: object) -> Address:
+        if self.processes:
+            self.kill("dht")
+        self.log("dht").write_text("")
+        self.spawn("dht", [sys.argv[1], "serve", "--port", 0, "--data", self.data("dht"), *options])
+        ready = until(lambda: self.log("dht").read_text().partition(" resp=127.0.0.1:")[2], "READY")
+        return "127.0.0.1", int(ready.split()[0])
+
+
+def test_replica_copies_everything_and_refuses_writes() -> None:
+    with primary(repl_diskless_sync="yes") as redis, Server() as dht, Wire(redis.resp) as source:
+        ask_all(source, [["FUNCTION", "LOAD", LIBRARY], ["SADD", "large", *range(50_000)], ["RPUSH", "jobs", 1]])
+        with Wire(dht.resp) as blocked, Wire(dht.resp) as queued, Wire(dht.resp) as subscriber:
+            subscriber.ask("SUBSCRIBE", "news")
+            ask_all(queued, [["SET", "old", 1], ["MULTI"], ["SET", "a", 1]])
+            blocked.send(stream("BLPOP jobs 0"))
+            until(lambda: info(dht.resp, "clients")["blocked_clients"] == "1", "BLPOP")
+            follow(dht.resp, redis.resp)
+            assert blocked.reply().startswith(b"-UNBLOCKED") and b"READONLY" in queued.ask("EXEC")
+            ask_all(source, [["PUBLISH", "news", "hello"], ["SET", "a", 5, "EX", 9999], ["SELECT", 3], ["INCR", "b"]])
+            assert source.ask("WAIT", 1, WAIT_MS) == b":1\r\n" and ask(dht.resp, "GET", "a") == b"5"
+            assert decoded(subscriber.reply())[2] == b"hello"
+        for write in ["SET a 1", "SET b 1", "MSET a 1 b 1", "FLUSHALL", "BLPOP jobs 0", "EVAL redis.call('del','a') 0"]:
+            assert ask(dht.resp, *write.split()).startswith(b"READONLY"), write
+        assert ask(dht.resp, "EVAL", "return redis.call('get','a')", 0) == b"5"
+        assert ask(dht.resp, "ROLE")[:4] == [b"slave", b"127.0.0.1", redis.resp[1], b"connected"]
+        assert ask(dht.resp, "SLAVEOF", *redis.resp) == b"OK Already connected to specified master"
+        with urllib.request.urlopen(f"http://{dht.keys['metrics']}/metrics") as page:
+            assert b"ringwise_dht_replicaof_full_syncs_total" in page.read()
+        check_equal(dht.resp, redis.resp)
+        assert source.ask("FAILOVER") == b"+OK\r\n"
+        until(lambda: info(redis.resp)["master_failover_state"] == "no-failover", "the end of FAILOVER")
+        assert ask(dht.resp, "INCR", "a") == 6 and ask(redis.resp, "INCR", "a").startswith(b"READONLY")
+
+
+def test_only_the_primary_expires_keys_and_promotion_applies_whole_transactions() -> None:
+    with Server() as dht, scripted_primary(dht.resp) as link, Wire(dht.resp) as client:
+        link.sendall(RDB_END + stream(f"SET late 1 PXAT {int(time.time()) * 1000 - 1}", "SET gone 1 PXAT 1"))
+        until(lambda: ask(dht.resp, "DBSIZE") == 3, "the keys")
+        assert ask_all(client, [["GET", "late"], ["EXISTS", "late"], ["KEYS", "l*"]]) == [None, 0, []]
+        link.sendall(stream("INCR late", "PERSIST late"))
+        for _ in range(50):
+            link.sendall(stream("MULTI", "INCR a", "INCR b", "EXEC") * 200)
+            assert len(set(decoded(client.ask("MGET", "a", "b")))) == 1
+        link.sendall(stream("MULTI", "INCR a"))
+        link.shutdown(socket.SHUT_WR)
+        assert promote(dht.resp) == b"OK"
+        assert ask(dht.resp, "MGET", "late", "a", "b") == [b"2", b"10000", b"10000"]
+        until(lambda: ask(dht.resp, "DBSIZE") == 4, "the expiry")
+
+
+def test_lost_link_and_failover_of_the_source_need_no_snapshot() -> None:
+    with primary() as first, primary() as second, Server() as dht, Wire(first.resp) as source:
+        follow(second.resp, first.resp)
+        ask_all(source, [["SELECT", 2], ["INCR", "n"], ["WAIT", 1, WAIT_MS]])
+        # A replica passes its primary's stream on, so only the snapshot names the selected database.
+        follow(dht.resp, second.resp)
+        source.ask("INCR", "n")
+        ask(second.resp, "CLIENT", "KILL", "TYPE", "replica")
+        ask_all(source, [["INCR", "n"], ["WAIT", 1, WAIT_MS]])
+        check_equal(dht.resp, second.resp)
+        follow(dht.resp, first.resp)
+        ask(first.resp, "CONFIG", "SET", "repl-ping-replica-period", 3600)
+        catch_up(second.resp, first.resp)
+        promote(second.resp)
+        ask(second.resp, "INCR", "n")
+        follow(dht.resp, second.resp)
+        check_equal(dht.resp, second.resp)
+        assert info(dht.resp)["master_replid"] == info(second.resp)["master_replid"]
+        assert info(dht.resp)["replicaof_full_syncs"] == "1"
+
+
+def test_wrong_primary_or_password_destroys_nothing() -> None:
+    with primary() as redis, Server() as dht:
+        ask(dht.resp, "SET", "own", 1)
+        ask(redis.resp, "ACL", "SETUSER", "copy", "on", ">secret", "+psync", "+replconf")
+        assert ask(dht.resp, "REPLICAOF", "127.0.0.1", 70000) == b"ERR Invalid master port"
+        cases = [(("127.0.0.1", claim()), "", "refuses"), (dht.resp, "", "another dht"), (redis.resp, "x", "WRONGPASS")]
+        for address, password, error in cases:
+            assert ask(dht.resp, "CONFIG", "SET", "masteruser", "copy", "masterauth", password) == b"OK"
+            assert ask(dht.resp, "CONFIG", "SET", "replicaof", "{} {}".format(*address)) == b"OK"
+            await_error(dht.resp, error)
+            assert promote(dht.resp) == b"OK" and ask(dht.resp, "GETSET", "own", 1) == b"1"
+        ask(dht.resp, "CONFIG", "SET", "masterauth", "secret")
+        follow(dht.resp, redis.resp)
+
+
+def test_change_that_cannot_be_applied_stops_replication() -> None:
+    cases = {
+        "JSON.SET doc $ 1": "modules",
+        "NOSUCH k": "does not have",
+        "SELECT 16": "database 16",
+        "LPUSH k 1": "WRONGTYPE",
+        f"SET k {'x' * 2000}": "--max-value",
+    }
+    with Server("--max-value", "1kb") as dht:
+        for command, error in cases.items():
+            with scripted_primary(dht.resp) as link:
+                link.sendall(RDB_END + stream("SET before 1", command, "SET after 1"))
+                await_error(dht.resp, error)
+                assert ask(dht.resp, "MGET", "before", "after") == [b"1", None]
+                assert b"REPLICATION PROMOTE" in promote(dht.resp)
+        with primary() as redis:
+            ask(redis.resp, "SET", "long", "x" * 2000)
+            ask(dht.resp, "REPLICAOF", *redis.resp)
+            await_error(dht.resp, 'key "long"')
+            ask(redis.resp, "SET", "long", "x")
+            follow(dht.resp, redis.resp)
+            ask(dht.resp, "CONFIG", "SET", "maxmemory", 1)
+            ask(redis.resp, "SET", "more", 1)
+            await_error(dht.resp, "maxmemory")
+
+
+def test_half_loaded_copy_is_not_promoted_after_a_crash() -> None:
+    with Durable() as node:
+        dht = node.restart()
+        with scripted_primary(dht):
+            assert b"REPLICATION PROMOTE" in promote(dht) and ask(dht, "SAVE") == b"OK"
+            dht = node.restart()
+        for request in ["GET a", "GET b", "DBSIZE", "SET a 1", "EVAL return(1) 0"]:
+            assert ask(dht, *request.split()).startswith(b"LOADING"), request
+        assert b"REPLICATION PROMOTE" in promote(dht) and info(dht, "persistence")["loading"] == "1"
+        assert ask(dht, "REPLICATION", "PROMOTE") == b"OK" and ask(dht, "GETSET", "k", 1) == b"v"
+
+
+def test_restart_resumes_and_does_not_undo_the_promotion() -> None:
+    with primary() as redis, Durable() as node:
+        for _ in range(2):
+            ask(redis.resp, "INCR", "n")
+            dht = node.restart("--replicaof", *redis.resp)
+            check_equal(dht, redis.resp)
+            with Wire(redis.resp) as source:
+                assert ask_all(source, [["INCR", "n"], ["WAIT", 1, WAIT_MS]])[1] == 1
+        assert info(redis.resp, "stats")["sync_full"] == "1" and promote(dht) == b"OK"
+        assert ask(node.restart("--replicaof", *redis.resp), "INCR", "n") == 5
+        until(lambda: "replicaof is ignored" in node.log("dht").read_text(), "the warning")
+
+
+def test_redis_conf_with_tls_and_password() -> None:
+    authority, port = Authority(), claim()
+    pair = authority.issue("redis")
+    files = {"tls-cert-file": pair.cert, "tls-key-file": pair.key, "tls-ca-cert-file": authority.cert}
+    with primary(tls_port=port, **files) as redis, Durable() as node:
+        ask(redis.resp, "SET", "k", "v")
+        ask(redis.resp, "CONFIG", "SET", "requirepass", "two words")
+        settings = {"slaveof": f"localhost {port}", "masterauth": '"two words"', "tls-replication": "yes", **files}
+        conf = node.folder / "redis.conf"
+        conf.write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
+        dht = node.restart("--config", conf)
+        until(lambda: ask(dht, "GET", "k") == b"v", "the key")
+        assert promote(dht) == b"OK"
+
+
+def test_new_leader_carries_on() -> None:
+    with primary() as redis, Cluster(sys.argv[1]) as cluster, Wire(redis.resp) as source:
+        cluster.form()
+        source.socket.settimeout(WAIT_SECONDS_MAX)
+
+        def through_any(*words: object) -> bytes:
+            return ask(cluster.addresses[max(cluster.processes)], *words)
+
+        until(lambda: through_any("REPLICAOF", *redis.resp).startswith(b"OK"), "REPLICAOF")
+        writes = [["INCR", f"n{number % 7}"] for number in range(700)]
+        for disturb in [lambda node: ask(cluster.addresses[node], "FAILOVER"), cluster.kill]:
+            ask_all(source, [*writes, ["WAIT", 1, WAIT_MS], *writes])
+            disturb(cluster.leader())
+        assert ask_all(source, [*writes, ["WAIT", 1, WAIT_MS]])[-1] == 1
+        until(lambda: through_any("SET", "a", 1).startswith(b"READONLY"), "READONLY")
+        until(lambda: through_any("ACL", "SETUSER", "ann") == b"OK", "a change of the users")
+        until(lambda: b"REPLICAOF NO ONE" in through_any("SHARDING", "REBALANCE", "CONFIRM"), "the refusal")
+        until(lambda: through_any("REPLICAOF", "NO", "ONE") == b"OK", "the promotion")
+        until(lambda: through_any("MGET", *(f"n{number}" for number in range(7))) == [b"500"] * 7, "the counters")
+        until(lambda: through_any("SET", "a", 1) == b"OK", "a write")
+        cluster.options = ("--shard", "second")
+        cluster.add(4, through=cluster.leader())
+        leader = cluster.addresses[cluster.leader(set(cluster.processes) - {4})]
+        until(lambda: b"second" in ask(leader, "SHARDING", "STATUS"), "the second shard")
+        until(lambda: b"several shards" in ask(leader, "REPLICAOF", *redis.resp), "the refusal")
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

@@ -1,0 +1,87 @@
+"""A dht that follows each version of Redis and Valkey has equal contents after the random requests of compare_redis.py.
+
+    replicaof_contents.py DHT [--full] [SERVER...]
+
+--full runs more seeds, and adds Redis 6. The servers default to those of compare_redis.py.
+"""
+
+import random
+import sys
+
+import _requests
+from _allowed import is_comparable
+from _redis_server import Redis
+from _reference_servers import install, references, version_of
+from _replicaof import Address, catch_up, check_equal, follow
+from _replicas import ask
+from _resp import Wire, encoded
+from _server import Server, run
+
+IS_FULL = "--full" in sys.argv
+ROUNDS = 34 if IS_FULL else 1
+REQUESTS_PER_FAMILY = 60
+# These commands would take over the connection, or do not exist inside a transaction.
+EXCLUDED = ("subscribe", "sync", "replconf", "monitor", "script|debug")
+# Some versions of Redis overflow or crash if these commands have a number near the limits of 64 bits.
+OVERFLOWING = ("bitfield", "decrby", "lset", "setrange")
+
+
+def is_defined(request: _requests.Request, version: tuple) -> bool:
+    overflows = request.name in OVERFLOWING and any(b"922337203685477" in word for word in request.words)
+    return not overflows and is_comparable(request, version)
+
+
+def write_randomly(primary: Address, seed: str, family: str, known: set[str], version: tuple) -> list:
+    """Sends requests in transactions, where no command blocks. Redis 7 replicates a single write without MULTI."""
+    source = random.Random(seed)
+    names = [name for name in _requests.DATA if _requests.FORMS.get(name, name).split("|")[0] in known]
+    names = [name for name in names if not any(word in name for word in EXCLUDED)]
+    weights = [20 if name in _requests.FAMILIES[family] else 1 for name in names]
+    requests = _requests.initial_keys(source, names, family)
+    for name in source.choices(names, weights, k=REQUESTS_PER_FAMILY):
+        requests.append(_requests.request(source, False, name, names))
+    sent = [each.words for each in requests if each.words and is_defined(each, version)]
+    with Wire(primary) as wire:
+        wire.ask("SELECT", source.choice([0, 0, 1]))
+        for words in sent:
+            wire.send(b"".join(map(encoded, [[b"MULTI"], words, [b"EXEC"]])))
+            for _ in range(3):
+                wire.reply()
+    return sent
+
+
+def check_server(program: str, is_diskless: bool) -> None:
+    version = version_of(program)
+    options = {"repl_diskless_sync": "yes" if is_diskless else "no", "repl_diskless_sync_delay": 0, "hz": 100}
+    with Redis(program, **options) as redis, Redis(program) as witness, Server("--max-value", "512mb") as dht:
+        known = {row[0].decode() for row in ask(redis.resp, "COMMAND")}
+        ask(witness.resp, "REPLICAOF", *redis.resp)
+        for number in range(ROUNDS):
+            for index, family in enumerate(_requests.FAMILIES):
+                seed = f"{family} {number}"
+                sent = write_randomly(redis.resp, seed, family, known, version)
+                # In each round, the keys of another family arrive in a snapshot.
+                if index == number % len(_requests.FAMILIES):
+                    assert ask(dht.resp, "REPLICAOF", "NO", "ONE") == b"OK"
+                    follow(dht.resp, redis.resp)
+                    catch_up(witness.resp, redis.resp)
+                try:
+                    check_equal(dht.resp, redis.resp, witness.resp)
+                except AssertionError:
+                    print(*map(_requests.shown, sent), f"{program}, seed {seed}", sep="\n")
+                    raise
+                ask(redis.resp, "FLUSHALL")
+
+
+def test_contents_are_equal_after_random_requests() -> None:
+    programs = [word for word in sys.argv[2:] if word != "--full"]
+    if not programs:
+        servers, unavailable = references()
+        print(*unavailable, sep="\n", end="")
+        programs = [server.program for server in servers] + ([install("redis-server", "6.2.6")] if IS_FULL else [])
+    for number, program in enumerate(programs):
+        check_server(program, is_diskless=number % 2 == 1)
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

@@ -1,0 +1,270 @@
+//! This core's side of [REPLICAOF](crate::replicaof): it refuses the commands that a replica must not execute, and runs the batches.
+
+use super::Engine;
+use crate::commands::request;
+use crate::commands::row::{Command, Flags, Handler, READONLY, WRITE};
+use crate::commands::server_command::RoleChange;
+use crate::config::replica_of::Primary;
+use crate::config::{Config, Durability};
+use crate::execution::outbox::{ReplicaOfEvent, Shipment};
+use crate::execution::replies::{self, Header, Kind};
+use crate::execution::transaction::Transaction;
+use crate::keyspace::store::Store;
+use crate::keyspace::upstream::Upstream;
+use crate::log::SEQUENCER;
+use crate::message::{DhtContext, LogState};
+use crate::protocol::errors::{Error, Result, StorageError};
+use crate::protocol::reply::{Reply, ReplyTo};
+use crate::replicaof::batch::{Batch, Outcome};
+use crate::replicaof::{Answer, Node, Order, Receiver};
+use crate::stats::replicaof::ReplicaOfStatus;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{ConnId, Instant};
+use std::sync::Arc;
+
+const READ_ONLY: Error = Error::new("READONLY You can't write against a read only replica.");
+const LOADING: Error = Error::new("LOADING Redis is loading the dataset in memory");
+
+#[derive(Debug, Default)]
+pub(super) struct Following {
+    /// This core's copy of the store's state, which stays available while the store is lent.
+    upstream: Arc<Upstream>,
+    /// Commands with any of these flags are refused.
+    pub(super) refused: Flags,
+    /// The primary of the configuration has been neither stored nor dismissed yet.
+    is_starting: bool,
+    must_unblock_clients: bool,
+    /// This field and the following ones are used only on core 0. The receiver is created when it is first needed.
+    receiver: Option<Box<Receiver>>,
+    configured: Option<Primary>,
+    applied: Option<Box<Batch>>,
+    last_turn_at: Instant,
+}
+
+impl Following {
+    /// Fails if a command with these flags must be refused.
+    #[inline]
+    pub(super) fn check(&self, flags: Flags) -> Result {
+        match self.refused & flags {
+            0 => Ok(()),
+            _ if self.upstream.is_loading() => Err(LOADING),
+            _ => Err(READ_ONLY),
+        }
+    }
+}
+
+impl Engine {
+    /// Sets the primary of the configuration. It must be called before the recovery.
+    pub(crate) fn configure_primary(&mut self, primary: Option<&Primary>) {
+        self.following.is_starting = primary.is_some();
+        self.following.configured = primary.cloned();
+    }
+
+    pub(crate) fn follows_primary(&self) -> bool {
+        self.following.refused != 0
+    }
+
+    pub(crate) fn primary(&self) -> Option<&Primary> {
+        self.following.upstream.primary.as_ref()
+    }
+
+    /// Must be called whenever the store's state may have changed, before the store is used or lent again.
+    pub(super) fn copy_upstream(&mut self) {
+        let state = &mut self.following;
+        if let Some(store) =
+            self.store.as_ref().filter(|store| !Arc::ptr_eq(&store.upstream, &state.upstream))
+        {
+            state.upstream = store.upstream.clone();
+            self.update_refusals();
+        }
+    }
+
+    fn update_refusals(&mut self) {
+        let state = &mut self.following;
+        let follows =
+            state.upstream.primary.is_some() || (state.is_starting && !state.upstream.is_set_by_command);
+        state.must_unblock_clients |= follows && state.refused == 0;
+        state.refused =
+            if follows { WRITE } else { 0 } | if state.upstream.is_loading() { READONLY } else { 0 };
+        if self.shard.core == SEQUENCER && (follows || state.is_starting) {
+            state.receiver.get_or_insert_default();
+        }
+        self.apply_role();
+    }
+
+    /// Returns true once after this node has become a replica.
+    pub(crate) fn take_must_unblock_clients(&mut self) -> bool {
+        core::mem::take(&mut self.following.must_unblock_clients)
+    }
+
+    /// Checks a command when it is read. The role may still change, so data commands are checked again when they are executed.
+    #[inline]
+    pub(crate) fn check_replica_allows(&self, command: &Command) -> Result {
+        if !self.follows_primary() {
+            return Ok(());
+        }
+        let needs_data =
+            matches!(command.handler, Handler::Script(_)) || matches!(command.name, "ping" | "sync");
+        self.following.check(command.flags | if needs_data { READONLY } else { 0 })
+    }
+
+    /// Replaces the admission of a transaction on a replica. Changes of the users remain possible there.
+    #[cold]
+    pub(super) fn admit_on_replica(&self, transaction: &mut Transaction) {
+        let mut is_refused = false;
+        request::for_each(&transaction.requests, |request| {
+            is_refused |= self.check_replica_allows(request.command).is_err()
+        });
+        transaction.writes |= is_refused;
+        transaction.admission.log = match self.log_state {
+            _ if is_refused || transaction.has_scripts => self.following.check(WRITE).err(),
+            LogState::Refusing(error) => Some(error.into()),
+            LogState::Open | LogState::Congested => None,
+        };
+    }
+
+    pub(crate) fn change_role(&mut self, change: RoleChange, reply_to: ReplyTo) {
+        let order = Order { change, client: Some((self.shard.core, reply_to)) };
+        self.outbox.ship(SEQUENCER, Shipment::ReplicaOf(ReplicaOfEvent::Order(Box::new(order))));
+    }
+
+    pub(super) fn on_replicaof_event(&mut self, event: ReplicaOfEvent, cx: &mut impl DhtContext) {
+        match event {
+            ReplicaOfEvent::Order(order) => self.following.receiver.get_or_insert_default().add_order(*order),
+            ReplicaOfEvent::Applied(batch) => self.following.applied = Some(batch),
+            ReplicaOfEvent::Started => {
+                self.following.is_starting = false;
+                self.update_refusals();
+            }
+        }
+        // The receiver may already have run in this turn.
+        cx.set_timer(Timer::PrimaryBatch.id(), Duration::ZERO);
+    }
+
+    /// Applies a batch at the last stop of its transaction, and returns it to core 0 after its effects.
+    pub(super) fn apply_primary_batch(&mut self, mut batch: Box<Batch>, stores: &mut [Box<Store>]) {
+        match self.log_state {
+            LogState::Refusing(error) => batch.outcome = Outcome::Refused(error.into()),
+            _ if batch.term != self.journal.term => {
+                batch.outcome = Outcome::Refused(StorageError::NotLeader.into())
+            }
+            _ => batch.apply(stores, &mut self.journal, &self.limits, &mut self.stats, self.now),
+        }
+        self.end_execution();
+        self.send_effects();
+        self.outbox.ship(SEQUENCER, Shipment::ReplicaOf(ReplicaOfEvent::Applied(batch)));
+    }
+
+    /// Returns the receiver if `conn` is its link to the primary.
+    pub(crate) fn receiver_of(&mut self, conn: ConnId) -> Option<&mut Receiver> {
+        self.following.receiver.as_deref_mut().filter(|receiver| receiver.owns(conn))
+    }
+
+    pub(crate) fn is_applying_primary_batch(&self) -> bool {
+        self.following.receiver.as_ref().is_some_and(|receiver| receiver.is_applying)
+    }
+
+    /// Lets the receiver work at the end of a turn. `is_running` is false during a shutdown.
+    pub(crate) fn run_receiver(
+        &mut self,
+        config: &Config,
+        tls_port: Option<u16>,
+        is_running: bool,
+        cx: &mut impl DhtContext,
+    ) {
+        let Some(mut receiver) = self.following.receiver.take() else { return };
+        self.following.last_turn_at = cx.now();
+        self.order_configured_primary(&mut receiver);
+        let applied = self.following.applied.take();
+        let is_logged = applied.is_some() && config.durability != Durability::Memory;
+        let log_batch = if is_logged { self.request_durability() } else { 0 };
+        let node = Node {
+            upstream: &self.following.upstream,
+            config,
+            settings: &self.settings.replica_of,
+            journal: &self.journal,
+            tls_port,
+            has_other_shards: self.topology().is_some_and(|topology| topology.has_several_shards()),
+        };
+        applied.into_iter().for_each(|batch| receiver.on_applied(*batch, log_batch, &node, cx));
+        match self.log_state {
+            _ if !is_running => receiver.suspend(&"ERR the server is shutting down".into(), cx),
+            LogState::Refusing(error) => receiver.suspend(&error.into(), cx),
+            _ if !self.is_leading() => receiver.suspend(&StorageError::NotLeader.into(), cx),
+            // A lease shows that all cores have applied the entries of earlier leaders.
+            state => {
+                if receiver.advance(&node, cx)
+                    && state == LogState::Open
+                    && self.replicated.as_mut().is_none_or(|replicated| replicated.may_lead(cx.now()))
+                {
+                    self.submit(Transaction::for_primary_batch(
+                        receiver.take_batch(self.journal.term),
+                        self.shard,
+                    ));
+                }
+            }
+        }
+        self.send_answers(&mut receiver, config);
+        self.following.receiver = Some(receiver);
+    }
+
+    fn is_leading(&self) -> bool {
+        self.replicated.as_ref().is_none_or(|replicated| replicated.is_leading())
+    }
+
+    /// Decides about the primary of the configuration as soon as a leader is known. If the setting waited until this node became the
+    /// leader, it could replace the shard's data at any later time.
+    fn order_configured_primary(&mut self, receiver: &mut Receiver) {
+        let view = self.replicated.as_ref().map(|replicated| &replicated.view);
+        let has_other_leader = view.is_some_and(|view| view.leader.is_some() && !view.is_leader());
+        let is_decided = has_other_leader || self.is_leading();
+        let Some(primary) = self.following.configured.take_if(|_| is_decided) else { return };
+        let status = if self.primary() == Some(&primary) {
+            Ok("OK")
+        } else if has_other_leader {
+            Err("another node leads the shard; INFO replication shows whether the shard has a primary".into())
+        } else if self.following.upstream.is_set_by_command {
+            Err("a REPLICAOF command has overridden it; remove it from the configuration".into())
+        } else {
+            return receiver.add_order(Order { change: RoleChange::Follow(primary), client: None });
+        };
+        receiver.answers.push_back(Answer { client: None, status, after: 0 });
+    }
+
+    fn send_answers(&mut self, receiver: &mut Receiver, config: &Config) {
+        // A replicated node closes the connection instead, because the change may still be committed.
+        if let (LogState::Refusing(error), None) = (self.log_state, &self.replicated) {
+            receiver
+                .answers
+                .iter_mut()
+                .for_each(|answer| (answer.status, answer.after) = (Err(error.into()), 0));
+        }
+        while let Some(answer) = receiver.answers.pop_front_if(|answer| self.journal.is_durable(answer.after))
+        {
+            if let Some((home, to)) = answer.client {
+                let header = Header { to, kind: Kind::Reply, is_write: false };
+                let _ = replies::write(header, self.outbox.replies(home), |into| {
+                    Reply::write(into, to.format, |reply| {
+                        answer.status.map(|status| reply.resp().simple(status))
+                    })
+                });
+                continue;
+            }
+            if let (Err(why), Some(warn)) = (answer.status, config.warn) {
+                warn(&format!("the setting replicaof is ignored: {}", why.text().trim_start_matches("ERR ")));
+            }
+            self.shard
+                .all_cores()
+                .for_each(|core| self.outbox.ship(core, Shipment::ReplicaOf(ReplicaOfEvent::Started)));
+        }
+    }
+
+    /// Returns `None` except on core 0.
+    pub(crate) fn replicaof_status(&self) -> Option<ReplicaOfStatus> {
+        let Following { upstream, receiver, last_turn_at, .. } = &self.following;
+        let status = receiver.as_ref().map(|receiver| receiver.status(upstream, *last_turn_at));
+        let is_receiver = !self.journal.is_following;
+        (self.shard.core == SEQUENCER).then(|| ReplicaOfStatus { is_receiver, ..status.unwrap_or_default() })
+    }
+}
