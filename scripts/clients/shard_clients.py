@@ -45,7 +45,13 @@ class Shards(Cluster):
         return self.addresses[node][0], port
 
     def move(self, *words: str) -> None:
-        number = json.loads(self.ask(B, "SHARDING", *words, "CONFIRM"))["id"]
+        def begin() -> bytes | None:
+            reply = self.ask(B, "SHARDING", *words, "CONFIRM")
+            return None if reply.startswith((b"TRYAGAIN", b"CLUSTERDOWN")) else reply
+
+        plan = until(begin, "the coordinator to reach all shards")
+        assert not isinstance(plan, Error), plan
+        number = json.loads(plan)["id"]
 
         def has_ended(node: int) -> bool:
             return (json.loads(self.ask(node, "SHARDING", "STATUS"))["last_operation"] or {}).get("id") == number
@@ -127,6 +133,7 @@ def check_redirects(shards: Shards) -> None:
         assert moved == shards.moved(other, B) and aborted.startswith(b"EXECABORT")
         assert wire.ask("MGET", own, other).startswith(b"-CROSSSLOT")
         assert b"redis_mode:cluster" in wire.ask("INFO") and b"cluster" in wire.ask("HELLO")
+    assert shards.ask(A, "WAIT", 1, 0) == 1
     with Wire(shards.at(A_REPLICA)) as wire:
         replies = pipeline(wire, f"GET {own}", "READONLY", f"GET {own}", f"DEL {own}", f"GET {other}")
         assert replies == [shards.moved(own, A), b"OK", b"1", shards.moved(own, A), shards.moved(other, B)], replies
