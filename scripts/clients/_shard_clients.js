@@ -10,7 +10,7 @@ const [host, port] = process.argv.slice(2);
 /** @returns {Promise<void>} */
 async function main() {
   const ioredis = new Redis.Cluster([{ host, port: Number(port) }]);
-  const nodeRedis = createCluster({ rootNodes: [{ url: `redis://${host}:${port}` }] });
+  const nodeRedis = createCluster({ rootNodes: [{ url: `redis://${host}:${port}` }], useReplicas: true });
   await nodeRedis.connect();
   for (let number = 0; number < 10; number++) {
     const key = `node:${port}:${number}`;

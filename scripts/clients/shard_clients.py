@@ -237,13 +237,18 @@ def test_the_ordinary_ports_can_be_announced() -> None:
     options = ["--cluster-announce", "node", "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
     tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
     with Shards(sys.argv[1]) as shards:
+        users = shards.folder / "users.acl"
+        users.write_text("user default on nopass ~* &* +@all\nuser reader on >secret ~* +get +eval\n")
         for node in (A, B):
-            shards.launch(node, *options, "--tls-links", "off")
+            shards.launch(node, *options, "--tls-links", "off", "--aclfile", users)
         with Wire(shards.addresses[B]) as wire:
             before, _, after = pipeline(wire, "INCR key", "CLUSTER SLOTS", "INCR key")
             assert (before, after) == (1, shards.moved("key", A, PORT))
         with redis.RedisCluster(*shards.at(B, TLS_PORT), **tls) as client:
             assert client.incr("key") == 2 and client.get_node_from_key("key").port == TLS_PORT
+        with Wire(shards.addresses[B]) as wire:
+            assert pipeline(wire, "INCR key", "AUTH reader secret", "GET key") == [3, b"OK", b"3"]
+            assert b"'del'" in wire.ask("EVAL", "return redis.call('del', KEYS[1])", 1, "key")
 
 
 if __name__ == "__main__":

@@ -56,7 +56,7 @@ fn every_core_is_a_node_with_its_own_port() {
     assert_eq!([&*cores[0].2, &*cores[1].2], ["master", "myself,master"]);
     let my_id = reply(&config, true, ClusterQuery::MyId);
     assert_eq!(my_id, format!("$40\r\n{}\r\n", cores[1].0));
-    assert!(cores.iter().all(|line| line.0.len() == ID_LENGTH));
+    assert!(cores.iter().all(|line| line.0.len() == 40));
 }
 
 #[test]
