@@ -87,12 +87,13 @@ function tell(told) {
   );
 }
 
-Promise.all([import("/keys.js"), import("/replication.js")]).then(([{ keyTables }, { replicationPanel }]) => {
+Promise.all([import("/keys.js"), import("/replication.js"), import("/shards.js")]).then(([{ keyTables }, { replicationPanel }, { shardsPanel }]) => {
   const refreshReplication = replicationPanel(kit);
+  const refreshShards = shardsPanel(kit);
   const refreshKeys = keyTables(kit);
   kit.live("/live", (told) => {
     tell(told);
     refreshKeys();
-    refreshReplication();
+    refreshReplication().then(refreshShards);
   });
 });

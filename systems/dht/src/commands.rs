@@ -11,6 +11,7 @@ pub(crate) mod attempt;
 mod bitmaps;
 mod cluster;
 mod connection;
+mod definitions;
 pub(crate) mod describe;
 mod dump;
 mod expiry;

@@ -6,6 +6,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod checks;
+mod deliveries;
 mod durability;
 mod exec;
 mod executor;
@@ -61,6 +62,7 @@ use crate::replication::Replica;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
 use checks::CheckSteps;
+use deliveries::Deliveries;
 use durability::HeldReplies;
 use exports::Exports;
 use following::Following;
@@ -121,6 +123,7 @@ pub(crate) struct Engine {
     surveys: Surveys,
     held: HeldReplies,
     outgoing_events: OutgoingEvents,
+    pub(crate) deliveries: Deliveries,
     log_state: LogState,
     /// The value of the journal's change counter at the last batch.
     changes_sent: u64,
@@ -176,6 +179,7 @@ impl Engine {
             surveys: Surveys::default(),
             held: HeldReplies::default(),
             outgoing_events: OutgoingEvents::new(),
+            deliveries: Deliveries::default(),
             log_state: LogState::Open,
             changes_sent: 0,
             is_batch_awaited: false,
@@ -378,6 +382,7 @@ impl Engine {
             Shipment::ReplicaOf(event) => self.on_replicaof_event(event, cx),
             Shipment::Migration(shipment) => self.on_migration_shipment(from, *shipment, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
+            Shipment::Delivered(count) => self.deliveries.confirm(count, &mut self.outbox),
             Shipment::Topic(change) => self.on_topic_change(from, change),
             Shipment::Event(_)
             | Shipment::Tracking(_)

@@ -9,6 +9,7 @@ mod blocking;
 pub(crate) mod checksum;
 mod collections;
 pub(crate) mod databases;
+pub(crate) mod definitions;
 pub(crate) mod directory;
 pub(crate) mod effect;
 pub(crate) mod events;
@@ -49,7 +50,6 @@ mod watches;
 
 use crate::config::keyspace_events::Class;
 use crate::values::ValueRef;
-use directory::TopicKind;
 use effect::Effect;
 use events::Events;
 use journal::Journal;
@@ -82,8 +82,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) client: u64,
     /// A scan continues on the next core only if that core's number is below this value.
     pub(crate) scan_end: u16,
-    /// The request has arrived at a core's own port. This field is set only for single commands on whole stores.
-    pub(crate) is_at_core_port: bool,
+    /// The request comes from a cluster client, which sends a change of the functions or users to every port that it knows.
+    pub(crate) may_be_repeated: bool,
     /// Whether some slots belong to other nodes. This field is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
     /// Whether the keys of other cores are copies, whose changes are discarded.
@@ -123,7 +123,7 @@ impl<'a> Keyspace<'a> {
             database: 0,
             client: 0,
             scan_end: 0,
-            is_at_core_port: false,
+            may_be_repeated: false,
             has_other_nodes: false,
             has_copies: false,
             is_in_script: false,
@@ -169,11 +169,6 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub(crate) fn events(&mut self) -> &mut Events {
         &mut self.journal.events
-    }
-
-    /// Queues a message for the subscribers of a channel and of the patterns that match it, and returns their number.
-    pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
-        self.journal.events.publish(TopicKind::Channel, channel, message)
     }
 
     /// Returns a generator for one command's random choices.

@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod broadcast;
 mod clients;
 mod cluster;
 mod commands;

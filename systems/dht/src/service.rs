@@ -4,6 +4,7 @@ mod access;
 mod acknowledgements;
 mod acl_commands;
 mod blocking;
+mod broadcasts;
 mod cluster_commands;
 mod deliveries;
 mod dial_queue;
@@ -38,6 +39,7 @@ pub(crate) mod with_settings;
 
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLog;
+use crate::broadcast::Broadcaster;
 use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
 use crate::commands::server_command::Query;
@@ -103,6 +105,7 @@ pub struct Dht {
     nodes: NodeConnections,
     queries: Slab<PendingQuery>,
     scripts: ScriptBatch,
+    broadcaster: Broadcaster,
     invalidations: InvalidationDelivery,
     snapshots: SnapshotRequests,
     exports: Exports,
@@ -160,6 +163,7 @@ impl Service for Dht {
             nodes: NodeConnections::new(&config),
             queries: Slab::new(),
             scripts: ScriptBatch::default(),
+            broadcaster: Broadcaster::default(),
             invalidations: InvalidationDelivery::default(),
             snapshots: SnapshotRequests::default(),
             exports: Exports::default(),
@@ -364,6 +368,7 @@ impl Service for Dht {
         }
         self.engine.continue_migration(cx);
         self.deliver_own_shipments(cx);
+        self.flush_broadcasts(cx);
         self.announce_topics();
         self.engine.end_turn(cx);
         self.refresh_users(cx);
@@ -413,6 +418,7 @@ impl Service for Dht {
             // The work of these timers is done at the end of the turn.
             Some(Timer::Migration | Timer::SlotDrain) => {}
             Some(Timer::Replica) => self.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
+            Some(Timer::Broadcast) => self.broadcaster.has_work = true,
             Some(Timer::Access) => self.retry_waiting(cx),
             Some(Timer::OpeningPipes) => self.opening_pipes.evict(cx),
             Some(Timer::OutdatedPipes) => self.end_outdated_links(cx),
@@ -437,6 +443,7 @@ impl Service for Dht {
         metrics::write(&self.engine.stats.since_start(self.core_stats()), into);
         self.engine.replica.iter().for_each(|replica| replica.write_metrics(into));
         self.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
+        self.write_shard_metrics(into);
         self.metrics_server.metrics(into);
     }
 }
@@ -555,6 +562,7 @@ impl Dht {
             match request.to {
                 PageRoute::Keys => self.query_for_page(Query::KeySurvey, request.id, cx),
                 PageRoute::Replication => self.query_for_page(Query::ClusterStatus, request.id, cx),
+                PageRoute::Shards => self.respond_shards(request.id, cx),
                 PageRoute::Health { must_lead } => self.respond_health(request.id, must_lead, cx),
             }
         }

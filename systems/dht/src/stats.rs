@@ -11,6 +11,7 @@ pub(crate) mod recent_traffic;
 pub(crate) mod replicaof;
 pub(crate) mod replication;
 pub(crate) mod runtime_stats;
+pub(crate) mod shards;
 pub(crate) mod slow_request;
 pub(crate) mod slowlog;
 

@@ -40,6 +40,8 @@ pub(crate) enum Timer {
     LongScript,
     /// Drives the Raft group and the links to the other members.
     Replica,
+    /// Ends a wait for the acknowledgements of other shards, or repeats a job on the definitions.
+    Broadcast,
     /// Retries the requests that wait for a leader or a lease.
     Access,
     /// Ends the pipes to a former leader.
@@ -57,7 +59,7 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 26] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -76,6 +78,7 @@ impl Timer {
         Self::Pause,
         Self::LongScript,
         Self::Replica,
+        Self::Broadcast,
         Self::Access,
         Self::OutdatedPipes,
         Self::CheckStep,

@@ -38,6 +38,7 @@ const TABLE: &[Layers] = &[
             "log",
             "replicaof",
             "replication",
+            "broadcast",
             "cluster",
             "execution",
             "clients",

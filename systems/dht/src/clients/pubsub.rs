@@ -136,6 +136,7 @@ impl Clients {
     /// The caller must first put back any session that it has taken out of the collection.
     pub(crate) fn deliver_event(&mut self, event: &Event, cx: &mut impl Context) -> usize {
         match event {
+            Event::Outbound(_) => unreachable!("the broadcaster receives these events"),
             Event::Command(line) => {
                 self.fan_out(TopicKind::Monitor, b"", Audience::Users, |_| line.clone(), cx)
             }

@@ -28,7 +28,8 @@ const ANY_STORE: Reach = Reach::One(|_| None);
 pub(super) const FAMILY: Family = Family { group: "server", categories: &[], commands: &[
     container("acl", "Manages users and their permissions."),
     on_server("acl|cat", -2, OPEN, cat, "Lists the categories, or the commands of one category."),
-    on_stores("acl|deluser", -3, CHANGES, Reach::Node, delete_users, "Removes users and disconnects their clients."),
+    on_stores("acl|deluser", -3, CHANGES, Reach::Node, |a, k, r| k.change_definitions(|k| delete_users(a, k, r)),
+        "Removes users and disconnects their clients."),
     on_server("acl|dryrun", -4, OPERATOR, |args| Ok(ServerCommand::Acl(AclCommand::DryRun(args))), "Checks whether a user may send a request."),
     on_server("acl|genpass", -2, OPEN, generate_password, "Returns a random password."),
     on_stores("acl|getuser", 3, OPERATOR, ANY_STORE, get_user, "Describes a user."),
@@ -37,10 +38,11 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("acl|load", 2, OPERATOR, |_| Ok(ServerCommand::Acl(AclCommand::Load)), "Replaces the users with those of the ACL file."),
     on_server("acl|log", -2, OPERATOR, log, "Returns or removes the recent denials."),
     on_server("acl|save", 2, OPERATOR, |_| Ok(ServerCommand::Acl(AclCommand::Save)), "Writes the users to the ACL file."),
-    on_stores("acl|setuser", -3, CHANGES, Reach::Node, set_user, "Creates or changes a user."),
+    on_stores("acl|setuser", -3, CHANGES, Reach::Node, |a, k, r| k.change_definitions(|k| set_user(a, k, r)),
+        "Creates or changes a user."),
     on_stores("acl|users", 2, OPERATOR, ANY_STORE, |a, k, r| list(a, k, r, |user| user.name.as_bytes().to_vec()), "Returns the names of all users."),
     on_server("acl|whoami", 2, OPEN, |_| Ok(ServerCommand::Acl(AclCommand::WhoAmI)), "Returns the user of the connection."),
-    on_stores("acl-replace", 2, CHANGES | INTERNAL, Reach::Node, replace_users, ""),
+    on_stores("acl-replace", 2, CHANGES | INTERNAL, Reach::Node, |a, k, r| k.change_definitions(|k| replace_users(a, k, r)), ""),
 ]};
 
 const HELP: &[&str] = &[
@@ -98,9 +100,9 @@ fn log(args: Args<'_>) -> Result<ServerCommand<'_>> {
 
 /// `ACL SETUSER name [rule …]`. After an error, nothing has changed.
 fn set_user(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    // A cluster client sends the request to the port of every core. The request must take effect only once, because some rules are not
+    // A cluster client sends the request to every core or node. The request must take effect only once, because some rules are not
     // idempotent.
-    let request = keyspace.is_at_core_port.then(|| args.from(1).fold(0, XxHash3_64::oneshot_with_seed));
+    let request = keyspace.may_be_repeated.then(|| args.from(1).fold(0, XxHash3_64::oneshot_with_seed));
     if request.is_none() || request != keyspace.users().last_request {
         let new_id = keyspace.random().next_u64();
         let users = keyspace.users();

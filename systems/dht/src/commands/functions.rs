@@ -1,6 +1,6 @@
 //! FCALL and FUNCTION. The engine runs the functions, because they call other commands.
 //!
-//! A cluster client sends FUNCTION LOAD and FUNCTION DELETE to the port of every core, but all cores share the libraries. At those ports,
+//! A cluster client sends FUNCTION LOAD, RESTORE and DELETE to every core or shard, although they share the libraries. For such a client,
 //! it is therefore not an error to load the same code again or to delete a library that is already gone.
 
 use crate::commands::args::Args;
@@ -24,15 +24,19 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
     running("fcall", MAY_REPLICATE, ProgramName::Function, "Calls a function."),
     running("fcall_ro", READONLY, ProgramName::Function, "Calls a function that only reads."),
     container("function", "Manages libraries of functions."),
-    on_stores("function|delete", 3, CHANGES, Reach::Node, delete, "Removes a library."),
+    on_stores("function|delete", 3, CHANGES, Reach::Node, |a, k, r| k.change_definitions(|k| delete(a, k, r)),
+        "Removes a library."),
     on_stores("function|dump", 2, NOSCRIPT, Reach::Node, dump, "Returns all libraries as a payload for FUNCTION RESTORE."),
-    on_stores("function|flush", -2, CHANGES, Reach::Node, flush, "Removes all libraries."),
+    on_stores("function|flush", -2, CHANGES, Reach::Node, |a, k, r| k.change_definitions(|k| flush(a, k, r)),
+        "Removes all libraries."),
     on_server("function|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
     on_server("function|kill", 2, NOSCRIPT | ALLOW_BUSY, |_| Ok(ServerCommand::KillScript { is_function: true }),
         "Ends the running function, unless it has written."),
     on_stores("function|list", -2, NOSCRIPT, Reach::Node, list, "Describes the libraries and their functions."),
-    on_stores("function|load", -3, CHANGES | DENYOOM, Reach::Node, load, "Adds or replaces a library."),
-    on_stores("function|restore", -3, CHANGES | DENYOOM, Reach::Node, restore, "Adds the libraries of a payload."),
+    on_stores("function|load", -3, CHANGES | DENYOOM, Reach::Node, |a, k, r| k.change_definitions(|k| load(a, k, r)),
+        "Adds or replaces a library."),
+    on_stores("function|restore", -3, CHANGES | DENYOOM, Reach::Node, |a, k, r| k.change_definitions(|k| restore(a, k, r)),
+        "Adds the libraries of a payload."),
     on_server("function|stats", 2, NOSCRIPT | ALLOW_BUSY, |_| Ok(ServerCommand::FunctionStats),
         "Returns the running function, and the numbers of libraries and functions."),
 ]};
@@ -65,7 +69,7 @@ fn load(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     if let Some(index) = (1..last).find(|index| !args.is(*index, "REPLACE")) {
         return Err(format!("ERR Unknown option given: {}", shown(args.at(index))).into());
     }
-    let is_repeated = keyspace.is_at_core_port
+    let is_repeated = keyspace.may_be_repeated
         && keyspace.programs().libraries.iter().any(|library| *library.code == *args.at(last));
     let programs = keyspace.programs();
     if last == 1 && !is_repeated {
@@ -104,7 +108,7 @@ fn check_functions_are_free(
 }
 
 fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    if !keyspace.remove_library(args.at(1)) && !keyspace.is_at_core_port {
+    if !keyspace.remove_library(args.at(1)) && !keyspace.may_be_repeated {
         return Err("ERR Library not found".into());
     }
     reply.ok();
@@ -195,6 +199,7 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     let policy =
         policy.ok_or("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")?;
     let payload = Payload::verify(args.at(1)).ok_or("ERR DUMP payload version or checksum are wrong")?;
+    let may_be_repeated = keyspace.may_be_repeated;
     let programs = keyspace.programs();
     let mut restored = Libraries::default();
     for code in payload.decode_libraries(args.limits.request_max)? {
@@ -204,7 +209,10 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         restored.insert(&library);
     }
     let existing = &programs.libraries;
+    let is_repeated =
+        may_be_repeated && restored.iter().all(|new| existing.iter().any(|old| old.code == new.code));
     if policy == Policy::Append
+        && !is_repeated
         && let Some(library) = restored.iter().find(|library| existing.contains(library.name.as_bytes()))
     {
         return Err(format!("ERR Library {} already exists", library.name).into());

@@ -73,10 +73,7 @@ fn publish(kind: TopicKind, args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply:
     if channel.len() > args.limits.key_max {
         return Err(format!("ERR a channel or pattern may have at most {} bytes", args.limits.key_max).into());
     }
-    reply.count(match kind {
-        Channel => keyspace.publish(channel, message),
-        _ => keyspace.events().publish(kind, channel, message),
-    });
+    reply.count(keyspace.events().publish_everywhere(kind, channel, message));
     Ok(())
 }
 

@@ -50,6 +50,20 @@ impl RequestTracking {
 const HEADER: usize = 32;
 
 impl<'r> Request<'r> {
+    /// Returns a request without keys that the server sends to itself.
+    pub(crate) fn internal(command: &'static Command, words: &'r [&'r [u8]], reply_to: ReplyTo) -> Self {
+        Self {
+            command,
+            words,
+            blob: None,
+            database: 0,
+            slot: Slot::default(),
+            reply_to,
+            is_pipelined: false,
+            tracking: RequestTracking::default(),
+        }
+    }
+
     #[inline]
     pub(crate) fn args(&self, limits: &'r Limits, first_key: Option<EntryLocation>) -> Args<'r> {
         Args { words: self.command.own_words(self.words), blob: self.blob, first_key, limits }

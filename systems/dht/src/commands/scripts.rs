@@ -65,7 +65,7 @@ fn flush(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     if args.len() > 2 || (args.len() == 2 && !args.is(1, "SYNC") && !args.is(1, "ASYNC")) {
         return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
     }
-    keyspace.flush_scripts();
+    keyspace.flush_scripts_everywhere()?;
     reply.ok();
     Ok(())
 }
@@ -78,6 +78,7 @@ fn load(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
         None => programs.interpreter.load_script(args.at(1))?,
     };
     keyspace.load_script(&script);
+    keyspace.share_script(&script.body);
     reply.bulk(&script.sha);
     Ok(())
 }

@@ -241,6 +241,8 @@ pub(crate) enum SnapshotRequest {
 pub(crate) struct SyncOptions {
     /// `capa eof`: the client can read a file whose length is not announced.
     pub(crate) accepts_end_mark: bool,
+    /// `capa one-shard`: the client knows that the file has only the keys of one shard.
+    pub(crate) accepts_one_shard: bool,
     /// `rdb-only`: the client does not expect the writes that follow the file.
     pub(crate) is_file_only: Option<bool>,
     /// `rdb-filter-only`: the client wants only the function libraries, and no keys.
@@ -252,6 +254,7 @@ impl SyncOptions {
     pub(crate) fn update(&mut self, later: Self) {
         self.accepts_end_mark |= later.accepts_end_mark;
         self.is_file_only = later.is_file_only.or(self.is_file_only);
+        self.accepts_one_shard |= later.accepts_one_shard;
         self.omits_keys |= later.omits_keys;
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn replconf(args: Args<'_>) -> Result<ServerCommand<'_>> {
     for name in (1..args.len()).step_by(2) {
         let value = name + 1;
         match args.at(name).to_ascii_lowercase().as_slice() {
+            b"capa" if args.is(value, "ONE-SHARD") => options.accepts_one_shard = true,
             b"capa" => options.accepts_end_mark |= args.is(value, "EOF"),
             b"rdb-only" => match args.integer(value)? {
                 flag @ (0 | 1) => options.is_file_only = Some(flag == 1),

@@ -2,9 +2,9 @@
 
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB, REPLICATED};
 use crate::commands::{
-    acl, bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys,
-    lcs, lists, pubsub, restore, scan, scripts, sentinel, server, sets, sharding, sort, sorted_sets, streams,
-    strings, transactions,
+    acl, bitmaps, cluster, connection, definitions, dump, expiry, field_expiry, functions, geo, hashes,
+    hyperloglog, keys, lcs, lists, pubsub, restore, scan, scripts, sentinel, server, sets, sharding, sort,
+    sorted_sets, streams, strings, transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
@@ -31,6 +31,7 @@ const FAMILIES: &[Family] = &[
     connection::FAMILY,
     cluster::FAMILY,
     sharding::FAMILY,
+    definitions::FAMILY,
     acl::FAMILY,
     server::FAMILY,
     sentinel::FAMILY,

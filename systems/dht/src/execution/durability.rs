@@ -70,7 +70,11 @@ impl Engine {
     /// the end of the buffer.
     pub(crate) fn hold(&mut self, to: ReplyTo, is_write: bool, buffer: &mut Buffer, start: Mark) {
         let header = Header { to, kind: Kind::Reply, is_write };
-        let held = self.held.buffer(self.journal.last_batch(), self.shard.core);
+        let home = self.shard.core;
+        let held = self
+            .deliveries
+            .reply_buffer(home)
+            .unwrap_or_else(|| self.held.buffer(self.journal.last_batch(), home));
         replies::write(header, held, |held| buffer.move_tail(start, held));
     }
 

@@ -30,7 +30,7 @@ impl Executor<'_> {
         into: &mut Buffer,
     ) -> Result<Mark, Interrupted> {
         self.keyspace.scan_end = transaction.scan_end;
-        self.keyspace.is_at_core_port = transaction.is_at_core_port;
+        self.keyspace.may_be_repeated = transaction.is_at_core_port || transaction.is_from_cluster_client;
         let start = into.end();
         if transaction.has_scripts && self.environment.control.is_none() {
             self.keyspace.begin_undo();

@@ -132,7 +132,10 @@ impl Engine {
         if transaction.saw_pending_write {
             self.journal.wait_for_other_cores();
         }
-        if self.end_execution() && buffer.end() != start {
+        let must_wait = self.end_execution();
+        if let Some(held) = self.deliveries.reply_buffer(transaction.home) {
+            buffer.move_tail(start, held);
+        } else if must_wait && buffer.end() != start {
             self.hold_entries(transaction.home, &mut buffer, start);
         }
         self.outbox.add_replies(transaction.home, buffer);

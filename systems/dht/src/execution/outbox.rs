@@ -46,6 +46,8 @@ pub(crate) enum Shipment {
     LongScript(LongScriptEvent),
     /// An event for the receiver's subscribers.
     Event(Arc<Event>),
+    /// This many more of the receiver's outbound events have reached the other shards.
+    Delivered(u64),
     /// The number of the sender's subscribers to a topic has changed.
     Topic(TopicChange),
     Tracking(Box<TrackingMessage>),
@@ -185,6 +187,7 @@ impl Shipment {
                 Self::Topic(change) => change.name.len(),
                 Self::Release(_)
                 | Self::EndStrictOrder
+                | Self::Delivered(_)
                 | Self::CheckPoint { .. }
                 | Self::Tracking(_)
                 | Self::ReplicaOf(_)

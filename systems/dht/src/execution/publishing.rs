@@ -7,8 +7,8 @@ use super::Engine;
 use crate::commands::request::Request;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::directory::TopicChange;
-use crate::keyspace::events::Addressed;
+use crate::keyspace::directory::{TopicChange, TopicKind};
+use crate::keyspace::events::{Addressed, Event};
 use machine::CoreId;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,14 +26,30 @@ pub(super) enum Outgoing {
 impl Engine {
     /// Takes the events of an execution from the journal. `must_wait` is whether its reply waits for the log.
     ///
-    /// Returns whether the events must wait for the log. If they must, the reply must wait too, so that the client's next message cannot
+    /// Returns whether the events must wait for the log or for other shards. If they must, the reply must wait too, so that the client's next message cannot
     /// overtake them.
     #[inline(never)]
     pub(super) fn collect_events(&mut self, must_wait: bool) -> bool {
         let must_wait = must_wait || self.holds_events();
         let batch = if must_wait { self.journal.last_batch() } else { 0 };
-        self.outgoing_events.extend(self.journal.events.drain().map(|event| (batch, Outgoing::Event(event))));
-        must_wait
+        let mut has_outbound = false;
+        for addressed in self.journal.events.drain() {
+            if matches!(*addressed.event, Event::Outbound(_)) {
+                self.deliveries.add_event(addressed.event.bytes());
+                has_outbound = true;
+            }
+            self.outgoing_events.push_back((batch, Outgoing::Event(addressed)));
+        }
+        must_wait || has_outbound
+    }
+
+    /// Sends a message of another shard to this node's subscribers. It does not depend on this shard's log.
+    pub(crate) fn publish_from_shard(&mut self, kind: TopicKind, channel: &[u8], message: &[u8]) {
+        let (receivers, cores) = self.journal.events.receivers(kind, channel);
+        if receivers > 0 {
+            let event = Arc::new(Event::Message { kind, channel: channel.into(), message: message.into() });
+            cores.into_iter().for_each(|core| self.outbox.ship(core, Shipment::Event(event.clone())));
+        }
     }
 
     /// Retries a transaction after the events that are waiting on this core have been sent.

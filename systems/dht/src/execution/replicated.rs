@@ -9,11 +9,13 @@ use crate::execution::checks::begin_check;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
 use crate::keyspace::apply::apply_on_follower;
+use crate::keyspace::events::ShardRole;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
 use crate::protocol::errors::StorageError;
 use crate::replication::directive::{Directive, STALENESS_MAX};
+use crate::shard_map::ShardId;
 use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::Topology;
 use core::time::Duration;
@@ -34,6 +36,10 @@ pub(crate) struct Replicated {
     /// `None` until the node knows its shard.
     topology: Option<Arc<Topology>>,
     role: Role,
+    /// This node's shard is not known to be the first one, so it gets its users from the coordinator.
+    is_added_shard: bool,
+    /// The store has the users of the coordinator.
+    pub(super) has_shared_users: bool,
     lease: Lease,
     /// The state of the log, as the replica has reported it. It applies only while this core leads.
     log_state: LogState,
@@ -78,6 +84,11 @@ enum Renewal {
 }
 
 impl Replicated {
+    #[inline]
+    pub(crate) fn lacks_users(&self) -> bool {
+        self.is_added_shard && !self.has_shared_users
+    }
+
     /// The term in which this core executes writes, or 0 on a follower.
     pub(crate) fn term(&self) -> u64 {
         match self.role {
@@ -151,7 +162,8 @@ impl Engine {
     /// Makes this a core of a replicated node. It must be called before the recovery.
     pub(crate) fn enable_replication(&mut self, config: &Replication) {
         self.recovery.tail_bytes = if self.shard.core == SEQUENCER { config.tail_bytes } else { 0 };
-        self.replicated = Some(Box::default());
+        let is_added_shard = config.shard.is_some() && !config.join.is_empty();
+        self.replicated = Some(Box::new(Replicated { is_added_shard, ..Replicated::default() }));
         self.journal.job_queues = config.job_queues.clone();
         if let Some(store) = &mut self.store {
             store.programs.are_scripts_replicated = true;
@@ -168,6 +180,12 @@ impl Engine {
 
     pub(crate) fn set_topology(&mut self, topology: Arc<Topology>) {
         if let Some(state) = &mut self.replicated {
+            state.is_added_shard = topology.own != ShardId::FIRST && topology.has_several_shards();
+            self.journal.events.shard_role = match &*topology.map {
+                _ if !topology.has_several_shards() => ShardRole::Alone,
+                map if map.coordinator == topology.own && map.successor.is_none() => ShardRole::Coordinator,
+                _ => ShardRole::Member,
+            };
             state.topology = Some(topology);
             state.has_changed = true;
         }

@@ -55,6 +55,7 @@ impl Transaction {
             admission: Admission::default(),
             scan_end: 0,
             is_at_core_port: false,
+            is_from_cluster_client: false,
             now: WallTime::default(),
             saw_pending_write: false,
             generation: None,

@@ -70,6 +70,9 @@ fn begin_copy(store: &mut Store) {
             Effect::ChangeUsers(&users::encode(&changes)).write(&mut output.effects);
         }
         store.upstream.write(&mut output.effects);
+        if store.programs.version != Default::default() {
+            Effect::DefinitionsVersion(store.programs.version).write(&mut output.effects);
+        }
         store.programs.libraries.iter().for_each(|library| write_library(library, &mut output.effects));
         store
             .programs

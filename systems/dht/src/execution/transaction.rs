@@ -71,6 +71,7 @@ pub(crate) struct Transaction {
     /// The exclusive upper bound on the numbers of the cores on which a scan may continue.
     pub(super) scan_end: u16,
     pub(super) is_at_core_port: bool,
+    pub(crate) is_from_cluster_client: bool,
     /// The latest wall-clock time among the cores that the transaction has visited.
     pub(super) now: WallTime,
     /// The transaction has borrowed a key with a change that was not durable yet.

@@ -16,6 +16,12 @@ impl Engine {
 
     /// Must be called whenever the users of the store may have changed, before the store can be lent again.
     pub(super) fn copy_users(&mut self) {
+        if let (Some(state), Some(store)) = (&mut self.replicated, &self.store)
+            && store.programs.version.changes > 0
+        {
+            self.were_users_outdated |= state.lacks_users() && !Arc::ptr_eq(&store.users.table, &self.users);
+            state.has_shared_users = true;
+        }
         if let Some(store) = self.store.as_ref().filter(|store| !Arc::ptr_eq(&store.users.table, &self.users))
         {
             self.users = store.users.table.clone();

@@ -5,9 +5,9 @@ use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::journal::Journal;
 use crate::keyspace::pending_jobs::Job;
+use crate::keyspace::programs::logged_script;
 use crate::keyspace::store::Store;
 use crate::protocol::archive;
-use scripting::Script;
 use state::{Expiry, Value};
 
 /// An upper bound on the length of a logged string, whatever `--max-value` was when the log was written.
@@ -52,15 +52,9 @@ fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, 
             Effect::AddLibrary(encoded) => keyspace.add_library(&effect::libraries::decode(encoded)?.into()),
             Effect::RemoveLibrary(name) => _ = keyspace.remove_library(name),
             Effect::FlushLibraries => keyspace.flush_libraries(),
-            Effect::AddScript(body) => keyspace.load_script(
-                &Script {
-                    sha: scripting::sha(body),
-                    body: body.into(),
-                    flags: scripting::script_flags(body).ok()?,
-                }
-                .into(),
-            ),
             Effect::Upstream(archived) => keyspace.set_upstream(archive::decode(archived)?),
+            Effect::AddScript(body) => keyspace.load_script(&logged_script(body)?),
+            Effect::DefinitionsVersion(version) => keyspace.programs().version = version,
             Effect::FlushScripts => keyspace.flush_scripts(),
             Effect::ChangeUsers(encoded) => effect::users::decode(encoded)?
                 .iter()
@@ -116,6 +110,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
         Effect::SetOwnership(_) | Effect::Import { .. } | Effect::Upstream(_) => return None,
         Effect::AddScript(_) | Effect::FlushScripts | Effect::ChangeUsers(_) => return None,
+        Effect::DefinitionsVersion(_) => return None,
     }
     Some(())
 }

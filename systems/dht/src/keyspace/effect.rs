@@ -10,6 +10,7 @@ pub(crate) mod sorted_sets;
 pub(crate) mod streams;
 pub(crate) mod users;
 
+use crate::keyspace::programs::DefinitionsVersion;
 use crate::values::ValueRef;
 use crate::values::hash::Field;
 use crate::values::list::End;
@@ -90,6 +91,7 @@ pub(crate) enum Effect<'a> {
     /// Adds the script with this source code. Scripts are logged only on a replicated node.
     AddScript(&'a [u8]),
     FlushScripts,
+    DefinitionsVersion(DefinitionsVersion),
     /// Applies [encoded](users::encode) changes of the users, which are logged only on a replicated node.
     ChangeUsers(&'a [u8]),
     /// Replaces the archived [state of REPLICAOF](super::upstream).
@@ -137,6 +139,7 @@ const FLUSH_LIBRARIES: u8 = 66;
 const ADD_SCRIPT: u8 = 67;
 const FLUSH_SCRIPTS: u8 = 68;
 const CHANGE_USERS: u8 = 69;
+const DEFINITIONS_VERSION: u8 = 70;
 const ADD_PENDING_JOB: u8 = 80;
 const REMOVE_PENDING_JOB: u8 = 81;
 const SET_OWNERSHIP: u8 = 96;
@@ -156,6 +159,7 @@ impl<'a> Effect<'a> {
             Self::AddLibrary(_) | Self::RemoveLibrary(_) | Self::FlushLibraries => Scope::Shard,
             Self::AddScript(_) | Self::FlushScripts | Self::ChangeUsers(_) => Scope::Shard,
             Self::SetOwnership(_) | Self::Import { .. } | Self::Upstream(_) => Scope::Shard,
+            Self::DefinitionsVersion(_) => Scope::Shard,
         }
     }
 
@@ -206,6 +210,9 @@ impl<'a> Effect<'a> {
             Self::Upstream(archived) => write(&[UPSTREAM], &[], &[archived], into),
             Self::SetOwnership(encoded) => write(&[SET_OWNERSHIP], &[], &[encoded], into),
             Self::Import { total, effects } => write(&[IMPORT], &[total], &[effects], into),
+            Self::DefinitionsVersion(version) => {
+                write(&[DEFINITIONS_VERSION], &[version.changes, version.script_flushes], &[], into)
+            }
             Self::FlushScripts => into.push(FLUSH_SCRIPTS),
             Self::ChangeUsers(encoded) => write(&[CHANGE_USERS], &[], &[encoded], into),
         }
@@ -250,6 +257,10 @@ impl<'a> Effect<'a> {
             FLUSH_LIBRARIES => Self::FlushLibraries,
             ADD_SCRIPT => Self::AddScript(reader.bytes()?),
             UPSTREAM => Self::Upstream(reader.bytes()?),
+            DEFINITIONS_VERSION => Self::DefinitionsVersion(DefinitionsVersion {
+                changes: reader.number()?,
+                script_flushes: reader.number()?,
+            }),
             FLUSH_SCRIPTS => Self::FlushScripts,
             CHANGE_USERS => Self::ChangeUsers(reader.bytes()?),
             SET_OWNERSHIP => Self::SetOwnership(reader.bytes()?),
@@ -332,6 +343,7 @@ mod tests {
             Effect::AddScript(b"return 1"),
             Effect::FlushScripts,
             Effect::Upstream(b"archived"),
+            Effect::DefinitionsVersion(DefinitionsVersion { changes: 300, script_flushes: 2 }),
             Effect::ChangeUsers(b"encoded"),
             Effect::SetOwnership(b"encoded"),
             Effect::Import { total: 300, effects: b"effects" },

@@ -5,6 +5,7 @@
 
 use crate::keyspace::directory::{Counts, Directory, TopicKind};
 use crate::protocol::{glob_pattern, monitor_line};
+use crate::shard_map::ShardId;
 use machine::{CoreId, WallTime};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -14,13 +15,45 @@ pub(crate) const PENDING_BYTES_MAX: usize = 1 << 30;
 /// The memory that a queued event needs besides its text, in bytes.
 const OVERHEAD_BYTES: usize = 128;
 
-/// Something that a core passes on to its subscribers.
+/// Something that a core passes on to its subscribers, or to other shards.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// `kind` is `Channel` or `ShardChannel`.
-    Message { kind: TopicKind, channel: Box<[u8]>, message: Box<[u8]> },
+    Message {
+        kind: TopicKind,
+        channel: Box<[u8]>,
+        message: Box<[u8]>,
+    },
     /// An encoded line for the clients that have sent MONITOR.
     Command(Vec<u8>),
+    Outbound(Outbound),
+}
+
+/// An event for the broadcaster on core 0.
+#[derive(Debug)]
+pub(crate) enum Outbound {
+    Publication {
+        kind: TopicKind,
+        channel: Box<[u8]>,
+        message: Box<[u8]>,
+    },
+    /// An update of the [definitions](super::definitions) for one shard, or for all.
+    Definitions {
+        to: Option<ShardId>,
+        update: Arc<[u8]>,
+    },
+    /// The effects of the broadcaster's job with this number are committed.
+    JobDone(u64),
+}
+
+/// The role of this node's shard among the shards of its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ShardRole {
+    #[default]
+    Alone,
+    Coordinator,
+    /// Another shard is the coordinator, or is about to take over.
+    Member,
 }
 
 impl Event {
@@ -28,8 +61,13 @@ impl Event {
     pub(crate) fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Self::Message { channel, message, .. } => channel.len() + message.len(),
+                Self::Message { channel, message, .. }
+                | Self::Outbound(Outbound::Publication { channel, message, .. }) => {
+                    channel.len() + message.len()
+                }
                 Self::Command(line) => line.len(),
+                Self::Outbound(Outbound::Definitions { update, .. }) => update.len(),
+                Self::Outbound(Outbound::JobDone(_)) => 0,
             }
     }
 }
@@ -49,6 +87,7 @@ pub(crate) struct Events {
     pub(crate) directory: Arc<Directory>,
     /// If set, PUBSUB reports only the subscribers of this core.
     pub(crate) reported_core: Option<CoreId>,
+    pub(crate) shard_role: ShardRole,
     pending: Vec<Addressed>,
     pending_bytes: usize,
 }
@@ -56,6 +95,29 @@ pub(crate) struct Events {
 impl Events {
     /// Queues a message for the subscribers of a channel, and returns their number. `kind` is `Channel` or `ShardChannel`.
     pub(crate) fn publish(&mut self, kind: TopicKind, channel: &[u8], message: &[u8]) -> usize {
+        let (receivers, cores) = self.receivers(kind, channel);
+        if receivers > 0 {
+            self.push(Event::Message { kind, channel: channel.into(), message: message.into() }, cores);
+        }
+        receivers
+    }
+
+    /// Like [`publish`](Self::publish), and also for the subscribers on other shards, which are not counted.
+    pub(crate) fn publish_everywhere(&mut self, kind: TopicKind, channel: &[u8], message: &[u8]) -> usize {
+        let receivers = self.publish(kind, channel, message);
+        if self.shard_role != ShardRole::Alone {
+            self.send_out(Outbound::Publication { kind, channel: channel.into(), message: message.into() });
+        }
+        receivers
+    }
+
+    pub(crate) fn send_out(&mut self, event: Outbound) {
+        self.push(Event::Outbound(event), Cores::from_slice(&[CoreId(0)]));
+    }
+
+    /// Returns the number of a channel's subscribers, and their cores.
+    #[inline]
+    pub(crate) fn receivers(&self, kind: TopicKind, channel: &[u8]) -> (usize, Cores) {
         let mut cores = Cores::new();
         let mut receivers = add_cores(self.directory.counts(kind, channel), &mut cores);
         if kind == TopicKind::Channel {
@@ -65,10 +127,7 @@ impl Events {
                 }
             }
         }
-        if receivers > 0 {
-            self.push(Event::Message { kind, channel: channel.into(), message: message.into() }, cores);
-        }
-        receivers
+        (receivers, cores)
     }
 
     #[inline]
@@ -114,7 +173,7 @@ impl Events {
     }
 
     pub(super) fn fork(&self) -> Self {
-        Self { directory: self.directory.clone(), ..Self::default() }
+        Self { directory: self.directory.clone(), shard_role: self.shard_role, ..Self::default() }
     }
 
     pub(super) fn merge(&mut self, mut fork: Self) {

@@ -227,6 +227,11 @@ impl Journal {
         self.add_barrier(None);
     }
 
+    /// Returns the effects that were recorded since [`bytes`](Self::bytes) returned `start`.
+    pub(super) fn effects_since(&self, start: usize) -> &[u8] {
+        &self.effects[start..]
+    }
+
     /// The length of the current batch.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {

@@ -8,6 +8,22 @@ use scripting::{Flags, Interpreter, Library, Script, Sha};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The version of a shard's [definitions](super::definitions). It stays zero until the cluster has a second shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DefinitionsVersion {
+    /// The number of the last change of the users and libraries. It is 0 on a shard that has yet to receive them.
+    pub(crate) changes: u64,
+    pub(crate) script_flushes: u64,
+}
+
+/// Returns the script for source code that has been compiled successfully before.
+pub(super) fn logged_script(body: &[u8]) -> Option<Arc<Script>> {
+    Some(
+        Script { sha: scripting::sha(body), body: body.into(), flags: scripting::script_flags(body).ok()? }
+            .into(),
+    )
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Programs {
     pub(crate) interpreter: Interpreter,
@@ -18,6 +34,7 @@ pub(crate) struct Programs {
     pub(crate) libraries: Libraries,
     /// Whether the scripts of SCRIPT LOAD are part of the log and of snapshots.
     pub(crate) are_scripts_replicated: bool,
+    pub(crate) version: DefinitionsVersion,
 }
 
 impl Programs {

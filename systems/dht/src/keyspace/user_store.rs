@@ -28,7 +28,7 @@ pub(crate) struct UserStore {
     pub(crate) is_replicated: bool,
     /// The context for new rules, which the engine sets.
     pub(crate) context: RuleContext,
-    /// A digest of the last change, if that change was an ACL SETUSER received at a core's own port.
+    /// A digest of the last change, if that change was an ACL SETUSER from a cluster client.
     pub(crate) last_request: Option<u64>,
 }
 
@@ -67,11 +67,35 @@ impl UserStore {
     /// Returns the changes for a snapshot. Applying them to any earlier state produces the current users, so a follower can keep enforcing
     /// its old rules until the changes arrive.
     pub(crate) fn snapshot(&self) -> Option<Vec<UserChange>> {
-        if !self.is_replicated || !self.is_changed() {
-            return None;
+        (self.is_replicated && self.is_changed()).then(|| self.stored_changes())
+    }
+
+    /// Describes all users, including the configured ones, for [`matching`](Self::matching) on another shard.
+    pub(super) fn describe_all(&self) -> Vec<UserChange> {
+        let start = if self.is_cleared { UserChange::Clear } else { UserChange::Reset };
+        [start].into_iter().chain(self.table.iter().cloned().map(UserChange::Set)).collect()
+    }
+
+    /// Returns a store with exactly the described users. A user that is configured here with the same rules still counts as unchanged.
+    pub(super) fn matching(&self, description: &[UserChange]) -> Self {
+        let mut table = UserTable::default();
+        for change in description {
+            if let UserChange::Set(user) = change {
+                let is_same = |own: &&Arc<User>| own.id == user.id && own.rules() == user.rules();
+                table.insert(self.configured.get(&*user.name).filter(is_same).unwrap_or(user).clone());
+            }
         }
+        Self {
+            table: table.into(),
+            is_cleared: matches!(description, [UserChange::Clear, ..]),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the changes that lead from any state to the current users.
+    pub(super) fn stored_changes(&self) -> Vec<UserChange> {
         if self.is_cleared && self.has_file {
-            return Some(replacement(self.table.iter().cloned()));
+            return replacement(self.table.iter().cloned());
         }
         let removed = self.configured.iter().filter(|user| self.table.get(&*user.name).is_none());
         let changed = self
@@ -84,7 +108,7 @@ impl UserStore {
         };
         changes.extend(removed.map(|user| UserChange::Remove(user.name.clone())));
         changes.extend(changed.cloned().map(UserChange::Set));
-        Some(changes)
+        changes
     }
 }
 

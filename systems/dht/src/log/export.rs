@@ -52,12 +52,13 @@ pub struct Restored {
     store: Box<Store>,
     recovery: Recovery,
     last_snapshot: u64,
+    is_added_shard: bool,
 }
 
 impl Default for Restored {
     fn default() -> Self {
         let store = Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(0)));
-        Self { store, recovery: Recovery::default(), last_snapshot: 0 }
+        Self { store, recovery: Recovery::default(), last_snapshot: 0, is_added_shard: false }
     }
 }
 
@@ -67,8 +68,16 @@ impl Restored {
         self.recovery.read(stored, &mut self.store);
     }
 
+    /// Whether the directory has the keys of all slots, and not only those of one shard among several.
+    #[must_use]
+    pub fn has_all_slots(&self) -> bool {
+        let ownership = &self.store.ownership;
+        if ownership.is_logged { ownership.absent.is_empty() } else { !self.is_added_shard }
+    }
+
     /// Finishes the recovery. Returns the number of records and snapshot parts that could not be parsed.
     pub fn end(&mut self) -> u64 {
+        self.is_added_shard = self.recovery.is_added_shard();
         let summary = core::mem::take(&mut self.recovery).finish(&mut self.store);
         self.last_snapshot = summary.last_snapshot;
         summary.unreadable

@@ -6,6 +6,7 @@ use crate::keyspace::store::Store;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Stored};
+use crate::shard_map::ShardId;
 use machine::{Recovered, WallTime};
 
 #[derive(Debug, Default)]
@@ -132,6 +133,12 @@ impl Recovery {
     pub(crate) fn take_replicated(&mut self, store: &mut Box<Store>) -> Option<Stored> {
         self.apply_committed(store);
         self.replicated.take()
+    }
+
+    /// Whether the directory belongs to a shard that began without slots.
+    pub(super) fn is_added_shard(&self) -> bool {
+        let placement = self.replicated.as_ref().and_then(|stored| stored.entries.placement.as_ref());
+        placement.is_some_and(|placement| placement.shard != ShardId::FIRST)
     }
 
     /// Ends the recovery. If a Raft group has not been [taken](Self::take_replicated), all its entries are applied, because the last

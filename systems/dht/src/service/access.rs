@@ -76,7 +76,7 @@ impl Dht {
     #[inline]
     pub(super) fn check_access(&mut self, session: &mut Session, now: Instant) {
         if let Some(state) = &mut self.engine.replicated {
-            self.access.needs_routing = !state.may_lead(now) || session.pipe.is_some();
+            self.access.needs_routing = !state.may_lead(now) || session.pipe.is_some() || state.lacks_users();
             self.check_routes(session);
             session.unserved_since.take_if(|_| !self.access.needs_routing);
         }

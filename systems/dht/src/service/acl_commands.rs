@@ -8,7 +8,7 @@ use crate::commands::acl_rules::rule_context;
 use crate::commands::args::Args;
 use crate::commands::describe::list_category;
 use crate::commands::permissions;
-use crate::commands::request::{Request, RequestTracking};
+use crate::commands::request::Request;
 use crate::commands::server_command::{AclCommand, Query, ReplyMode};
 use crate::commands::table::{self, COMMANDS, id_of};
 use crate::config::access_control::AclFile;
@@ -18,7 +18,6 @@ use crate::message::DhtContext;
 use crate::protocol::errors::{Result, shown};
 use crate::protocol::reply::ReplyTo;
 use machine::{Parcel, Ticket, Work};
-use state::Slot;
 
 /// The ticket of the work that reads or writes the ACL file.
 pub(super) const ACL_FILE_WORK: Ticket = Ticket(2);
@@ -152,16 +151,7 @@ impl Dht {
         words: &[&[u8]],
         reply_to: ReplyTo,
     ) {
-        let request = Request {
-            command: &COMMANDS[command],
-            words,
-            blob: None,
-            database: 0,
-            slot: Slot::default(),
-            reply_to,
-            is_pipelined: false,
-            tracking: RequestTracking::default(),
-        };
+        let request = Request::internal(&COMMANDS[command], words, reply_to);
         // If this command is part of an EXEC, the barrier keeps the client from continuing as soon as the EXEC ends.
         session.is_at_barrier = true;
         self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));

@@ -5,6 +5,7 @@ use super::Dht;
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Entry, Kind};
+use crate::keyspace::events::Event;
 use crate::message::DhtContext;
 use crate::protocol::buffer::Buffer;
 use machine::CoreId;
@@ -21,6 +22,9 @@ impl Dht {
             Shipment::Displaced(conn, waiter) => return self.on_displaced(conn, &waiter, cx),
             Shipment::Acl(event) => return self.on_acl_event(*event, cx),
             Shipment::Event(event) => {
+                if let Event::Outbound(outbound) = &*event {
+                    return self.on_outbound_event(from, outbound, cx);
+                }
                 self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;
                 return;
             }

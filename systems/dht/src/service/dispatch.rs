@@ -7,7 +7,7 @@ use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
 use crate::commands::needs::PIPE_COMMAND;
 use crate::commands::request::Request;
-use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, PUBSUB, REPLICATED, WRITE};
+use crate::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, NOSCRIPT, PUBSUB, REPLICATED, WRITE};
 use crate::commands::table;
 use crate::execution::transaction::{Order, Transaction};
 use crate::message::DhtContext;
@@ -191,6 +191,8 @@ impl Dht {
                 self.execute_here(session, request, None)
             }
             Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
+                // Another shard may execute the next request, which must not overtake a new script, function or user.
+                session.is_at_barrier |= command.has(NOSCRIPT) && self.is_routed(session);
                 let reply_to = session.reserve_reply();
                 let router = self.engine.router(session.is_at_core_port);
                 self.submit(
@@ -248,6 +250,7 @@ impl Dht {
 
     pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
         session.is_in_transaction = transaction.blocks_client();
+        transaction.is_from_cluster_client = session.routing.is_cluster_client;
         transaction.order = Order::Optimistic { began_at: session.last_request_at };
         if let Some(user) = session.restricted_user() {
             transaction.user = Some(user.clone());

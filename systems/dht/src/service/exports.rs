@@ -52,6 +52,16 @@ impl Dht {
         if !options.accepts_end_mark || options.is_file_only != Some(true) {
             return Err(NO_REPLICAS);
         }
+        let has_all_slots = self.engine.topology().is_none_or(|topology| {
+            !topology.map.is_partitioned() && topology.owner(Default::default()) == topology.own
+        });
+        if !(has_all_slots
+            || options.accepts_one_shard
+            || options.omits_keys
+            || session.routing.is_cluster_client)
+        {
+            return Err("ERR this node has only one shard of the cluster: run `dht export --rdb` as a user with @admin".into());
+        }
         if session.is_pipelining() {
             return Err("ERR SYNC and PSYNC are invalid with pending output".into());
         }

@@ -13,7 +13,7 @@ impl Dht {
     /// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
     /// therefore waits for the replies to all earlier ones. It is not known in advance whether a script publishes, but a script that runs
     /// on another core blocks its client's later requests anyway. So a script has to wait only if this core is holding back
-    /// messages until the log is durable.
+    /// messages until the log is durable, or has sent messages that other shards have yet to acknowledge.
     #[inline(never)]
     pub(super) fn postpone_for_messages(&self, session: &mut Session, command: &Command) -> bool {
         let (flags, may_run_script) = match &session.multi {
@@ -21,7 +21,14 @@ impl Dht {
             Some(_) => return false,
             None => (command.flags, matches!(command.handler, Handler::Script(_))),
         };
-        let could_overtake = flags & PUBSUB != 0 || (may_run_script && self.engine.holds_events());
+        let deliveries = &self.engine.deliveries;
+        // The previous PUBLISH has already waited for all other requests, and its message leaves this core first.
+        let follows_publish = deliveries.accepts_pipelining()
+            && command.has(PUBSUB)
+            && command.has(MAY_REPLICATE)
+            && session.last_command.is_some_and(|last| last.id == command.id);
+        let could_overtake = (flags & PUBSUB != 0 && !follows_publish)
+            || (may_run_script && (self.engine.holds_events() || !deliveries.is_idle()));
         // A client may receive its own messages. Those messages must be delivered before the client's next request changes its
         // subscriptions or gets a reply.
         let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;

@@ -68,6 +68,7 @@ impl Dht {
             classify(command, words, self.preferences(session))
         });
         let route = match resolved.filter(|_| self.is_routed(session)) {
+            _ if self.needs_missing_users(command, words) => self.await_cluster_users(session, command, cx),
             Some(command) => self.route_among_shards(session, command, words, (need, change), cx),
             None => self.route(session, need, change, cx),
         };
@@ -248,6 +249,20 @@ impl Dht {
         // The next event of the link wakes the session.
         session.awaits_access = true;
         Some(Route::Postponed)
+    }
+
+    fn await_cluster_users(
+        &mut self,
+        session: &mut Session,
+        command: Option<&Command>,
+        cx: &mut impl DhtContext,
+    ) -> Route {
+        match command.map(|command| command.name) {
+            _ if self.await_access(session, cx) => Route::Postponed,
+            // The login is checked again when the users arrive, and allows only the exempt commands until then.
+            Some("auth" | "hello") => Route::Here,
+            _ => Route::Refuse(JOINING),
+        }
     }
 
     fn wait_or_refuse(&mut self, session: &mut Session, need: Need, cx: &mut impl DhtContext) -> Route {

@@ -14,6 +14,7 @@ impl Dht {
     #[inline]
     pub(super) fn handle_shard_events(&mut self, cx: &mut impl DhtContext) {
         while let Some(event) = self.engine.replica.as_mut().and_then(|replica| replica.next_shard_event()) {
+            self.inform_broadcaster(&event, cx);
             self.on_shard_event(event, cx);
         }
     }
@@ -28,14 +29,8 @@ impl Dht {
                 self.on_topology(topology, cx);
             }
             ShardEvent::CountKeys { number, slots } => self.count_keys_for_plan(number, slots, cx),
-            ShardEvent::MapStored => {
-                if let Some(replica) = &mut self.engine.replica
-                    && let Some(successor) = replica.stored_map().and_then(|map| map.successor)
-                {
-                    replica.confirm_successor(successor);
-                }
-            }
-            ShardEvent::Up(_)
+            ShardEvent::MapStored
+            | ShardEvent::Up(_)
             | ShardEvent::Down(_)
             | ShardEvent::Writable(_)
             | ShardEvent::Message { .. } => {}
@@ -45,6 +40,19 @@ impl Dht {
     pub(super) fn on_topology(&mut self, topology: Arc<Topology>, cx: &mut impl DhtContext) {
         self.engine.set_topology(topology);
         self.update_routes(cx);
+    }
+
+    /// Responds to `/shards`. A node without a shard map responds with `null`.
+    pub(super) fn respond_shards(&mut self, request: web::RequestId, cx: &mut impl DhtContext) {
+        let json = self.engine.topology().map(|topology| topology.status_json()).unwrap_or_default();
+        self.metrics_server.respond_json(request, 200, &json, cx);
+    }
+
+    pub(super) fn write_shard_metrics(&self, into: &mut machine::Metrics) {
+        if let Some(topology) = self.engine.topology().filter(|_| self.engine.replica.is_some()) {
+            crate::stats::shards::write_metrics(topology, into);
+            self.broadcaster.write_metrics(topology, into);
+        }
     }
 
     pub(super) fn reply_shard_status(&mut self, session: &mut Session) -> Result {

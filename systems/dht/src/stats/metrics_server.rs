@@ -15,6 +15,7 @@ const ASSETS: &[Asset] = &[
     Asset::js("/page.js", include_str!("../../page/page.js")),
     Asset::js("/keys.js", include_str!("../../page/keys.js")),
     Asset::js("/replication.js", include_str!("../../page/replication.js")),
+    Asset::js("/shards.js", include_str!("../../page/shards.js")),
 ];
 
 /// The per-core values on the status page: each JSON field and the metric that it comes from.
@@ -38,6 +39,7 @@ const SHOWN: &[(&str, &str)] = &[
 pub(crate) enum PageRoute {
     Keys,
     Replication,
+    Shards,
     Health { must_lead: bool },
 }
 
@@ -50,6 +52,7 @@ pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
     let routes = [
         Route::get("/keys", PageRoute::Keys).for_readers(true),
         Route::get("/replication", PageRoute::Replication).for_readers(true),
+        Route::get("/shards", PageRoute::Shards).for_readers(true),
         Route::get("/healthz", PageRoute::Health { must_lead: false }).read_only(),
         Route::get("/healthz/leader", PageRoute::Health { must_lead: true }).read_only(),
     ];

@@ -80,14 +80,22 @@ impl ShardMap {
 }
 
 impl Shard {
-    /// Returns the members' addresses for a TLS connection or a plain connection. The leader is first, and unreachable members are last.
-    pub(super) fn addresses(&self, is_tls: bool) -> Vec<String> {
+    /// Returns the members in the order in which to try them. The leader is first, and unreachable members are last.
+    pub(super) fn candidates(&self) -> Vec<&Member> {
         let mut members: Vec<_> = self.members.iter().collect();
         members.sort_by_key(|member| (self.leader != Some(member.node), !member.reachable));
-        let address = |member: &Member| {
-            member.tls_address.as_ref().filter(|_| is_tls).unwrap_or(&member.address).clone()
-        };
-        members.into_iter().map(address).collect()
+        members
+    }
+
+    pub(super) fn addresses(&self, is_tls: bool) -> Vec<String> {
+        self.candidates().iter().map(|member| member.address_for(is_tls).to_owned()).collect()
+    }
+}
+
+impl Member {
+    /// Returns the address for a TLS connection or a plain connection.
+    pub(super) fn address_for(&self, is_tls: bool) -> &str {
+        self.tls_address.as_ref().filter(|_| is_tls).unwrap_or(&self.address)
     }
 }
 

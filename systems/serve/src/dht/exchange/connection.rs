@@ -2,6 +2,7 @@
 
 use crate::connect::Stream;
 use crate::dht::client::connection::{connect, read_more};
+use crate::dht::shard_map::ShardMap;
 use crate::tls_options::DialOptions;
 use dht::export::{Outcome, Replies, Reply, replies, write_request};
 use machine::WallTime;
@@ -93,6 +94,11 @@ impl Connection {
             }
             _ => Ok(connection),
         }
+    }
+
+    /// Returns the server's shard map, or `None` unless the server belongs to a cluster of several shards.
+    pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, ExitError> {
+        Ok(self.call(&[b"SHARDING", b"STATUS"], json::<ShardMap>)?.ok().filter(|map| map.shards.len() > 1))
     }
 
     fn authenticate(&mut self, file: &Path) -> Result<(), ExitError> {

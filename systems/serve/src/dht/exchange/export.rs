@@ -7,6 +7,7 @@ mod key_reader;
 mod output;
 mod rdb;
 mod server;
+mod shards;
 mod source;
 mod stream_reader;
 
@@ -29,7 +30,7 @@ pub struct Options {
     /// or a socket path). The server may also be Redis or Valkey
     #[arg(value_name = "DIR|HOST")]
     from: String,
-    /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot
+    /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot of each shard
     #[arg(long)]
     rdb: bool,
     /// ID of the node that wrote the data directory
@@ -55,18 +56,18 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
         return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
     } else {
         let access = Access::new(&[&options.from], options.auth_file.as_deref(), &options.dial)?;
-        Origin::Server(Box::new(server::connect(&options.from, &access)?))
+        Origin::Server(Box::new(server::connect(&options.from, &access)?), access)
     };
     let writer = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, Output::new(writer)) }
 }
 
-enum Origin {
+enum Origin<'a> {
     Directory(Box<Restored>),
-    Server(Box<Connection>),
+    Server(Box<Connection>, Access<'a>),
 }
 
-fn write_rdb(origin: Origin, mut writer: impl Write) -> Result<(), ExitError> {
+fn write_rdb(origin: Origin<'_>, mut writer: impl Write) -> Result<(), ExitError> {
     let summary = match origin {
         Origin::Directory(restored) => {
             format!(
@@ -74,19 +75,22 @@ fn write_rdb(origin: Origin, mut writer: impl Write) -> Result<(), ExitError> {
                 restored.write_rdb(now(), |bytes| writer.write_all(bytes)).map_err(unwritable)?
             )
         }
-        Origin::Server(mut server) => {
-            format!("an RDB file of {} bytes", rdb::copy(&mut server, &mut writer)?)
-        }
+        Origin::Server(mut server, access) => match server.shard_map()? {
+            Some(map) => {
+                format!("all shards as an RDB file of {} bytes", shards::copy(&map, &access, &mut writer)?)
+            }
+            None => format!("an RDB file of {} bytes", rdb::copy(&mut server, &mut writer)?),
+        },
     };
     writer.flush().map_err(unwritable)?;
     eprintln!("exported {summary}");
     Ok(())
 }
 
-fn write_commands(origin: Origin, mut output: Output<impl Write>) -> Result<(), ExitError> {
+fn write_commands(origin: Origin<'_>, mut output: Output<impl Write>) -> Result<(), ExitError> {
     let left_out = match origin {
         Origin::Directory(restored) => write_restored(&restored, &mut output).map(|()| LeftOut::default())?,
-        Origin::Server(server) => server::export(*server, &mut output)?,
+        Origin::Server(server, _) => server::export(*server, &mut output)?,
     };
     let keys = output.finish(left_out.other_types + left_out.unreadable)?;
     let counts = [(left_out.other_types, "have another type"), (left_out.unreadable, "could not be read")];
@@ -116,6 +120,12 @@ fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
         return Err(ExitError::unreadable(format!(
             "{unread} records have a format that this version does not recognize"
         )));
+    }
+    if !restored.has_all_slots() {
+        eprintln!(
+            "{} holds only one shard of a cluster; export a running node to get the keys of all shards",
+            path.display()
+        );
     }
     Ok(restored)
 }

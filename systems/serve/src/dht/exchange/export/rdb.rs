@@ -9,6 +9,7 @@ use std::io::Write;
 
 /// The longest line that may precede the file, in bytes.
 const LINE_MAX: usize = 4096;
+const HEADER_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 8;
 
 /// How a server indicates the end of the file.
@@ -20,15 +21,7 @@ enum Framing {
 
 /// Writes the server's file to `output`, and returns its length. The final checksum is written only if it is correct.
 pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u64, ExitError> {
-    // An older server rejects these options, and sends the file all the same.
-    server.call(&[b"REPLCONF", b"capa", b"eof"], |_| ())?;
-    server.call(&[b"REPLCONF", b"rdb-only", b"1"], |_| ())?;
-    // Unless the client announces a version, Valkey 9 writes an older RDB format, and then fails at the first hash that has
-    // expiring fields.
-    server.call(&[b"REPLCONF", b"version", b"9.0.0"], |_| ())?;
-    let mut request = Vec::new();
-    write_request(&mut request, &[b"SYNC"]);
-    server.send(|socket| socket.write_all(&request))?;
+    request_file(server)?;
     let mut received = Vec::new();
     let framing = read_framing(server, &mut received)?;
     let held_back = CHECKSUM_BYTES + if let Framing::EndMark(mark) = &framing { mark.len() } else { 0 };
@@ -61,6 +54,29 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
     };
     output.write_all(sent).map_err(unwritable)?;
     Ok(written + CHECKSUM_BYTES as u64)
+}
+
+/// Returns the header of the server's file, such as `REDIS0010`, and abandons the rest.
+pub(super) fn header(mut server: Connection) -> Result<Vec<u8>, ExitError> {
+    request_file(&mut server)?;
+    let mut received = Vec::new();
+    read_framing(&mut server, &mut received)?;
+    while received.len() < HEADER_BYTES {
+        server.receive_bytes(&mut received)?;
+    }
+    Ok(received[..HEADER_BYTES].to_vec())
+}
+
+fn request_file(server: &mut Connection) -> Result<(), ExitError> {
+    // An older server rejects these options, and sends the file all the same.
+    server.call(&[b"REPLCONF", b"capa", b"eof"], |_| ())?;
+    server.call(&[b"REPLCONF", b"rdb-only", b"1"], |_| ())?;
+    // Unless the client announces a version, Valkey 9 writes an older RDB format, and then fails at the first hash that has
+    // expiring fields.
+    server.call(&[b"REPLCONF", b"version", b"9.0.0"], |_| ())?;
+    let mut request = Vec::new();
+    write_request(&mut request, &[b"SYNC"]);
+    server.send(|socket| socket.write_all(&request))
 }
 
 /// Reads the line that precedes the file, and leaves the later bytes in `received`.

@@ -4,7 +4,7 @@
 use super::key_reader::{KeyReader, Progress};
 use super::output::Output;
 use super::source::{Replied, Source, array, describe, scan_page};
-use crate::dht::exchange::connection::{Access, Connection, config_number, error_text};
+use crate::dht::exchange::connection::{Access, Connection, error_text};
 use dht::export::Reply;
 use reactor::ExitError;
 use std::collections::VecDeque;
@@ -26,6 +26,11 @@ pub(super) struct LeftOut {
 pub(super) fn connect(address: &str, access: &Access<'_>) -> Result<Connection, ExitError> {
     let mut server = Connection::open(address, access)?;
     if server.call(&[b"INFO", b"server"], is_cluster_node)? {
+        if server.shard_map()?.is_some() {
+            return Err(ExitError::misuse(format!(
+                "{address} is a port for cluster clients, and serves only one shard: export the node's ordinary port"
+            )));
+        }
         eprintln!(
             "{address} is one node of a cluster, or the port of one core, so the export has only its share of the keys; \
              export every node, at its main port"
@@ -122,10 +127,16 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
 /// Returns the databases that may have keys.
 fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
     // A replicated node passes reads to its leader, but its INFO describes its own copy of the data, which may be incomplete.
-    if server.call(&[b"REPLICATION", b"STATUS"], error_text)?.is_none()
-        && let Some(count) = server.call(&[b"CONFIG", b"GET", b"databases"], config_number)?
+    // It also lacks the other shards. Only such a node knows this command, so NOPERM identifies it too.
+    if server.call(&[b"REPLICATION", b"STATUS"], error_text)?.is_none_or(|error| error.starts_with("NOPERM"))
     {
-        return Ok((0..count).collect());
+        let mut databases = vec![0];
+        while server.call(&[b"SELECT", databases.len().to_string().as_bytes()], error_text)?.is_none() {
+            databases.push(databases.len() as u64);
+        }
+        if server.call(&[b"SELECT", b"0"], error_text)?.is_none() {
+            return Ok(databases);
+        }
     }
     server.call(&[b"INFO", b"keyspace"], databases)?
 }

@@ -1,0 +1,277 @@
+"""`dht cluster`, backups, pub/sub, users, functions and scripts in a cluster of several shards.
+
+Usage: shard_operations.py DHT
+"""
+
+import json
+import os
+import pty
+import signal
+import subprocess
+import sys
+import urllib.request
+
+import redis
+from _replicas import WAIT_SECONDS_MAX, Cluster, ask, until
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+# Each shard has one node, except that C also has a learner.
+MAIN, B, C, C_LEARNER, LATE = 1, 2, 3, 4, 5
+KEYS = [f"key:{number}" for number in range(2000)]
+# These keys cover all shards.
+SPREAD = KEYS[:24]
+VALUE = "v" * 100
+PUBLISH = "return redis.call('publish', 'news', ARGV[1])"
+
+
+def library(name: str) -> str:
+    return f"#!lua name={name}\nredis.register_function('{name}', function() return '{name}' end)"
+
+
+class Shards(Cluster):
+    def join(self, node: int, shard: str, through: int | None = MAIN) -> None:
+        self.options = ("--shard", shard)
+        self.add(node, through)
+
+    def client(self, node: int, **options) -> redis.Redis:
+        options |= {"decode_responses": True, "socket_timeout": WAIT_SECONDS_MAX, "retry": Retry(NoBackoff(), 0)}
+        return redis.Redis(*self.addresses[node], **options)
+
+    def run(self, *words: object, status: int = 0, stdin: bytes = b"") -> subprocess.CompletedProcess:
+        command = [self.program, *map(str, words)]
+        ended = subprocess.run(command, input=stdin, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
+        assert ended.returncode == status, (words, ended.returncode, ended.stdout[-2000:], ended.stderr)
+        return ended
+
+    def manage(self, line: str, status: int = 0, node: int = B) -> str:
+        ended = self.run("cluster", *line.split(), "--server", self.endpoint(node), status=status)
+        return (ended.stdout + ended.stderr).decode()
+
+    def begin(self, line: str, **streams) -> subprocess.Popen:
+        return subprocess.Popen([self.program, "cluster", *line.split(), "--server", self.endpoint(B)], **streams)
+
+    def map(self, node: int) -> dict:
+        reply = ask(self.addresses[node], "SHARDING", "STATUS")
+        if not reply.startswith(b"{"):
+            raise ConnectionError(reply)
+        return json.loads(reply)
+
+    def await_links(self) -> None:
+        for node in self.processes:
+            until(lambda at=node: sum(bool(shard["leader"]) for shard in self.map(at)["shards"]) == 3, "all leaders")
+            until(lambda at=node: isinstance(ask(self.addresses[at], "DBSIZE"), int), "all shards")
+
+    def ready_address(self, node: int, name: str) -> str:
+        return self.log(node).read_text().rpartition(f" {name}=")[2].split()[0]
+
+
+def new_shards_get_earlier_definitions(shards: Shards) -> None:
+    shards.join(MAIN, "main", through=None)
+    until(lambda: ask(shards.addresses[MAIN], "DBSIZE") == 0, "the first shard")
+    first = shards.client(MAIN)
+    first.mset(dict.fromkeys(KEYS, VALUE))
+    first.function_load(library("early"))
+    first.execute_command("ACL SETUSER early on >secret ~* +@all -@admin")
+    sha = first.script_load("return 1")
+    for node, name in [(B, "b"), (C, "c"), (C_LEARNER, "c")]:
+        shards.join(node, name)
+        shards.leader([min(node, C)])
+    shards.await_links()
+    for node in (B, C_LEARNER):
+        client = shards.client(node, username="early", password="secret")
+        assert client.script_exists(sha) == [True] and len(client.function_list()) == 1
+
+
+def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
+    assert "CROSSSLOT" in shards.manage("rebalance --dry-run")
+    assert "add --yes" in shards.manage("rebalance", status=1)
+    assert "no shard" in shards.manage("drain typo", status=1)
+    for answer, status in [(b"\n", 1), (b"y\n", 0)]:
+        assert shards.map(MAIN)["operation"] is None
+        keyboard, terminal = pty.openpty()
+        os.write(keyboard, answer)
+        process = shards.begin("rebalance --rate 100 --detach", stdin=terminal, stdout=terminal, stderr=terminal)
+        assert process.wait(WAIT_SECONDS_MAX) == status
+    assert "The rebalance is running" in shards.manage("status")
+
+
+def exports_never_miss_moving_slots(shards: Shards) -> None:
+    assert b"slots are moving" in shards.run("export", "--rdb", shards.endpoint(B), status=5).stderr
+    assert shards.run("export", shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
+
+
+def an_operation_outlives_its_watchers_and_nodes(shards: Shards) -> None:
+    watchers = [shards.begin("rebalance", stdout=subprocess.PIPE, stderr=subprocess.STDOUT) for _ in range(2)]
+    for watcher in watchers:
+        assert b"already running" in watcher.stdout.readline() and any(b"%" in line for line in watcher.stdout)
+    watchers[0].send_signal(signal.SIGTERM)
+    shards.kill(B)
+    assert any(b"shard b has no reachable leader" in line for line in watchers[1].stdout)
+    shards.start(B)
+    shards.await_links()
+    assert "was cancelled" in shards.manage("cancel")
+    assert watchers[1].wait(WAIT_SECONDS_MAX) == 1
+    assert "No rebalance" in shards.manage("cancel")
+    assert "is complete" in shards.manage("rebalance --yes --rate 0")
+    assert "No slots need to move" in shards.manage("rebalance")
+    status = json.loads(shards.manage("status --json"))
+    assert sorted(shard["slots"] for shard in status["shards"]) == [5461, 5461, 5462]
+    assert status["serving"] and not status["healthy"]
+    metrics = urllib.request.urlopen(f"http://{shards.ready_address(B, 'metrics')}/metrics").read().decode()
+    assert any(line.startswith("ringwise_dht_shards") and line.endswith(" 3") for line in metrics.splitlines())
+
+
+def messages_arrive_once_and_in_order(shards: Shards) -> None:
+    subscribers = [shards.client(node).pubsub() for node in (MAIN, B, C_LEARNER)]
+    for subscriber, command in zip(subscribers, ["subscribe", "subscribe", "psubscribe"], strict=True):
+        getattr(subscriber, command)("news")
+        assert subscriber.get_message(timeout=WAIT_SECONDS_MAX)["type"] == command
+    for node in (B, C_LEARNER):
+        publisher = shards.client(node)
+        pipeline = publisher.pipeline(transaction=False)
+        for key in SPREAD:
+            publisher.eval(PUBLISH, 1, key, f"{key} 0")
+            publisher.publish("news", f"{key} 1")
+            publisher.pipeline().set(key, VALUE).publish("news", f"{key} 2").execute()
+            pipeline.publish("news", f"{key} 0").eval(PUBLISH, 1, key, f"{key} 1").publish("news", f"{key} 2")
+        long = "x" * 700_000
+        pipeline.publish("news", long).publish("news", "").execute()
+        for subscriber in subscribers:
+            for expected in [f"{key} {step}" for key in SPREAD for step in range(3)] * 2 + [long, ""]:
+                assert subscriber.get_message(timeout=WAIT_SECONDS_MAX)["data"] == expected, expected[:20]
+
+
+def acknowledged_definitions_are_on_all_shards(shards: Shards) -> None:
+    for node in (MAIN, B, C_LEARNER):
+        client = shards.client(node)
+        name = f"from{node}"
+        pipeline = client.pipeline(transaction=False).function_load(library(name))
+        for key in SPREAD:
+            pipeline.fcall(name, 1, key)
+        assert set(pipeline.execute()) == {name}
+        sha = client.script_load(f"return '{name}'")
+        assert all(client.evalsha(sha, 1, key) == name for key in SPREAD)
+        client.acl_setuser(name)
+        assert all(name in shards.client(other).acl_users() for other in (MAIN, B, C))
+    assert b"already exists" in ask(shards.addresses[B], "FUNCTION", "LOAD", library("early"))
+
+
+def cluster_clients_may_repeat_changes(shards: Shards) -> None:
+    client = redis.RedisCluster(*shards.addresses[B])
+    client.function_load(library("repeated"))
+    dump = ask(shards.addresses[B], "FUNCTION", "DUMP")
+    client.function_delete("repeated")
+    client.function_flush()
+    client.function_restore(dump)
+    assert all(client.fcall("repeated", 1, key) == b"repeated" for key in SPREAD)
+    assert client.evalsha(client.script_load("return 2"), 1, "key") == 2
+    for rule in (">old", "<old"):
+        client.execute_command("ACL SETUSER", "repeated", rule, target_nodes=client.ALL_NODES)
+
+
+def backups_cover_all_shards(shards: Shards) -> None:
+    client = shards.client(C_LEARNER)
+    other_database = shards.client(B, db=3)
+    other_database.hset("hash", "field", 1)
+    other_database.hexpire("hash", 9999, "field")
+    credentials = shards.folder / "credentials"
+    credentials.touch(0o600)
+    credentials.write_text("early:secret")
+    for options in (["--rdb"], ["--auth-file", credentials]):
+        backup = shards.run("export", *options, shards.endpoint(C_LEARNER)).stdout
+        assert options != ["--rdb"] or backup.startswith(b"REDIS0012")
+        client.flushall()
+        client.function_flush()
+        shards.run("import", "-", "--to", shards.endpoint(C_LEARNER), stdin=backup)
+        assert client.dbsize() == len(KEYS) and client.fcall("early", 0) == "early"
+        assert other_database.httl("hash", "field")[0] > 0
+    restricted = shards.run("export", "--rdb", "--auth-file", credentials, shards.endpoint(B), status=5)
+    assert restricted.stdout == b""
+    assert b"only one shard" in shards.run("export", shards.ready_address(B, "cluster"), status=2).stderr
+    host, port = shards.addresses[B]
+    command = ["redis-cli", "-h", host, "-p", str(port), "--rdb", shards.folder / "one.rdb"]
+    assert b"only one shard" in subprocess.run(command, capture_output=True, check=False).stderr
+
+
+def an_absent_shard_catches_up(shards: Shards) -> None:
+    client = shards.client(C)
+    flushed = client.script_load("return 'flushed'")
+    shards.client(B).save()
+    shards.kill(B)
+    client.acl_deluser("early")
+    client.function_delete("early")
+    client.script_flush()
+    loaded = client.script_load("return 'loaded'")
+    for options in (["--rdb"], []):
+        shards.run("export", *options, shards.endpoint(C), status=5)
+    assert b"only one shard" in shards.run("export", shards.data(B)).stderr
+    shards.start(B)
+    until(lambda: ask(shards.addresses[B], "SCRIPT", "EXISTS", flushed, loaded) == [0, 1], "the scripts")
+    assert shards.client(B).acl_list() == client.acl_list()
+    assert shards.client(B).function_list() == client.function_list()
+    shards.await_links()
+
+
+def scripts_need_no_coordinator(shards: Shards) -> None:
+    shards.client(B).save()
+    shards.kill(MAIN)
+    sha = shards.client(B).script_load("return 'meanwhile'")
+    assert shards.client(C).evalsha(sha, 0) == "meanwhile"
+    shards.kill(B)
+    shards.start(B)
+    until(lambda: ask(shards.addresses[B], "EVAL", "return 3", 0) == 3, "a restart without the coordinator")
+    assert ask(shards.addresses[C], "ACL", "SETUSER", "refused").startswith(b"CLUSTERDOWN")
+    shards.start(MAIN)
+    until(lambda: ask(shards.addresses[MAIN], "SCRIPT", "EXISTS", sha) == [1], "the coordinator to catch up")
+    shards.await_links()
+
+
+def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
+    assert "--shard" in shards.manage("remove 2", status=2)
+    assert "was removed" in shards.manage(f"remove {shards.endpoint(C_LEARNER)}")
+    assert "drain" in shards.manage("remove --shard main", status=1)
+    shards.manage("drain main --rate 0", node=MAIN)
+    shards.manage("remove --shard main", node=MAIN)
+    for node in (MAIN, C_LEARNER):
+        assert shards.processes[node].wait(WAIT_SECONDS_MAX) == 2
+        shards.kill(node)
+    client = shards.client(B)
+    client.function_load(library("late"))
+    assert all(client.fcall(name, 1, key) == name for key in SPREAD for name in ("late", "repeated"))
+
+
+def a_new_shard_is_never_open(shards: Shards) -> None:
+    shards.client(B).config_set("requirepass", "secret")
+    shards.join(LATE, "late", through=B)
+
+    def requires_password() -> bool:
+        reply = ask(shards.addresses[LATE], "ACL", "WHOAMI")
+        assert reply.startswith((b"NOAUTH", b"CLUSTERDOWN", b"LOADING")), reply
+        return reply.startswith(b"NOAUTH")
+
+    until(requires_password, "the users")
+    assert shards.client(LATE, password="secret").dbsize() == len(KEYS)
+
+
+# Each step continues with the cluster that the previous one has left.
+STEPS = [
+    new_shards_get_earlier_definitions,
+    the_first_rebalance_needs_confirmation,
+    exports_never_miss_moving_slots,
+    an_operation_outlives_its_watchers_and_nodes,
+    messages_arrive_once_and_in_order,
+    acknowledged_definitions_are_on_all_shards,
+    cluster_clients_may_repeat_changes,
+    backups_cover_all_shards,
+    an_absent_shard_catches_up,
+    scripts_need_no_coordinator,
+    members_and_the_coordinator_can_be_removed,
+    a_new_shard_is_never_open,
+]
+
+if __name__ == "__main__":
+    with Shards(sys.argv[1]) as cluster:
+        for step in STEPS:
+            step(cluster)
+            print(f"  {step.__name__}: held", flush=True)

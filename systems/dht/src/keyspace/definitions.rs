@@ -1,0 +1,198 @@
+//! Keeps the *definitions*, which are the users, the function libraries and the loaded scripts, equal on all shards.
+//!
+//! Only the coordinator changes users and libraries. It numbers each change, and sends its effects to the other shards after the commit.
+//! Whenever a shard links to the coordinator, both send all their definitions, and the higher number wins. The coordinator has the lower
+//! number only if `dht cluster recover` has lost its latest changes.
+//!
+//! Any shard may load a script, because loads commute. Sets of scripts are merged, unless one of them has seen more SCRIPT FLUSH commands.
+//!
+//! An *update* is one byte for its [`Kind`], the sender's version, and effects. Installing an update twice has no further effect. Every
+//! method needs a keyspace with the stores of all cores.
+
+use super::Keyspace;
+use crate::keyspace::effect::{Effect, libraries, users};
+use crate::keyspace::events::{Outbound, ShardRole};
+use crate::keyspace::programs::{DefinitionsVersion, logged_script};
+use crate::protocol::errors::{Error, Result};
+use crate::shard_map::ShardId;
+use scripting::Library;
+
+const NOT_COORDINATOR: Error = Error::new("TRYAGAIN another shard is becoming the coordinator");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Script = 0,
+    /// The effects of one command on the coordinator.
+    Change = 1,
+    /// All definitions of a shard that is not the coordinator.
+    Copy = 2,
+    /// All definitions of the coordinator. They also replace those of the same version, because its configured users may have changed.
+    Original = 3,
+}
+
+impl Kind {
+    const ALL: [Self; 4] = [Self::Script, Self::Change, Self::Copy, Self::Original];
+}
+
+impl Keyspace<'_> {
+    /// Executes a command that changes the definitions, and sends its effects to the other shards.
+    pub(crate) fn change_definitions(&mut self, change: impl FnOnce(&mut Self) -> Result) -> Result {
+        match self.journal.events.shard_role {
+            ShardRole::Alone => return change(self),
+            ShardRole::Member => return Err(NOT_COORDINATOR),
+            ShardRole::Coordinator => {}
+        }
+        let start = self.journal.bytes();
+        change(self)?;
+        let effects = self.journal.effects_since(start).to_vec();
+        self.change_version(|version| version.changes += 1);
+        self.send_update(None, Kind::Change, &effects);
+        Ok(())
+    }
+
+    /// Executes SCRIPT FLUSH.
+    pub(crate) fn flush_scripts_everywhere(&mut self) -> Result {
+        self.change_definitions(|keyspace| {
+            keyspace.flush_scripts();
+            if keyspace.journal.events.shard_role != ShardRole::Alone {
+                keyspace.change_version(|version| version.script_flushes += 1);
+            }
+            Ok(())
+        })
+    }
+
+    /// Sends a loaded script to the other shards.
+    pub(crate) fn share_script(&mut self, body: &[u8]) {
+        if self.journal.events.shard_role != ShardRole::Alone {
+            let mut effects = Vec::new();
+            Effect::AddScript(body).write(&mut effects);
+            self.send_update(None, Kind::Script, &effects);
+        }
+    }
+
+    /// Sends all definitions to one shard.
+    pub(crate) fn share_definitions(&mut self, to: ShardId) {
+        let is_coordinator = self.journal.events.shard_role == ShardRole::Coordinator;
+        if is_coordinator && self.programs().version.changes == 0 {
+            // Changes from before the second shard count as one, so that they outrank a coordinator that is later recovered without data.
+            let has_changes = self.users().snapshot().is_some() || self.programs().libraries.iter().len() > 0;
+            self.change_version(|version| version.changes = 1 + u64::from(has_changes));
+        }
+        let mut effects = Vec::new();
+        Effect::ChangeUsers(&users::encode(&self.users().describe_all())).write(&mut effects);
+        let programs = self.programs();
+        programs
+            .libraries
+            .iter()
+            .for_each(|library| Effect::AddLibrary(&libraries::encode(library)).write(&mut effects));
+        programs.replicated_scripts().for_each(|script| Effect::AddScript(&script.body).write(&mut effects));
+        self.send_update(Some(to), if is_coordinator { Kind::Original } else { Kind::Copy }, &effects);
+    }
+
+    /// Installs the update of another shard, and logs only what it changes. Returns `None` if the update is malformed.
+    pub(crate) fn install_definitions(&mut self, update: &[u8]) -> Option<()> {
+        let (kind, mut bytes) = update.split_first()?;
+        let kind = *Kind::ALL.get(usize::from(*kind))?;
+        let Effect::DefinitionsVersion(sent) = Effect::read(&mut bytes)? else { return None };
+        let mut effects = Vec::new();
+        while !bytes.is_empty() {
+            effects.push(Effect::read(&mut bytes)?);
+        }
+        let changes_before = self.journal.changes;
+        let own = self.programs().version.changes;
+        let applies = match kind {
+            Kind::Script => false,
+            // A shard that has missed an earlier change is about to receive all definitions.
+            Kind::Change => own > 0 && sent.changes == own + 1,
+            Kind::Copy => sent.changes > own,
+            Kind::Original => sent.changes >= own,
+        };
+        if applies {
+            if kind == Kind::Change {
+                self.apply_change(&effects)
+            } else {
+                self.replace_definitions(&effects)
+            }?;
+            self.change_version(|version| version.changes = sent.changes);
+        }
+        self.merge_scripts(sent.script_flushes, &effects)?;
+        // The sender may have no link to some of the other shards.
+        if self.journal.events.shard_role == ShardRole::Coordinator && self.journal.changes != changes_before
+        {
+            self.journal.events.send_out(Outbound::Definitions { to: None, update: update.into() });
+        }
+        Some(())
+    }
+
+    /// Whether a handover of the leadership or CLIENT PAUSE forbids the server's own changes for now.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.journal.are_removals_suspended
+    }
+
+    fn apply_change(&mut self, effects: &[Effect<'_>]) -> Option<()> {
+        for effect in effects {
+            match effect {
+                Effect::ChangeUsers(encoded) => self.change_users(users::decode(encoded)?, None),
+                Effect::AddLibrary(encoded) => self.add_library(&libraries::decode(encoded)?.into()),
+                Effect::RemoveLibrary(name) => _ = self.remove_library(name),
+                Effect::FlushLibraries => self.flush_libraries(),
+                _ => {}
+            }
+        }
+        Some(())
+    }
+
+    fn replace_definitions(&mut self, effects: &[Effect<'_>]) -> Option<()> {
+        let mut wanted: Vec<Library> = Vec::new();
+        for effect in effects {
+            match effect {
+                Effect::AddLibrary(encoded) => wanted.push(libraries::decode(encoded)?),
+                Effect::ChangeUsers(encoded) => {
+                    let changes = self.users().matching(&users::decode(encoded)?).stored_changes();
+                    if users::encode(&changes) != users::encode(&self.users().stored_changes()) {
+                        self.change_users(changes, None);
+                    }
+                }
+                _ => {}
+            }
+        }
+        let existing = self.programs().libraries.iter().map(|library| &library.code);
+        if existing.ne(wanted.iter().map(|library| &library.code)) {
+            self.flush_libraries();
+            wanted.into_iter().for_each(|library| self.add_library(&library.into()));
+        }
+        Some(())
+    }
+
+    fn merge_scripts(&mut self, flushes: u64, effects: &[Effect<'_>]) -> Option<()> {
+        let own = self.programs().version.script_flushes;
+        if flushes > own {
+            self.flush_scripts();
+            self.change_version(|version| version.script_flushes = flushes);
+        }
+        for effect in effects {
+            if let Effect::AddScript(body) = effect
+                && flushes >= own
+            {
+                self.load_script(&logged_script(body)?);
+            }
+        }
+        Some(())
+    }
+
+    fn change_version(&mut self, change: impl FnOnce(&mut DefinitionsVersion)) {
+        let mut version = self.programs().version;
+        change(&mut version);
+        if version != self.programs().version {
+            self.journal.record_for_all(1, &Effect::DefinitionsVersion(version));
+            self.stores.iter_mut().for_each(|store| store.programs.version = version);
+        }
+    }
+
+    fn send_update(&mut self, to: Option<ShardId>, kind: Kind, effects: &[u8]) {
+        let mut update = vec![kind as u8];
+        Effect::DefinitionsVersion(self.programs().version).write(&mut update);
+        update.extend_from_slice(effects);
+        self.journal.events.send_out(Outbound::Definitions { to, update: update.into() });
+    }
+}

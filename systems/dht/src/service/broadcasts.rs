@@ -1,0 +1,96 @@
+//! Connects the [broadcaster](crate::broadcast) of core 0 with the links and the cores, and keeps clients out of a shard that has no users yet.
+
+use super::Dht;
+use crate::broadcast::jobs::Work;
+use crate::broadcast::publications;
+use crate::commands::request::Request;
+use crate::commands::row::Command;
+use crate::commands::table::{self, COMMANDS, id_of};
+use crate::execution::outbox::Shipment;
+use crate::execution::transaction::Transaction;
+use crate::keyspace::events::Outbound;
+use crate::message::DhtContext;
+use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use crate::replication::shards::ShardEvent;
+use crate::replication::shards::protocol::Channel;
+use crate::timer::Timer;
+use machine::{ConnId, CoreId, Instant, Ticket};
+
+const SHARE: usize = id_of("share-defs");
+const INSTALL: usize = id_of("install-defs");
+
+const NO_CLIENT: ReplyTo =
+    ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
+
+impl Dht {
+    pub(super) fn inform_broadcaster(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
+        let Some(replica) = &mut self.engine.replica else { return };
+        let broadcaster = &mut self.broadcaster;
+        match event {
+            ShardEvent::Topology(topology) => broadcaster.on_topology(topology),
+            ShardEvent::Up(shard) => broadcaster.on_link_up(*shard),
+            ShardEvent::Down(shard) => broadcaster.on_link_down(*shard),
+            // The broadcaster gets the free space before a migration can fill the link again.
+            ShardEvent::Writable(_) => _ = broadcaster.flush(replica, cx),
+            ShardEvent::Message { from, channel: Channel::Definitions, bytes } => {
+                broadcaster.on_definitions(*from, bytes)
+            }
+            ShardEvent::Message { from, channel: Channel::Publications, bytes } => {
+                let batch = broadcaster.on_publications(*from, bytes, replica, cx).unwrap_or_default();
+                let mut rest = &batch[..];
+                while let Some((kind, channel, message)) = publications::read(&mut rest) {
+                    self.engine.publish_from_shard(kind, channel, message);
+                }
+            }
+            _ => return,
+        }
+        broadcaster.has_work = true;
+    }
+
+    pub(super) fn on_outbound_event(&mut self, from: CoreId, event: &Outbound, cx: &mut impl DhtContext) {
+        let replica =
+            self.engine.replica.as_mut().expect("only core 0 of a replicated node gets these events");
+        self.broadcaster.on_event(from, event, replica, cx);
+    }
+
+    /// Must be called at the end of every turn.
+    #[inline]
+    pub(super) fn flush_broadcasts(&mut self, cx: &mut impl DhtContext) {
+        while self.broadcaster.has_work {
+            self.submit_definitions_job(cx.now());
+            let deadline =
+                self.broadcaster.flush(self.engine.replica.as_mut().expect("only core 0 broadcasts"), cx);
+            cx.set_timer_at(Timer::Broadcast.id(), deadline);
+            for (core, count) in self.broadcaster.take_delivered(cx.now()) {
+                self.engine.outbox.ship(core, Shipment::Delivered(count));
+            }
+            self.deliver_own_shipments(cx);
+        }
+    }
+
+    fn submit_definitions_job(&mut self, now: Instant) {
+        let Some(job) = self.broadcaster.jobs.next_due(now) else { return };
+        let id = job.id.to_string();
+        let shard = job.shard.0.to_string();
+        let (command, argument) = match &job.work {
+            Work::Share => (SHARE, shard.as_bytes()),
+            Work::Install { update, .. } => (INSTALL, &update[..]),
+        };
+        let words = [b"", id.as_bytes(), argument];
+        let request = Request::internal(&COMMANDS[command], &words, NO_CLIENT);
+        self.engine.submit(Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
+    }
+
+    /// Whether a request must wait until this node has the users of the cluster, which may be stricter than the configured ones. The
+    /// exceptions let an operator inspect and recover a node that cannot get them.
+    pub(super) fn needs_missing_users(&self, command: Option<&'static Command>, words: &[&[u8]]) -> bool {
+        let is_exempt = |command: &Command| {
+            matches!(
+                command.name,
+                "ping" | "quit" | "replication|status" | "replication|recover" | "sharding|status"
+            )
+        };
+        self.engine.replicated.as_ref().is_some_and(|state| state.lacks_users())
+            && !command.is_some_and(|command| table::resolve(command, words).is_ok_and(is_exempt))
+    }
+}
