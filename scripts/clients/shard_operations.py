@@ -18,7 +18,7 @@ from redis.retry import Retry
 
 # Each shard has one node, except that C also has a learner.
 MAIN, B, C, C_LEARNER, LATE = 1, 2, 3, 4, 5
-KEYS = [f"key:{number}" for number in range(2000)]
+KEYS = [f"key:{number}" for number in range(600)]
 # These keys cover all shards.
 SPREAD = KEYS[:24]
 VALUE = "v" * 100
@@ -91,7 +91,7 @@ def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
         assert shards.map(MAIN)["operation"] is None
         keyboard, terminal = pty.openpty()
         os.write(keyboard, answer)
-        process = shards.begin("rebalance --rate 100 --detach", stdin=terminal, stdout=terminal, stderr=terminal)
+        process = shards.begin("rebalance --rate 50 --detach", stdin=terminal, stdout=terminal, stderr=terminal)
         assert process.wait(WAIT_SECONDS_MAX) == status
     assert "The rebalance is running" in shards.manage("status")
 

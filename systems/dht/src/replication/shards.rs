@@ -41,8 +41,8 @@ pub(crate) enum ShardEvent {
     Up(ShardId),
     /// The link was lost, or one of the two leaders has changed.
     Down(ShardId),
-    /// The link accepts more output.
-    Writable(ShardId),
+    /// A link accepts more output.
+    Writable,
     Message {
         from: ShardId,
         channel: Channel,

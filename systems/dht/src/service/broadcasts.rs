@@ -31,7 +31,7 @@ impl Dht {
             ShardEvent::Up(shard) => broadcaster.on_link_up(*shard),
             ShardEvent::Down(shard) => broadcaster.on_link_down(*shard),
             // The broadcaster gets the free space before a migration can fill the link again.
-            ShardEvent::Writable(_) => _ = broadcaster.flush(replica, cx),
+            ShardEvent::Writable => _ = broadcaster.flush(replica, cx),
             ShardEvent::Message { from, channel: Channel::Definitions, bytes } => {
                 broadcaster.on_definitions(*from, bytes)
             }

@@ -32,7 +32,7 @@ impl Dht {
             ShardEvent::MapStored
             | ShardEvent::Up(_)
             | ShardEvent::Down(_)
-            | ShardEvent::Writable(_)
+            | ShardEvent::Writable
             | ShardEvent::Message { .. } => {}
         }
     }

@@ -104,10 +104,6 @@ impl Replica {
         mesh.leaders.get(&to).copied().filter(|_| mesh.announced.contains(&to))
     }
 
-    pub(crate) fn linked_shards(&self) -> impl Iterator<Item = ShardId> {
-        self.shards.mesh.announced.iter().copied()
-    }
-
     /// Sends the concatenation of `parts` to the leader of another shard. Returns false if there is no link.
     ///
     /// # Panics
@@ -140,7 +136,7 @@ impl Replica {
 
     pub(crate) fn on_writable(&mut self, conn: ConnId) {
         let shard = self.shards.mesh.links.get(&conn).and_then(|link| link.leader_of);
-        self.shards.events.extend(shard.map(ShardEvent::Writable));
+        self.shards.events.extend(shard.map(|_| ShardEvent::Writable));
     }
 
     /// Takes over a new connection on the link port if its first bytes begin a link between shards.

@@ -130,7 +130,11 @@ pub(super) fn cancel(nodes: &mut Nodes<'_>) -> Result<(), ExitError> {
 pub(super) fn remove_shard(nodes: &mut Nodes<'_>, name: &str) -> Result<(), ExitError> {
     let map = nodes.discover_shards()?;
     super::find_shard(&map, name)?;
-    request::<IgnoredAny>(nodes, &["REMOVE", name])?;
+    match request::<IgnoredAny>(nodes, &["REMOVE", name]) {
+        // An earlier attempt has succeeded, but its reply was lost, for example because it came through a node of the removed shard.
+        Err(error) if error.sentence.contains("has no shard named") => {}
+        result => _ = result?,
+    }
     await_map(nodes, |map| map.named(name).is_none())?;
     print(&format!("Shard {name} was removed."));
     Ok(())

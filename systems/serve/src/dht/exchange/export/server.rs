@@ -71,6 +71,10 @@ impl<W: Write> Export<'_, W> {
         {
             return Err(unreadable(error));
         }
+        // A scan of several shards visits every slot, even in an empty database.
+        if self.source.server.call(&[b"DBSIZE"], |reply| matches!(reply, Reply::Integer(0)))? {
+            return Ok(());
+        }
         let mut cursor = b"0".to_vec();
         loop {
             let page = self.source.server.call(&[b"SCAN", &cursor, b"COUNT", KEYS], scan_page)?;
