@@ -15,7 +15,7 @@ pub(crate) struct Deliveries {
     events: VecDeque<Undelivered>,
     bytes: usize,
     /// The last event belongs to an execution whose reply has not been added yet.
-    expects_reply: bool,
+    pub(super) expects_reply: bool,
 }
 
 #[derive(Debug)]

@@ -58,6 +58,12 @@ impl Engine {
         if self.journal.events.count() > 0 { self.collect_events(must_wait) } else { must_wait }
     }
 
+    /// Like [`end_execution`](Self::end_execution), for changes that no client has requested.
+    pub(super) fn end_execution_without_reply(&mut self) {
+        self.end_execution();
+        self.deliveries.expects_reply = false;
+    }
+
     /// Like [`end_execution`](Self::end_execution), outside a transaction. It also serves the waiters of the keys that have changed.
     #[inline]
     pub(super) fn end_direct_execution(&mut self) -> bool {

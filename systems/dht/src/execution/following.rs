@@ -151,7 +151,7 @@ impl Engine {
             }
             _ => batch.apply(stores, &mut self.journal, &self.limits, &mut self.stats, self.now),
         }
-        self.end_execution();
+        self.end_execution_without_reply();
         self.send_effects();
         self.outbox.ship(SEQUENCER, Shipment::ReplicaOf(ReplicaOfEvent::Applied(batch)));
     }

@@ -77,7 +77,7 @@ impl Engine {
         if self.journal.events.count() > 0 {
             // These events come from outside a data command, for example from the expiry of a key.
             self.journal.observe_all();
-            self.end_execution();
+            self.end_execution_without_reply();
         }
         let has_ready = self.has_ready_events();
         if has_ready {
