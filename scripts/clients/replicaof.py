@@ -96,7 +96,6 @@ def test_only_the_primary_expires_keys_and_promotion_applies_whole_transactions(
             link.sendall(stream("MULTI", "INCR a", "INCR b", "EXEC") * 200)
             assert len(set(decoded(client.ask("MGET", "a", "b")))) == 1
         link.sendall(stream("MULTI", "INCR a"))
-        link.shutdown(socket.SHUT_WR)
         assert promote(dht.resp) == b"OK"
         assert ask(dht.resp, "MGET", "late", "a", "b") == [b"2", b"10000", b"10000"]
         until(lambda: ask(dht.resp, "DBSIZE") == 4, "the expiry")

@@ -18,8 +18,9 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The primary expects a sign of life at this interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// A promotion waits this long for the primary to close the connection.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A promotion waits for the primary to close the connection, but only for this much silence, and for this long in total.
+const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading pauses while this many bytes wait to be decoded. The primary then buffers its writes.
 const BACKLOG_MAX: usize = 4 << 20;
 /// The limit during a promotion, which has room for the socket buffers of both machines.
@@ -130,7 +131,8 @@ impl Link {
     pub(super) fn drain(&mut self, cx: &mut impl DhtContext) {
         if !self.is_draining() {
             self.drain_deadline = Some(cx.now() + DRAIN_TIMEOUT);
-            cx.set_timer(Timer::PrimaryLink.id(), DRAIN_TIMEOUT);
+            self.received_at = cx.now();
+            cx.set_timer(Timer::PrimaryLink.id(), DRAIN_SILENCE_MAX);
             cx.close_write(self.conn);
             self.apply_back_pressure(cx);
         }
@@ -149,9 +151,7 @@ impl Link {
             // After a diskless transfer, the primary sends no commands before the first acknowledgement.
             is_due |= self.durable_offset.replace(applied.offset).is_none() || applied.needs_acknowledgement;
         }
-        if !self.is_paused && cx.now() >= self.drain_deadline.unwrap_or(self.received_at + SILENCE_MAX) {
-            self.end(DisconnectReason::TimedOut, cx);
-        }
+        self.check_timeout(cx);
         if !is_due || self.is_draining() {
             return;
         }
@@ -162,6 +162,19 @@ impl Link {
         }
         self.heartbeat_at = cx.now() + HEARTBEAT_INTERVAL;
         cx.set_timer_at(Timer::PrimaryLink.id(), self.heartbeat_at);
+    }
+
+    fn check_timeout(&mut self, cx: &mut impl DhtContext) {
+        let deadline = match self.drain_deadline {
+            _ if self.is_paused => return,
+            Some(latest) => latest.min(self.received_at + DRAIN_SILENCE_MAX),
+            None => self.received_at + SILENCE_MAX,
+        };
+        if cx.now() >= deadline {
+            self.end(DisconnectReason::TimedOut, cx);
+        } else if self.is_draining() {
+            cx.set_timer_at(Timer::PrimaryLink.id(), deadline);
+        }
     }
 
     /// Continues the handshake, and returns the next batch if one has arrived.
