@@ -160,7 +160,8 @@ impl Replica {
     }
 
     pub(super) fn tick_shards(&mut self, cx: &mut impl DhtContext) {
-        let is_leaderless = self.group.leader().is_none() && !self.member_list().is_empty();
+        // Raft itself never forgets the leader on a node that has not received its first snapshot.
+        let is_leaderless = self.published.reachable_leader().is_none() && !self.member_list().is_empty();
         self.shards.leaderless_ticks = if is_leaderless { self.shards.leaderless_ticks + 1 } else { 0 };
         self.shards.ticks += 1;
         self.shards.is_stale = true;

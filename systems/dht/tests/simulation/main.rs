@@ -25,6 +25,7 @@ mod resp;
 mod script_faults;
 mod scripts;
 mod serializability;
+mod shard_map;
 mod slow_readers;
 mod slowlog;
 mod subscribers;

@@ -185,7 +185,7 @@ impl Replica {
     /// Helps a member without a leader, whose shard may have new addresses or may have been founded again.
     fn find_own_members(&mut self, cx: &mut impl DhtContext) {
         let group = self.member_list().cluster;
-        if self.group.leader().is_some() {
+        if self.published.reachable_leader().is_some() {
             self.dial_member(None, cx);
         } else if self.is_leaderless()
             && self.shards.own.is_none()
