@@ -105,8 +105,16 @@ impl Engine {
 
     /// Returns the slots that this shard does not serve. An added shard has no slots, even before it has logged that.
     pub(super) fn absent_slots(&self, ownership: &Ownership) -> SlotRanges {
-        let is_added = self.topology().is_some_and(|topology| topology.own != ShardId::FIRST);
-        if is_added && !ownership.is_logged { SlotRanges::all() } else { ownership.absent.clone() }
+        match self
+            .topology()
+            .filter(|_| !ownership.is_logged)
+            .and_then(|topology| topology.map.shard(topology.own))
+        {
+            // The first shard has all slots at this point, unless it was recovered from an empty disk.
+            Some(shard) if shard.id == ShardId::FIRST => shard.slots.complement(),
+            Some(_) => SlotRanges::all(),
+            None => ownership.absent.clone(),
+        }
     }
 
     /// Returns the blocked commands on slots that have left to their clients' cores, and invalidates the slots' keys in client-side caches.

@@ -343,10 +343,14 @@ impl Replica {
 
     fn on_status_without_cluster(&mut self, status: Status, is_seed: bool, cx: &mut impl DhtContext) {
         let seen = &self.joining.seen;
-        // A node that has --join ignores other clusters that dial it.
+        // A node that has --join ignores other clusters that dial it, unless its seeds are gone and the name of the shard matches.
         let is_wanted = match seen.is_empty() {
             true if self.found_group().is_some() => self.found_group() == Some(status.member_list.cluster),
-            true => is_seed || (status.expects_member && self.joining.seeds.is_empty()),
+            true => {
+                is_seed
+                    || (status.expects_member
+                        && (self.joining.seeds.is_empty() || self.may_join_without_seeds(&status)))
+            }
             false => status.member_list.cluster == seen.cluster && status.member_list.version > seen.version,
         };
         let disk = self.entries.membership.disk;

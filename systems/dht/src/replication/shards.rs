@@ -73,6 +73,8 @@ pub(super) struct Shards {
     member_names: BTreeMap<u16, String>,
     /// The term in which this node acts as its shard's leader towards other shards.
     leads_in: Option<u64>,
+    /// If this node's shard has been removed, the tick at which the node stops, and its error.
+    removal: Option<(u64, String)>,
     mesh: Mesh,
     states: States,
     search: Search,
@@ -94,6 +96,7 @@ impl Shards {
             has_stored_map: false,
             member_names: BTreeMap::new(),
             leads_in: None,
+            removal: None,
             mesh: Mesh::new(config),
             states: States::default(),
             search: Search::default(),
@@ -169,6 +172,9 @@ impl Replica {
             self.close_shard_link(silent, cx);
         }
         self.repeat_map_version(cx);
+        if let Some((_, why)) = self.shards.removal.take_if(|(at, _)| *at <= self.shards.ticks) {
+            self.fail(&why, cx);
+        }
     }
 
     #[inline]

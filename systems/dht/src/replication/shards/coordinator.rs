@@ -146,7 +146,7 @@ impl Replica {
             })
     }
 
-    fn abandoned_ticks(&self) -> u64 {
+    pub(super) fn abandoned_ticks(&self) -> u64 {
         ABANDONED_TICKS
             + (self.config.election_timeout * ABANDONED_ELECTIONS).div_duration_f64(peers::TICK) as u64
     }

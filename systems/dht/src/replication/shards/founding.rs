@@ -12,6 +12,7 @@ use crate::membership::member_list::FOUNDER;
 use crate::message::DhtContext;
 use crate::replication::Replica;
 use crate::replication::joining::TO_JOIN_AGAIN;
+use crate::replication::protocol::Status;
 use crate::shard_map::{Shard, ShardMember, Usage};
 use machine::Address;
 use wire::link_tls::LinkTls;
@@ -187,12 +188,7 @@ impl Replica {
         let group = self.member_list().cluster;
         if self.published.reachable_leader().is_some() {
             self.dial_member(None, cx);
-        } else if self.is_leaderless()
-            && self.shards.own.is_none()
-            && self.can_join_again()
-            && self.linked_nodes_of_wanted_shard().any(|node| node.is_leader && node.state.group != group)
-        {
-            // This node has never received any data, so it has never been a voter.
+        } else if self.can_join_again() && self.is_stranded() {
             self.join_again(cx);
         } else {
             let members = self.linked_nodes().filter(|(_, node)| node.state.group == group);
@@ -202,13 +198,37 @@ impl Replica {
         }
     }
 
+    /// Whether this node has no keys, and belongs to a group that has lost its founder before it could elect another leader.
+    fn is_stranded(&self) -> bool {
+        let Some(map) = self.shards.map.as_ref().filter(|_| self.is_leaderless()) else { return false };
+        // A node that does not know its shard has never received any data, so it has never been a voter.
+        let is_replaced = self.shards.own.is_none()
+            && self
+                .linked_nodes_of_wanted_shard()
+                .any(|node| node.is_leader && node.state.group != self.member_list().cluster);
+        let is_map_current = self.link_with_newer_map().is_none()
+            && self.linked_nodes().any(|(_, node)| node.is_leader && node.shard == map.coordinator);
+        let is_abandoned = self.wanted_shard().is_some_and(|shard| shard.usage == Usage::New)
+            && self.group.members().voters.len() < 3
+            && self.shards.leaderless_ticks >= self.abandoned_ticks();
+        is_replaced || (is_map_current && is_abandoned)
+    }
+
+    /// Whether another node has the same `--shard`, and this node has got no map from the nodes in `--join`.
+    pub(in crate::replication) fn may_join_without_seeds(&self, status: &Status) -> bool {
+        self.shards.map.is_none()
+            && self.shards.ticks >= peers::REDIAL_TICKS
+            && self.config.shard.as_deref().is_some_and(|name| status.shard_name() == Some(name))
+    }
+
     pub(super) fn can_join_again(&self) -> bool {
         self.config.shard.is_some() && !self.joining.seeds.is_empty()
     }
 
     /// Gives up a membership in which this node has never held keys, and restarts as a new node.
     pub(super) fn join_again(&mut self, cx: &mut impl DhtContext) {
-        let why = "another node has founded this node's shard again, so the node joins it as a new member";
+        let why =
+            "this node's shard lost its leader before it had any slots, so the node joins it as a new member";
         self.restart_after(&Membership::default().record(None), why, cx);
     }
 

@@ -21,6 +21,8 @@ use std::sync::Arc;
 const VERSION_TICKS: u64 = 20;
 /// A request for a map is repeated after this many ticks.
 const REQUEST_TICKS: u64 = 5;
+/// A node of a removed shard stops after this many ticks, so that it can still forward the reply to the request for the removal.
+const REMOVAL_TICKS: u64 = 4;
 
 impl Replica {
     /// Returns the newest map that this shard's log has committed. Every later leader of this shard has this map or a newer one.
@@ -135,7 +137,9 @@ impl Replica {
                 self.join_again(cx)
             }
             None => {
-                self.fail(&format!("shard {name} has been removed from its cluster; {TO_JOIN_AGAIN}"), cx)
+                let why = format!("shard {name} has been removed from its cluster; {TO_JOIN_AGAIN}");
+                self.shards.removal.get_or_insert((self.shards.ticks + REMOVAL_TICKS, why));
+                self.shards.awaits_map_until = u64::MAX;
             }
             Some(shard) if shard.generation > self.shards.generation => self.fail(
                 &format!(

@@ -43,6 +43,21 @@ fn a_shard_is_founded_again_if_its_founder_dies() {
 }
 
 #[test]
+fn learners_found_their_shard_again_if_its_only_voter_dies() {
+    for_operators(2, |operator| {
+        operator.form(&[A[0], B[0]]);
+        B[1..].iter().for_each(|host| operator.start(*host, Some(A[0])));
+        operator.run_until("both nodes have joined", |operator| {
+            B.iter().all(|host| operator.view(*host).node > 0)
+        });
+        let lifetime = operator.sim.workload().below(200) as u32;
+        operator.run_for(lifetime * MS);
+        operator.sim.power_cut(B[0]);
+        operator.settle();
+    });
+}
+
+#[test]
 fn shards_form_although_nodes_restart_meanwhile() {
     for_operators(1, |operator| {
         operator.form(&A);
@@ -66,6 +81,9 @@ fn without_the_coordinator_nodes_join_and_restart_but_found_no_shard() {
         operator.restart(B[0]);
         operator.start(B[1], Some(B[0]));
         operator.start(B[2], Some(B[1]));
+        operator.settle();
+        operator.wipe(B[1]);
+        operator.start(B[1], Some(A[0]));
         operator.settle();
         operator.start(C[0], Some(B[2]));
         operator.run_for(3000 * MS);

@@ -84,7 +84,8 @@ fn the_coordinator_is_drained_and_removed_while_leaders_fail() {
         operator.await_end(&plan);
         operator.settle();
         operator.sim.kill(A[2]);
-        operator.sharding(B[1], "REMOVE a");
+        let leader = operator.leader(&A);
+        operator.sharding(leader, "REMOVE a");
         A[..2].iter().for_each(|host| operator.expect_failure(*host, "shard a has been removed"));
         operator.restart(A[2]);
         operator.expect_failure(A[2], "shard a has been removed");
