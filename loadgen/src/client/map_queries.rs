@@ -13,6 +13,11 @@ use wire::resp::{self, Replies, ReplyLimits};
 
 /// A query is abandoned after this time, which also bounds the number of concurrent queries.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between queries for each range of the map. A fragmented map has thousands of ranges, and frequent queries
+/// would then slow down both the server and the generator.
+const PAUSE_PER_RANGE: Duration = Duration::from_micros(250);
+/// Even a single query for a map with more ranges than this shows in the response times.
+const SMALL_MAP_MAX: usize = 200;
 
 #[derive(Debug)]
 pub(super) struct MapQueries {
@@ -20,6 +25,10 @@ pub(super) struct MapQueries {
     /// The number of queries so far, which selects the next address.
     count: usize,
     pub(super) last_started: Instant,
+    /// The number of ranges in the most recent map.
+    ranges: usize,
+    /// Whether queries would cost much and find nothing: the map is large and has no replicas, and no slot has moved.
+    pub(super) is_futile: bool,
     pending: Vec<Query>,
 }
 
@@ -43,9 +52,16 @@ pub(super) struct FetchedMap {
 
 impl MapQueries {
     pub(super) fn new(load: &Load) -> Self {
-        let mut new =
-            Self { addresses: Vec::new(), count: 0, last_started: Instant::ZERO, pending: Vec::new() };
-        load.map_sources.iter().chain(&load.targets).for_each(|address| new.add_address(*address));
+        let ranges = load.slot_owners.as_ref().map_or(0, |owners| owners.chunk_by(u16::eq).count());
+        let mut new = Self {
+            addresses: Vec::new(),
+            count: 0,
+            is_futile: ranges > SMALL_MAP_MAX && load.replicas.is_empty(),
+            ranges,
+            last_started: Instant::ZERO,
+            pending: Vec::new(),
+        };
+        load.replicas.iter().chain(&load.targets).for_each(|address| new.add_address(*address));
         new
     }
 
@@ -55,7 +71,13 @@ impl MapQueries {
         }
     }
 
+    /// Starts a query, unless it is futile or the previous one is too recent.
     pub(super) fn start(&mut self, load: &Load, cx: &mut impl Context) {
+        if self.is_futile
+            || self.count > 0 && cx.now() < self.last_started + PAUSE_PER_RANGE * self.ranges as u32
+        {
+            return;
+        }
         let address = self.addresses[self.count % self.addresses.len()];
         self.count += 1;
         let deadline = cx.now() + QUERY_TIMEOUT;
@@ -113,6 +135,7 @@ impl MapQueries {
         cx.abort(conn);
         self.on_close(conn);
         let ranges = ranges?;
+        self.ranges = ranges.len();
         for range in &ranges {
             range.replicas.iter().chain([&range.owner]).for_each(|address| self.add_address(*address));
         }

@@ -41,8 +41,8 @@ pub(crate) struct Load {
     pub(crate) slot_owners: Option<Arc<[u16]>>,
     /// The addresses of cluster nodes that announce host names.
     pub(crate) node_names: Arc<BTreeMap<String, IpAddr>>,
-    /// The addresses besides `targets` that can return a cluster's slot map: its replicas and the given addresses.
-    pub(crate) map_sources: Vec<SocketAddr>,
+    /// A cluster's replicas. They get no requests, but they can return the slot map when their master has failed.
+    pub(crate) replicas: Vec<SocketAddr>,
     pub(crate) seed: u64,
     /// In a closed loop, the pause between a response and the next request on the same connection.
     pub(crate) think_time: Duration,
@@ -92,7 +92,7 @@ impl Default for Load {
             mix: OperationMix { get: 90, set: 10, del: 0 },
             slot_owners: None,
             node_names: Arc::default(),
-            map_sources: Vec::new(),
+            replicas: Vec::new(),
             seed: 1,
             think_time: Duration::ZERO,
             timeout: Duration::from_secs(5),

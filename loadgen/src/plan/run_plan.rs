@@ -45,13 +45,13 @@ impl RunPlan {
         let mut targets = target.resolve(sources.first().copied(), args.timeout)?;
         let mut login = login(&target, Transport::new(&target, &targets, &args.tls)?)?;
         let (mut slot_owners, mut node_names) = (None, BTreeMap::new());
-        let mut map_sources = Vec::new();
+        let mut replicas = Vec::new();
         let protocol = match scheme {
             Scheme::Resp => Protocol::Resp,
             Scheme::Frame => Protocol::FramedText,
             Scheme::Cluster => {
                 let cluster = ClusterMap::discover(&targets, &login, args.timeout)?;
-                map_sources = cluster.replicas.into_iter().chain(targets).collect();
+                replicas = cluster.replicas.into_iter().collect();
                 targets = cluster.nodes;
                 node_names = cluster.names;
                 for (host, ip) in &node_names {
@@ -91,7 +91,7 @@ impl RunPlan {
             mix: if scheme.is_http() { OperationMix { get: 1, set: 0, del: 0 } } else { args.mix },
             slot_owners,
             node_names: Arc::new(node_names),
-            map_sources,
+            replicas,
             seed: args.seed.unwrap_or(random_seed),
             think_time: args.think_time,
             timeout: args.timeout,

@@ -95,6 +95,7 @@ impl Client {
         let Some(redirect) = Redirect::parse(message, &self.load.node_names, node.address) else {
             return false;
         };
+        self.map_queries.is_futile = false;
         self.on_redirect(request, redirect, cx);
         true
     }

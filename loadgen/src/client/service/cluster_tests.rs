@@ -32,6 +32,8 @@ struct ClusterState {
     /// Whether the nodes answer CLUSTER SLOTS.
     has_map: bool,
     map_queries: u64,
+    /// Limits the rate of a closed loop, and thereby the cost of simulating it.
+    reply_delay: Duration,
 }
 
 fn address(node: usize) -> SocketAddr {
@@ -103,6 +105,7 @@ fn serve(cluster: Rc<RefCell<ClusterState>>, node: usize) -> impl FnMut(sim::Cli
             cluster.answer(node, asking, &command, &mut Writer::new(&mut replies, Version::Two));
             asking = command[0] == b"ASKING";
         }
+        say.wait(cluster.borrow().reply_delay);
         say.bytes(&replies);
     }
 }
@@ -196,7 +199,7 @@ impl ChangingCluster {
         let owners: Vec<usize> = (0..SLOTS).map(|slot| slot * nodes / SLOTS).collect();
         let load = Load {
             targets: (0..nodes).map(address).collect(),
-            map_sources: vec![address(3)],
+            replicas: vec![address(3)],
             slot_owners: Some(owners.iter().map(|owner| *owner as u16).collect()),
             rate: per_second.map(|rate| Rate { milli: rate * 1000 }),
             duration: Some(Duration::from_secs(6)),
@@ -205,7 +208,12 @@ impl ChangingCluster {
             connections: 3,
             ..Load::default()
         };
-        let state = Rc::new(RefCell::new(ClusterState { owners, has_map: true, ..ClusterState::default() }));
+        let state = Rc::new(RefCell::new(ClusterState {
+            owners,
+            has_map: true,
+            reply_delay: Duration::from_millis(2),
+            ..ClusterState::default()
+        }));
         let mut new = Self { simulation: Simulation::new(1, Setup::new(load)), state };
         (0..4).for_each(|node| new.start_node(node));
         new.wait_ms(1500);
