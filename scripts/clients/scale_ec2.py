@@ -2,7 +2,7 @@
 
 It covers API failures, and checks that no instance is ever left running. The script runs in a network namespace that
 has only loopback, and rewrites every address in moto's responses to a loopback address, so it cannot reach a real
-cloud. A fake ssh runs the commands on this machine.
+cloud. A fake ssh runs the commands on this machine, and the mock server also returns the caller's address.
 """
 
 import concurrent.futures
@@ -24,7 +24,8 @@ from _server import run, unshared
 
 REGION = "eu-central-1"
 KEYS = {"aws_access_key_id": "made-up", "aws_secret_access_key": "made-up"}
-SECONDS_MAX = 60
+SECONDS_MAX = 180
+CALLER = "127.1.2.3"
 MEASURE = Path(sys.argv[1]).with_name("measure")
 PRICE = '{"terms": {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": "0.4000000000"}}}}}}}'
 ERROR = "<Response><Errors><Error><Code>{}</Code><Message>As asked for.</Message></Error></Errors></Response>"
@@ -62,27 +63,45 @@ class Cloud:
         self.has_prices = True
         self.ids = set()  # the instances started through this object; all objects share moto's state
         self.asked = []
+        self.parameters = {}  # for each action, the parameters of its last call
+        self.groups = set()  # the security groups that were created through this object and still exist
+        self.blind_searches = 0  # the number of searches by tag that will miss the instances
         self.server = make_server("127.0.0.1", 0, self.answer, threaded=True, request_handler=Silent)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
     def answer(self, environ, start):
+        if environ["PATH_INFO"] == "/address":
+            self.asked.append("address")
+            start("200 OK", [])
+            return [f"{CALLER}\n".encode()]
         body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
         environ["wsgi.input"] = io.BytesIO(body)
         if "PriceListService" in environ.get("HTTP_X_AMZ_TARGET", ""):
             start("200 OK" if self.has_prices else "400 Bad Request", [("Content-Type", "application/x-amz-json-1.1")])
             prices = '{"PriceList": ["' + PRICE.replace('"', '\\"') + '"]}'
             return [(prices if self.has_prices else '{"__type": "AccessDeniedException"}').encode()]
-        action = urllib.parse.parse_qs(body.decode()).get("Action", [""])[0]
+        parameters = dict(urllib.parse.parse_qsl(body.decode()))
+        action = parameters.get("Action", "")
+        self.parameters[action] = parameters
+        if action == "DescribeInstances" and "Filter.1.Name" in parameters and self.blind_searches:
+            self.blind_searches -= 1
+            start("200 OK", [("Content-Type", "text/xml")])
+            return [b"<DescribeInstancesResponse><reservationSet/></DescribeInstancesResponse>"]
         self.asked.append(action)
         if self.errors.get(action):
             code = self.errors[action].pop(0)
-            start("503 Service Unavailable", [("Content-Type", "text/xml")])
+            is_client_error = code.startswith(("Invalid", "Dependency"))
+            start("400 Bad Request" if is_client_error else "503 Service Unavailable", [("Content-Type", "text/xml")])
             return [ERROR.format(code).encode()]
         answer = []
         chunks = self.moto(environ, lambda *status: answer.append(status))
         text = re.sub(rb"\b\d+(\.\d+\.\d+\.\d+)\b", rb"127\1", b"".join(chunks))
         if action == "RunInstances":
             self.ids |= set(re.findall(r"<instanceId>(.*?)</instanceId>", text.decode()))
+        if action == "CreateSecurityGroup":
+            self.groups |= set(re.findall(r"<groupId>(.*?)</groupId>", text.decode()))
+        if action == "DeleteSecurityGroup" and answer[0][0].startswith("200"):
+            self.groups.discard(parameters["GroupId"])
         if action in self.silent:
             self.silent.remove(action)
             time.sleep(SECONDS_MAX)
@@ -121,6 +140,7 @@ def cloud(ssh="works"):
         yield one
         until(lambda: not one.running(), "no machine runs")
         until(lambda: not list(home.glob("ringwise-ec2-*")), "the run's key is removed")
+        assert not one.groups, one.groups
         one.server.shutdown()
 
 
@@ -145,6 +165,7 @@ def start(one, *words, yes=True):
         sys.argv[1],
         *words,
     ]
+    words += ["--address-service", one.environment["AWS_ENDPOINT_URL"] + "/address"]
     words += ["--save", one.home / "found"] + (["--yes"] if yes else [])
     return scale(one, *words)
 
@@ -166,9 +187,15 @@ def test_the_plan_shows_its_cost():
             one.has_prices = has_prices
             text = output_of(start(one, *options, yes=yes), status)
             assert all(words in text for words in expected), text
-            assert "RunInstances" not in one.asked
+            assert set(one.asked) == {"DescribeInstanceTypes"}, one.asked
 
-    listed = ["2 × c7i.large", "$0.80 an hour", "aws pricing", "aws ec2 run-instances", "aws ec2 terminate-instances"]
+    listed = [
+        "2 × c7i.large (physical cores each: 1)",
+        "$0.80 an hour",
+        "aws pricing",
+        "aws ec2 run-instances",
+        "aws ec2 terminate-instances",
+    ]
     together(
         lambda: check(listed, 0, "--dry-run"),
         lambda: check(["more than --price-limit 1.5"], 1, "--price", "1", "--price-limit", "1.5", has_prices=False),
@@ -183,6 +210,11 @@ def test_a_run_starts_and_terminates_instances_or_explains_the_failure():
             text = output_of(start(one), status=0)
             assert one.asked.count("RunInstances") == 3 and len(one.running(["terminated"])) == 2, (one.asked, text)
             assert (one.home / "found/report.html").exists(), text
+            launch, rules = one.parameters["RunInstances"], one.parameters["AuthorizeSecurityGroupIngress"]
+            assert (launch["CpuOptions.CoreCount"], launch["CpuOptions.ThreadsPerCore"]) == ("1", "1"), launch
+            assert launch["SecurityGroupId.1"] == rules["GroupId"] == rules["IpPermissions.2.Groups.1.GroupId"]
+            ssh = [rules[f"IpPermissions.1.{name}"] for name in ("FromPort", "ToPort", "IpRanges.1.CidrIp")]
+            assert ssh == ["22", "22", f"{CALLER}/32"], rules
 
     def fails(words, *options, ssh="works", **errors):
         with cloud(ssh) as one:
@@ -197,10 +229,25 @@ def test_a_run_starts_and_terminates_instances_or_explains_the_failure():
     )
 
 
+def test_resources_that_are_not_yet_visible_are_used_and_removed():
+    with cloud() as one:
+        one.blind_searches = 1000
+        one.errors = {
+            "AuthorizeSecurityGroupIngress": ["InvalidGroup.NotFound"],
+            "RunInstances": ["InvalidGroup.NotFound"],
+            "TerminateInstances": ["InvalidInstanceID.NotFound"] * 2,
+            "DeleteSecurityGroup": ["DependencyViolation"],
+        }
+        output_of(start(one, "--ssh-from", "127.5.0.0/16"), status=0)
+        assert not any(one.errors.values()) and not one.running() and "address" not in one.asked, one.asked
+        assert one.parameters["AuthorizeSecurityGroupIngress"]["IpPermissions.1.IpRanges.1.CidrIp"] == "127.5.0.0/16"
+
+
 def test_no_instance_is_left_after_an_interrupt_in_any_phase():
-    def ends(end, phase, silent=""):
+    def ends(end, phase, silent="", blind_searches=0):
         with cloud("hangs") as one:
             one.silent = {silent}
+            one.blind_searches = blind_searches
             process = start(one)
             until(lambda: phase(one), "the phase is reached")
             process.stdout.close()  # as if Ctrl-C had also ended the program that reads the output
@@ -212,7 +259,8 @@ def test_no_instance_is_left_after_an_interrupt_in_any_phase():
 
     together(
         lambda: ends(interrupt, lambda one: one.running(), silent="RunInstances"),
-        lambda: ends(subprocess.Popen.kill, lambda one: one.running(), silent="RunInstances"),
+        lambda: ends(subprocess.Popen.kill, lambda one: one.running(), silent="RunInstances", blind_searches=3),
+        lambda: ends(interrupt, lambda one: one.groups, silent="CreateSecurityGroup"),
         lambda: ends(interrupt, lambda one: "DescribeInstances" in one.asked, silent="DescribeInstances"),
         lambda: ends(interrupt, lambda one: (one.home / "ssh.log").exists()),
     )
@@ -227,6 +275,8 @@ def test_a_sweep_terminates_only_tagged_instances():
         other = start_one()["Instances"][0]["InstanceId"]
         tags = [{"ResourceType": "instance", "Tags": [{"Key": "ringwise-run", "Value": "killed"}]}]
         left = start_one(TagSpecifications=tags)["Instances"][0]["InstanceId"]
+        tags[0]["ResourceType"] = "security-group"
+        ec2.create_security_group(GroupName="left", Description="left", TagSpecifications=tags)
         assert left in output_of(scale(one, "sweep", "--on", "ec2", "--yes"), status=0)
         assert one.running() == [other]
         ec2.terminate_instances(InstanceIds=[other])

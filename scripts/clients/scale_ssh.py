@@ -1,4 +1,4 @@
-"""Tests scaling runs over ssh, on four hosts in network namespaces that each run an sshd.
+"""Tests scaling runs over ssh, on four hosts in network namespaces that each run an sshd with its default limits.
 
 The scenario kills and restarts a node, which the report must show. No files or processes may be left behind, whether
 the run finishes or is killed.
@@ -72,7 +72,7 @@ def hosts():
             start = (
                 "mount --bind $1/passwd /etc/passwd; mount --bind $1/shadow /etc/shadow; mount -t tmpfs run /run; "
                 "mkdir /run/sshd; exec $2 -D -e -f /dev/null -h $1/host_key -o AuthorizedKeysFile=$1/key.pub "
-                "-o StrictModes=no -o PidFile=none -o MaxStartups=100 -o ListenAddress=$3"
+                "-o StrictModes=no -o PidFile=none -o ListenAddress=$3"
             )
             command = ["ip", "netns", "exec", name(host), "sh", "-ec", start, "sh", str(folder), SSHD, address]
             with open(folder / f"sshd-{host}.log", "w") as log:
@@ -113,6 +113,13 @@ def left():
     return found
 
 
+def logins(folder):
+    """Returns the number of logins on each host, and checks that no sshd has reached a limit."""
+    logs = [(folder / f"sshd-{host}.log").read_text() for host in range(HOSTS)]
+    assert not any("MaxStartups" in log or "no more sessions" in log for log in logs), logs
+    return [log.count("Accepted publickey") for log in logs]
+
+
 def test_a_run_reports_a_killed_and_restarted_node_and_cleans_up():
     with hosts() as folder:
         running = begin(folder, 5)
@@ -122,17 +129,21 @@ def test_a_run_reports_a_killed_and_restarted_node_and_cleans_up():
         found = json.loads((folder / "out/findings.json").read_text())
         assert [event["what"] for event in found["steps"][0]["events"]] == ["node 1 killed", "node 1 restarted"]
         assert [machine["name"] for machine in found["machines"]] == [name(host) for host in range(HOSTS)]
+        assert logins(folder) == [1] * HOSTS
         assert "node 1 killed" in (folder / "out/report.html").read_text()
 
 
-def test_eight_nodes_share_three_hosts():
+def test_sixteen_nodes_share_one_host():
     with hosts() as folder:
-        running = begin(folder, 4, nodes=8)
+        listed = folder / "hosts.toml"
+        listed.write_text("[[host]]".join(listed.read_text().split("[[host]]")[:3]))
+        running = begin(folder, 4, nodes=16)
         output, _ = running.communicate(timeout=SECONDS_MAX)
         assert running.returncode == 0 and "shared, because there are too few hosts" in output, output
         assert not left(), left()
         [step] = json.loads((folder / "out/findings.json").read_text())["steps"]
-        assert step["per_second"] > 0 and sum(file.endswith(".metrics") for file in step["files"]) == 8, step
+        assert step["per_second"] > 0 and sum(file.endswith(".metrics") for file in step["files"]) == 16, step
+        assert logins(folder) == [6, 1, 0, 0]
 
 
 def test_nothing_is_left_of_a_run_that_is_killed():

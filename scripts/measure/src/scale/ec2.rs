@@ -6,11 +6,13 @@
 
 mod aws;
 mod ending;
+mod firewall;
 mod plan;
 
 use super::machine::{CleanupGuard, Machine, Provider, Wanted, words};
 use super::ssh::{self, Host, SshMachine};
 use clap::Args;
+use ending::Ledger;
 use plan::Plan;
 use serde_json::Value;
 use std::io::Write as _;
@@ -40,10 +42,16 @@ pub(crate) struct Ec2Options {
     /// An existing placement group, which keeps the machines close together
     #[arg(long, value_name = "NAME")]
     placement_group: Option<String>,
-    /// A security group that allows ssh from here and traffic between its members [default: the network's default
-    /// group]
+    /// A security group that allows ssh from here and traffic between its members [default: a new group, which is
+    /// deleted after the run]
     #[arg(long, value_name = "ID")]
     security_group: Option<String>,
+    /// The IPv4 address or network from which the new security group admits ssh [default: this machine's public address]
+    #[arg(long, value_name = "CIDR", value_parser = firewall::parse_network, conflicts_with = "security_group")]
+    ssh_from: Option<String>,
+    /// The service that returns this machine's public address; not used with --ssh-from or --security-group
+    #[arg(long, value_name = "URL", default_value = "https://checkip.amazonaws.com")]
+    address_service: String,
     /// The machine image, as an ID or a parameter that resolves to one [default: Ubuntu 24.04]
     #[arg(long, value_name = "AMI")]
     image: Option<String>,
@@ -77,13 +85,13 @@ impl Ec2 {
         Self { options: options.clone(), run, ending: None }
     }
 
-    /// Returns the directory that holds the run's ssh key while its instances exist.
+    /// Returns the directory that holds the run's ssh key and ledger while its instances exist.
     fn folder(&self) -> PathBuf {
         std::env::temp_dir().join(format!("ringwise-ec2-{}", self.run))
     }
 
-    /// Returns the `aws` arguments that launch either all instances or none.
-    fn request(&self, plan: &Plan) -> Vec<String> {
+    /// Returns the `aws` arguments that launch either all instances or none, and print their IDs.
+    fn request(&self, plan: &Plan, security_group: &str) -> Vec<String> {
         let (region, count, options, run) = (&plan.region, plan.machines, &self.options, &self.run);
         let image = options.image.clone().unwrap_or_else(ubuntu);
         let user_data = self.folder().join("user-data").display().to_string();
@@ -101,9 +109,11 @@ impl Ec2 {
         if let Some(group) = &options.placement_group {
             call.extend(["--placement".to_owned(), format!("GroupName={group}")]);
         }
-        if let Some(group) = &options.security_group {
-            call.extend(["--security-group-ids".to_owned(), group.clone()]);
+        if plan.disables_smt {
+            call.extend(words(&format!("--cpu-options CoreCount={},ThreadsPerCore=1", plan.cores)));
         }
+        call.extend(["--security-group-ids".to_owned(), security_group.to_owned()]);
+        call.extend(words("--query Instances[].InstanceId --output text"));
         call
     }
 
@@ -126,12 +136,12 @@ impl Ec2 {
                 if Instant::now() > until {
                     let (id, address, seconds) = (&found.id, &host.ssh, self.options.answers_within);
                     return Err(format!(
-                        "{id} at {address} was not reachable by ssh within {seconds} s; check that its security group allows ssh"
+                        "{id} at {address} was not reachable by ssh within {seconds} s; check that its security group allows ssh from here (--ssh-from)"
                     ));
                 }
                 std::thread::sleep(POLL_INTERVAL);
             }
-            machines.push(Box::new(SshMachine::new(host, tag)?));
+            machines.push(Box::new(SshMachine::new(&host, tag)?));
         }
         Ok(machines)
     }
@@ -140,12 +150,22 @@ impl Ec2 {
 impl Provider for Ec2 {
     fn plan(&self, wanted: &Wanted) -> Result<String, String> {
         let plan = Plan::new(&self.options, wanted)?;
-        let end = format!("ec2 terminate-instances --region {} --instance-ids ID", plan.region);
-        let calls = [self.request(&plan), describe_instances(&plan, &["ID".to_owned()]), words(&end)];
-        let [request, describe, end] = calls.map(|call| aws::shell_line(&call));
-        let (text, key, user) =
-            (plan.text(&self.options), self.folder().join("key"), &self.options.image_user);
-        Ok(format!("{text}\n  {request}\n  {describe}\n  ssh -i {} {user}@ADDRESS\n  {end}", key.display()))
+        let (region, options) = (&plan.region, &self.options);
+        let group = options.security_group.as_deref().unwrap_or("GROUP");
+        let mut lines = vec![
+            aws::shell_line(&self.request(&plan, group)),
+            aws::shell_line(&describe_instances(&plan, &["ID".to_owned()])),
+            format!("ssh -i {} {}@ADDRESS", self.folder().join("key").display(), options.image_user),
+            format!("aws ec2 terminate-instances --region {region} --instance-ids ID"),
+        ];
+        if options.security_group.is_none() {
+            let network = options.ssh_from.as_deref().unwrap_or("PUBLIC-ADDRESS/32");
+            let calls =
+                [firewall::create_call(region, &self.run), firewall::authorize_call(region, group, network)];
+            lines.splice(..0, calls.map(|call| aws::shell_line(&call)));
+            lines.push(aws::shell_line(&firewall::delete_call(region, group)));
+        }
+        Ok(format!("{}\n  {}", plan.text(options), lines.join("\n  ")))
     }
 
     fn machines(&mut self, wanted: &Wanted) -> Result<Vec<Box<dyn Machine>>, String> {
@@ -154,18 +174,20 @@ impl Provider for Ec2 {
         if !self.options.yes {
             confirm("Start them")?;
         }
-        let folder = self.folder();
-        self.ending =
-            Some(CleanupGuard::run(&ending::words(&plan.region, &self.run, &folder.display().to_string()))?);
-        write_key(&folder, self.options.minutes_max)?;
+        let ledger = Ledger(self.folder());
+        self.ending = Some(CleanupGuard::run(&ledger.cleanup_command(&plan.region, &self.run))?);
+        write_key(&self.folder(), self.options.minutes_max)?;
+        let group = match &self.options.security_group {
+            Some(group) => group.clone(),
+            None => firewall::create(&self.options, &plan.region, &self.run, &ledger)?,
+        };
         println!("requesting {} machines", plan.machines);
-        let started = aws::json(&self.request(&plan))?;
-        let ids = started["Instances"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(|one| text_of(one, "InstanceId"));
-        let ids: Vec<String> = ids.collect();
+        let request = self.request(&plan, &group);
+        let ids =
+            words(&ledger.record("instances", plan.machines, || match self.options.security_group {
+                Some(_) => aws::text(&request),
+                None => aws::retry_on(firewall::GROUP_NOT_FOUND, &request),
+            })?);
         println!("waiting for {}", ids.join(" "));
         self.reach(&plan, &ids, &wanted.tag)
     }
@@ -175,21 +197,30 @@ impl Provider for Ec2 {
     }
 }
 
-/// For `scripts/scale sweep`: terminates all instances that have a run's tag, after confirmation.
+/// For `scripts/scale sweep`: removes all instances and security groups that have a run's tag, after confirmation.
 pub(crate) fn sweep(options: &Ec2Options) -> Result<String, String> {
     let region = plan::region(options)?;
     let left = ending::left(&region)?;
-    if left.is_empty() {
+    let groups = ending::groups_left(&region)?;
+    if left.is_empty() && groups.is_empty() {
         return Ok(format!("no machine was left in {region}"));
     }
-    println!("machines in {region}, including those of runs still in progress:\n{left}");
+    println!(
+        "machines and security groups in {region}, including those of runs still in progress:\n{left}\n{groups}"
+    );
     if !options.yes {
-        confirm("Terminate them")?;
+        confirm("Remove them")?;
     }
     let ids = left.lines().filter_map(|line| line.split_whitespace().next().map(str::to_owned));
     let call = words(&format!("ec2 terminate-instances --region {region} --instance-ids"));
-    aws::text(&call.into_iter().chain(ids).collect::<Vec<_>>())?;
-    Ok("terminated".to_owned())
+    if !left.is_empty() {
+        aws::text(&call.into_iter().chain(ids).collect::<Vec<_>>())?;
+    }
+    for group in groups.split_whitespace() {
+        // A group is in use until its instances have shut down.
+        aws::retry_on("DependencyViolation", &firewall::delete_call(&region, group))?;
+    }
+    Ok("removed".to_owned())
 }
 
 /// A running instance and its addresses.

@@ -3,16 +3,25 @@
 //! Each machine has a directory for the run. A remote shell waits for its input to close, which happens even if this
 //! process crashes or is killed. The shell then stops every process still running in that directory and removes the
 //! directory.
+//!
+//! All commands are sessions of that shell's connection. Separate logins would be slow, and sshd drops some of them when
+//! more than ten are in progress (`MaxStartups`).
 
-use super::machine::{Machine, Provider, Wanted};
+use super::machine::{CleanupGuard, Machine, Provider, Wanted};
+use crate::peers::process::output;
 use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 /// The maximum number of machines on one host. With more, their ports would collide.
 const SHARING_MAX: u16 = 16;
+/// The maximum number of machines that share a connection. By default, sshd allows ten sessions on each (`MaxSessions`). A
+/// machine runs two programs at most, the remote shell takes one session, and three threads run short commands.
+const MACHINES_PER_CONNECTION: u16 = 3;
 
 /// The connection details of a host.
 #[derive(Clone, Debug, Deserialize)]
@@ -34,23 +43,33 @@ pub(crate) struct Host {
     pub(crate) cores: u16,
 }
 
-/// A remote machine. Dropping it stops the run's processes there and removes the run's directory.
+/// A remote machine.
 pub(crate) struct SshMachine {
-    host: Host,
+    name: String,
     place: u16,
+    connection: Arc<Connection>,
+}
+
+/// A login to a host. Dropping it stops the processes of its machines and removes their directories.
+struct Connection {
+    host: Host,
+    /// The remote directory, which has a subdirectory for each machine.
     folder: String,
+    /// The ssh option that names the local socket through which commands use this connection.
+    control_path: String,
     holder: Child,
+    _socket_cleanup: CleanupGuard,
 }
 
 /// The remote script that creates the directory, waits for EOF and cleans up. It treats every process whose working
-/// directory is that directory as part of the run.
+/// directory is inside that directory as part of the run.
 const HOLDER: &str = r#"trap '' HUP INT TERM
-mkdir -m 700 "$1" && cd / && echo READY || exit 1
+mkdir -m 700 "$1" && cd "$1" && mkdir $(seq "$2") && cd / && echo READY || exit 1
 cat >/dev/null
 for signal in TERM TERM TERM TERM KILL; do
   left=
   for process in /proc/[0-9]*; do
-    [ "$(readlink "$process/cwd")" = "$1" ] && left=yes && kill -s "$signal" "${process#/proc/}"
+    case $(readlink "$process/cwd") in "$1"/*) left=yes; kill -s "$signal" "${process#/proc/}";; esac
   done 2>/dev/null
   [ -z "$left" ] && break
   sleep 1
@@ -58,19 +77,32 @@ done
 rm -rf "$1""#;
 
 impl SshMachine {
-    /// Connects to the host and creates a directory named after the run's tag.
-    pub(crate) fn new(host: Host, tag: &str) -> Result<Self, String> {
-        let folder = format!("/tmp/{tag}-{}", host.name);
-        let words = ["sh", "-c", HOLDER, "sh", &folder].map(quoted).join(" ");
-        let mut command = ssh(&host);
+    /// Connects to a host that runs only this machine.
+    pub(crate) fn new(host: &Host, tag: &str) -> Result<Self, String> {
+        let connection = Connection::open(host, tag, &host.name)?;
+        Ok(Self { name: host.name.clone(), place: 0, connection })
+    }
+}
+
+impl Connection {
+    /// Logs in, and creates a directory that is named after the run's tag and the connection's first machine.
+    fn open(host: &Host, tag: &str, machine: &str) -> Result<Arc<Self>, String> {
+        // `TMPDIR` is not used, because the path of a socket must be short.
+        let private = output(Command::new("mktemp").args(["-d", "/tmp/ringwise-ssh-XXXXXXXX"]))?;
+        let cleanup = CleanupGuard::run(&["rm", "-rf", private.trim()].map(str::to_owned))?;
+        let control_path = format!("ControlPath={}/socket", private.trim());
+        let folder = format!("/tmp/{tag}-{machine}");
+        let words =
+            ["sh", "-c", HOLDER, "sh", &folder, &MACHINES_PER_CONNECTION.to_string()].map(quoted).join(" ");
+        let mut command = ssh(host, &["ControlMaster=yes", "ControlPersist=no", &control_path]);
         let holder = command.arg(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut holder = holder.map_err(|error| format!("ssh: {error}"))?;
         let mut line = String::new();
         let stdout = holder.stdout.take().expect("ssh's stdout should be piped");
         let _ = BufReader::new(stdout).read_line(&mut line);
-        let new = Self { host, place: 0, folder, holder };
+        let new = Self { host: host.clone(), folder, control_path, holder, _socket_cleanup: cleanup };
         match line.trim_end() {
-            "READY" => Ok(new),
+            "READY" => Ok(Arc::new(new)),
             _ => Err(format!("cannot use {} over ssh; see the error above", new.host.name)),
         }
     }
@@ -78,22 +110,22 @@ impl SshMachine {
 
 /// Returns whether the host accepts an ssh login, without printing errors.
 pub(crate) fn answers(host: &Host) -> bool {
-    let mut command = ssh(host);
+    let mut command = ssh(host, &["ControlPath=none"]);
     command.arg("true").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
 impl Machine for SshMachine {
     fn name(&self) -> &str {
-        &self.host.name
+        &self.name
     }
 
     fn address(&self) -> IpAddr {
-        self.host.address
+        self.connection.host.address
     }
 
     fn cores(&self) -> u16 {
-        self.host.cores
+        self.connection.host.cores
     }
 
     fn place(&self) -> u16 {
@@ -102,13 +134,15 @@ impl Machine for SshMachine {
 
     fn command(&self, words: &[String]) -> Command {
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
-        let mut command = ssh(&self.host);
-        command.arg(format!("cd {} && exec {}", quoted(&self.folder), words.join(" ")));
+        let Connection { host, folder, control_path, .. } = &*self.connection;
+        let folder = format!("{folder}/{}", self.place % MACHINES_PER_CONNECTION + 1);
+        let mut command = ssh(host, &["ControlMaster=no", control_path]);
+        command.arg(format!("cd {} && exec {}", quoted(&folder), words.join(" ")));
         command
     }
 }
 
-impl Drop for SshMachine {
+impl Drop for Connection {
     fn drop(&mut self) {
         drop(self.holder.stdin.take());
         let _ = self.holder.wait();
@@ -116,10 +150,11 @@ impl Drop for SshMachine {
 }
 
 /// Returns an ssh command for `host`. It never prompts, and detects a dead connection within 15 s.
-fn ssh(host: &Host) -> Command {
+fn ssh(host: &Host, options: &[&str]) -> Command {
     let mut command = Command::new("ssh");
     command.args(["-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "LogLevel=ERROR"]);
     command.args(["-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3"]);
+    command.args(options.iter().flat_map(|option| ["-o", option]));
     if let Some(port) = host.port {
         command.args(["-p", &port.to_string()]);
     }
@@ -160,6 +195,10 @@ impl Hosts {
         let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
         let read: HostsFile =
             toml::from_str(&text).map_err(|error| format!("{}: {error}", file.display()))?;
+        let mut names = BTreeSet::new();
+        if let Some(host) = read.host.iter().find(|host| !names.insert(&host.name)) {
+            return Err(format!("{}: two hosts have the name {}", file.display(), host.name));
+        }
         Ok(Self { hosts: read.host })
     }
 
@@ -205,11 +244,14 @@ impl Provider for Hosts {
 
     fn machines(&mut self, wanted: &Wanted) -> Result<Vec<Box<dyn Machine>>, String> {
         println!("{}", self.plan(wanted)?);
+        let mut connections = BTreeMap::new();
         let reach = |(host, place): (&Host, u16)| {
             let name = if place == 0 { host.name.clone() } else { format!("{}+{place}", host.name) };
-            let mut machine = SshMachine::new(Host { name, ..host.clone() }, &wanted.tag)?;
-            machine.place = place;
-            Ok(Box::new(machine) as Box<dyn Machine>)
+            if place.is_multiple_of(MACHINES_PER_CONNECTION) {
+                connections.insert(host.name.clone(), Connection::open(host, &wanted.tag, &name)?);
+            }
+            Ok(Box::new(SshMachine { name, place, connection: connections[&host.name].clone() })
+                as Box<dyn Machine>)
         };
         self.assign(wanted)?.into_iter().map(reach).collect()
     }

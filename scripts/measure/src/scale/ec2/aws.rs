@@ -4,6 +4,12 @@
 
 use serde_json::Value;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The API is eventually consistent. Its guide advises a backoff that starts at a few seconds and waits for five minutes.
+pub(super) const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(300);
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(16);
 
 /// The default for `AWS_MAX_ATTEMPTS`. The attempts span about a minute.
 const ATTEMPTS: &str = "8";
@@ -30,6 +36,26 @@ pub(super) fn text(words: &[String]) -> Result<String, String> {
         }
         (false, _) => Err(explain(&String::from_utf8_lossy(&done.stderr))),
     }
+}
+
+/// Like [`text`], but repeats the call while it fails with the error `code`, for up to [`CONSISTENCY_TIMEOUT`].
+pub(super) fn retry_on(code: &str, words: &[String]) -> Result<String, String> {
+    let until = Instant::now() + CONSISTENCY_TIMEOUT;
+    let mut pause = BACKOFF_MIN;
+    loop {
+        match text(words) {
+            Err(why) if why.contains(code) && Instant::now() < until => std::thread::sleep(pause),
+            result => return result,
+        }
+        pause = BACKOFF_MAX.min(pause * 2);
+    }
+}
+
+/// Returns whether an error shows that the call had no effect. After a timeout or a server's failure, it may have had one.
+pub(super) fn is_refusal(error: &str) -> bool {
+    let uncertain = ["Internal", "ServerInternal", "ServiceUnavailable", "Unavailable", "5"];
+    let code = error.split_once("An error occurred (").map(|(_, code)| code);
+    code.is_some_and(|code| !uncertain.iter().any(|prefix| code.starts_with(prefix)))
 }
 
 /// Runs `aws` and parses its output as JSON.
@@ -65,6 +91,7 @@ fn explain(stderr: &str) -> String {
         "VcpuLimitExceeded" | "InstanceLimitExceeded" => {
             "the account's instance quota is too low: use fewer machines, or request a higher quota"
         }
+        "VPCIdNotSpecified" => "the region has no default VPC: run `aws ec2 create-default-vpc`",
         "AuthFailure" | "UnauthorizedOperation" | "InvalidClientTokenId" => {
             "the account's credentials do not permit this call: see `aws configure`"
         }
@@ -80,6 +107,12 @@ mod tests {
     #[test]
     fn special_characters_are_quoted() {
         assert_eq!(shell_line(&["ec2".to_owned(), "Tags=[{Key=a}]".to_owned()]), "aws ec2 'Tags=[{Key=a}]'");
+    }
+
+    #[test]
+    fn only_client_errors_rule_out_an_effect() {
+        assert!(is_refusal(&explain("An error occurred (VcpuLimitExceeded) when calling")));
+        assert!(!is_refusal("An error occurred (InternalError) when calling") && !is_refusal("Read timeout"));
     }
 
     #[test]

@@ -1,43 +1,99 @@
-//! Terminates a run's instances from a shell script that outlives the run.
+//! Terminates a run's instances and deletes its security group, from a shell script that outlives the run.
 //!
-//! If the run is killed during a launch request, its instances may appear only later. The script therefore checks three
-//! times before it concludes that the run has no instances. After terminating instances, the script checks again until
-//! none is left.
+//! EC2 may need minutes to list a new resource, so an empty list proves nothing. The run therefore records how many
+//! resources it is about to request, and then their IDs. The script removes the recorded IDs. If the run ended before it
+//! received them, the script searches by tag until it has found as many resources as were requested.
 
 use super::aws;
 use crate::scale::machine;
+use std::path::PathBuf;
 
-/// The tag that marks the instances of runs. Its value is the run's ID.
+/// The tag that marks the instances and security groups of runs. Its value is the run's ID.
 pub(super) const TAG: &str = "ringwise-run";
 
-/// The script. Its arguments are the region, the run's ID and a directory to remove. It prints the instances that it
-/// terminates.
-const END: &str = r#"region=$1 run=$2 folder=$3 looks=3 failed=0
+/// The script. Its arguments are the region, the run's ID, the ledger's directory, and the seconds to wait for each kind of
+/// resource. A group cannot be deleted until its instances have shut down.
+const END: &str = r#"region=$1 run=$2 folder=$3 patience=$4
 trap '' PIPE # the reader of our output may have exited
-echo "ending the machines of run $run in $region"
 export AWS_PAGER= AWS_RETRY_MODE=standard
-while [ "$looks" -gt 0 ]; do
-    if found=$(aws ec2 describe-instances --region "$region" --output text \
-            --filters "Name=tag:ringwise-run,Values=$run" Name=instance-state-name,Values=pending,running,stopping,stopped \
-            --query 'Reservations[].Instances[].InstanceId') &&
-        { [ -z "$found" ] || aws ec2 terminate-instances --region "$region" --instance-ids $found >/dev/null; }
-    then
-        if [ -z "$found" ]; then looks=$((looks - 1)); else looks=1; echo "ended in $region:" $found; fi
-    else
-        failed=$((failed + 1))
-        if [ "$failed" = 10 ]; then
-            echo "machines may be left in $region: scripts/scale sweep --on ec2 --region $region ends them" >&2
-            exit 1
+ec2() { aws ec2 "$@" --region "$region" --output text 2>"$folder/error"; }
+tagged="Name=tag:ringwise-run,Values=$run"
+find_instances() { ec2 describe-instances --filters "$tagged" --query 'Reservations[].Instances[].InstanceId'; }
+find_groups() { ec2 describe-security-groups --filters "$tagged" --query 'SecurityGroups[].GroupId'; }
+remove_instances() { ec2 terminate-instances --instance-ids "$@"; }
+remove_groups() { ec2 delete-security-group --group-id "$1"; }
+attempt() {
+    found=$known
+    [ -n "$found" ] || found=$("find_$kind") || return
+    set -- $found
+    [ $# = 0 ] || "remove_$kind" "$@" >/dev/null || return
+    [ $# -ge "$count" ]
+}
+status=0
+for kind in instances groups; do
+    [ -e "$folder/$kind" ] || continue
+    read -r count known <"$folder/$kind"
+    echo "removing the $kind of run $run in $region, which can take $patience s" 2>/dev/null
+    pause=2 waited=0
+    until attempt; do
+        if [ "$waited" -ge "$patience" ]; then
+            cat "$folder/error" >&2
+            echo "$kind may be left: $known; scripts/scale sweep --on ec2 --region $region removes them" >&2
+            status=1
+            continue 2
         fi
-    fi
-    [ "$looks" = 0 ] || sleep 2
+        sleep "$pause"
+        waited=$((waited + pause)) pause=$((pause < 16 ? pause * 2 : pause))
+    done
+    [ -z "$found" ] || echo removed $found 2>/dev/null
 done
-[ -z "$folder" ] || rm -rf "$folder"
+rm -rf "$folder"
+exit "$status"
 "#;
 
-/// Returns the command line that terminates a run's instances.
-pub(super) fn words(region: &str, run: &str, folder: &str) -> Vec<String> {
-    ["sh", "-c", END, "sh", region, run, folder].map(str::to_owned).into()
+/// The directory in which a run records its resources for the script. Each kind has a file with a count and the IDs.
+pub(super) struct Ledger(pub(super) PathBuf);
+
+impl Ledger {
+    /// Returns the command line that removes the recorded resources, and then the directory.
+    pub(super) fn cleanup_command(&self, region: &str, run: &str) -> Vec<String> {
+        let folder = self.0.display().to_string();
+        let patience = aws::CONSISTENCY_TIMEOUT.as_secs().to_string();
+        ["sh", "-c", END, "sh", region, run, &folder, &patience].map(str::to_owned).into()
+    }
+
+    /// Records the creation of `count` resources of a kind: `instances` or `groups`. `create` returns their IDs in one line.
+    pub(super) fn record(
+        &self,
+        kind: &str,
+        count: usize,
+        create: impl FnOnce() -> Result<String, String>,
+    ) -> Result<String, String> {
+        self.write(kind, count, "")?;
+        let created = create();
+        match &created {
+            Ok(ids) => self.write(kind, count, ids)?,
+            Err(why) if aws::is_refusal(why) => self.write(kind, 0, "")?,
+            Err(_) => {}
+        }
+        created
+    }
+
+    /// Replaces the file atomically, because this process may be killed at any time.
+    fn write(&self, kind: &str, count: usize, ids: &str) -> Result<(), String> {
+        let new = self.0.join("new");
+        std::fs::write(&new, format!("{count} {ids}\n"))
+            .and_then(|()| std::fs::rename(&new, self.0.join(kind)))
+            .map_err(|error| format!("{}: {error}", new.display()))
+    }
+}
+
+/// Lists the IDs of the security groups of all runs in a region.
+pub(super) fn groups_left(region: &str) -> Result<String, String> {
+    aws::text(&machine::words(&format!(
+        "ec2 describe-security-groups --region {region} --output text --filters Name=tag-key,Values={TAG} \
+         --query SecurityGroups[].GroupId"
+    )))
 }
 
 /// Lists the instances of all runs in a region, one per line: instance ID, run ID and launch time.

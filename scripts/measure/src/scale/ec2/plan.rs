@@ -11,7 +11,10 @@ const PRICES_REGION: &str = "us-east-1";
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) region: String,
+    /// The number of physical cores of each machine. On most types, a core has two vCPUs.
     pub(super) cores: u16,
+    /// Whether to launch with one thread per core, so that no two CPUs of a machine share a core. Bare metal does not allow it.
+    pub(super) disables_smt: bool,
     pub(super) machines: usize,
     /// The total price in dollars per hour. `source` describes where it came from.
     price: f64,
@@ -27,10 +30,17 @@ impl Plan {
             "ec2 describe-instance-types --region {region} --instance-types {kind}"
         )))?;
         let found = &found["InstanceTypes"][0];
-        let cores = found["VCpuInfo"]["DefaultVCpus"].as_u64().and_then(|cores| u16::try_from(cores).ok());
+        let cpus = &found["VCpuInfo"];
+        let disables_smt = cpus["DefaultThreadsPerCore"].as_u64() > Some(1)
+            && found["BareMetal"] != true
+            && cpus["ValidThreadsPerCore"].as_array().is_some_and(|valid| valid.contains(&1.into()));
+        let cores = cpus["DefaultCores"].as_u64().and_then(|cores| u16::try_from(cores).ok());
         let cores = cores.ok_or_else(|| format!("{kind}: EC2 did not report its number of cores"))?;
         if cores < wanted.cores {
-            return Err(format!("{kind} has {cores} cores, but a node needs {}", wanted.cores));
+            return Err(format!(
+                "a node needs {} physical cores, but {kind} has {cores} ({} vCPUs)",
+                wanted.cores, cpus["DefaultVCpus"]
+            ));
         }
         let (ours, theirs) = (std::env::consts::ARCH, &found["ProcessorInfo"]["SupportedArchitectures"]);
         let ec2_name = if ours == "aarch64" { "arm64" } else { ours };
@@ -56,15 +66,15 @@ impl Plan {
                 "{machines} × {kind} cost ${price:.2} an hour, more than --price-limit {limit}"
             ));
         }
-        Ok(Self { region, cores, machines, price, source })
+        Ok(Self { region, cores, disables_smt, machines, price, source })
     }
 
     /// Describes the plan for the confirmation prompt.
     pub(super) fn text(&self, options: &Ec2Options) -> String {
-        let Self { region, cores, machines, price, source } = self;
+        let Self { region, cores, machines, price, source, .. } = self;
         let (kind, minutes) = (&options.machine_type, options.minutes_max);
         format!(
-            "{machines} × {kind} ({cores} cores each) in {region}: ${price:.2} an hour in total, by {source}.\nThey are \
+            "{machines} × {kind} (physical cores each: {cores}) in {region}: ${price:.2} an hour in total, by {source}.\nThey are \
              terminated when the run ends, or at the latest after {minutes} minutes."
         )
     }
