@@ -33,14 +33,20 @@ load = {{ by = "loadgen", options = {{ connections = 3, rate = "20", duration = 
 step = [{{ nodes = 3 }}]
 event = [{{ second = 0.5, what = "kill", node = 2 }}, {{ second = 1, what = "restart", node = 2 }}]
 """
+SHARDS = """
+question = "Does the cluster change under load?"
+load = { by = "loadgen", options = { connections = 2, rate = "50", keys = 100, duration = "4s" } }
+"""
 
 
-def scale(*words):
+def scale(*words, status=0, **environment):
     """Runs `measure scale`, which is built next to the program under test, and returns its output."""
     command = [pathlib.Path(sys.argv[1]).with_name("measure"), "scale", *words]
-    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX)
-    assert done.returncode == 0, (done.returncode, done.stdout, done.stderr)
-    return done.stdout
+    done = subprocess.run(
+        command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX, env=os.environ | environment
+    )
+    assert done.returncode == status, (done.returncode, done.stdout, done.stderr)
+    return done.stdout + done.stderr
 
 
 def running():
@@ -135,6 +141,48 @@ def test_every_program_is_started_and_serves_the_load():
             assert step["per_second"] > 0 and len(step["events"]) == 2, (program, step)
             metrics = pathlib.Path(folder, f"step-1/{file}.metrics").read_text()
             assert re.search(rf"^{counter}\S* [1-9]", metrics, re.MULTILINE), (program, metrics)
+
+
+def run_shards(more):
+    """Runs a scenario with paths that are relative to the caller of `scripts/scale`. Returns its only step."""
+    with tempfile.TemporaryDirectory() as folder:
+        pathlib.Path(folder, "shards.toml").write_text(SHARDS + more)
+        program = pathlib.Path(sys.argv[1]).resolve()
+        scale("run", "shards.toml", "--program", program, "--save", "out", RINGWISE_SCALE_FROM=folder)
+        [step] = json.loads(pathlib.Path(folder, "out/findings.json").read_text())["steps"]
+        assert not any(errors["kind"] in ("missing", "wrong_value") for errors in step["errors"]), step
+        return step
+
+
+def test_the_leader_is_killed_and_restarted():
+    step = run_shards("""step = [{ shards = 1, nodes = 3 }]
+        event = [{ second = 1, what = "kill", leader_of = 0 }, { second = 2, what = "restart", leader_of = 0 }]""")
+    events = "; ".join(event["what"] for event in step["events"])
+    assert re.fullmatch(r"node (\d) \(leader of shard 0\) killed; node \1 restarted", events), events
+    assert sum(errors["count"] for errors in step["errors"]) >= step["operations"][0]["errors"], step
+
+
+def test_a_shard_joins_and_another_is_drained():
+    step = run_shards("""step = [{ shards = 1, nodes = 1 }]
+        event = [{ second = 0, what = "join", shard = 1 }, { second = 0, what = "drain", shard = 0 }]""")
+    joined, drained = step["events"]
+    assert (joined["what"], drained["what"]) == ("shard 1 joined", "shard 0 drained"), step
+    assert joined["finished"] <= drained["second"], step
+
+
+def test_misspelt_options_are_rejected_before_anything_starts():
+    for text, expected in (
+        (SCENARIO.replace("connections", "conections"), "'--conections'"),
+        (SCENARIO + 'options = ["--max-memry", "1gb"]', "'--max-memry'"),
+        (SCENARIO + 'options = ["--max-memory", "much"]', "'much'"),
+        (OF_PROGRAM.format(program="balancer") + 'front_options = ["--polcy"]', "`front_options`"),
+    ):
+        with tempfile.TemporaryDirectory() as folder:
+            scenario, out = pathlib.Path(folder, "wrong.toml"), pathlib.Path(folder, "out")
+            scenario.write_text(text)
+            program = pathlib.Path(sys.argv[1]).with_name("balancer" if "balancer" in text else "dht")
+            output = scale("run", scenario, "--program", program, "--save", out, status=1)
+            assert expected in output and not out.exists(), output
 
 
 if __name__ == "__main__":

@@ -14,12 +14,15 @@ mod here;
 mod load;
 mod machine;
 mod nodes;
+mod preflight;
 mod prepare;
 mod programs;
 mod report;
 mod runner;
 mod sampling;
 mod scenario;
+mod schedule;
+mod shards;
 mod ssh;
 mod table;
 
@@ -37,6 +40,9 @@ const COUNT_MAX: u32 = 100_000;
 
 /// The name prefix of every resource that a run creates.
 const TAG: &str = "ringwise-scale";
+
+/// The environment variable in which `scripts/scale` passes its caller's directory, because Cargo must run in the repository.
+const CALLER_DIRECTORY: &str = "RINGWISE_SCALE_FROM";
 
 /// The action to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -73,7 +79,7 @@ pub(crate) struct Options {
     /// Machines for `run`: `here` (network namespaces), a file of hosts reached by ssh, or `ec2`
     #[arg(long, default_value = "here", value_name = "here|FILE.toml|ec2")]
     on: String,
-    /// Print the machines that `run` would start and their price, without starting them
+    /// Check the scenario, and print the machines that `run` would start and their price
     #[arg(long)]
     dry_run: bool,
     /// The loadgen binary to run instead of the one next to --program
@@ -118,6 +124,9 @@ pub(crate) struct Options {
 /// # Errors
 /// Fails if the options are inconsistent, or if a machine, a node or a client fails.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
+    if let Some(directory) = std::env::var_os(CALLER_DIRECTORY) {
+        std::env::set_current_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    }
     let named = options.named.as_deref();
     if options.record && options.action != Action::Dht {
         return Err("--record applies only to `dht`; use `--save DIR` with `run`".to_owned());
@@ -151,7 +160,13 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
 
 impl Options {
     fn program(&self, root: &Path, program: Program) -> PathBuf {
-        self.program.clone().unwrap_or_else(|| root.join("target/release").join(program.to_string()))
+        self.program
+            .as_deref()
+            .map_or_else(|| root.join("target/release").join(program.to_string()), executable)
+    }
+
+    fn loadgen(&self, program: &Path) -> PathBuf {
+        self.loadgen.as_deref().map_or_else(|| program.with_file_name("loadgen"), executable)
     }
 
     /// Builds `programs` in release mode, unless `--program` was given.
@@ -164,6 +179,11 @@ impl Options {
         let status = cargo.current_dir(root).status().map_err(|error| format!("cargo: {error}"))?;
         status.success().then_some(()).ok_or_else(|| "the programs cannot be built".to_owned())
     }
+}
+
+/// Returns a path to the same file that is not searched for in `PATH`.
+fn executable(file: &Path) -> PathBuf {
+    Path::new(".").join(file)
 }
 
 /// Starts the nodes, runs the rounds, stops the nodes, and prints and saves the table.

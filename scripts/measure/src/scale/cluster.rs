@@ -2,7 +2,9 @@
 
 use super::machine::{Machine, RunningProgram, words};
 use super::programs::{Layout, metrics};
-use super::scenario::NodeEvent;
+use super::scenario::{NodeEvent, Target};
+use super::shards;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -12,15 +14,17 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The servers of a step.
 pub(super) struct Cluster<'a> {
-    layout: Layout<'a>,
-    /// The servers, in the order of the layout's machines. A killed server is `None`.
+    pub(super) layout: Layout<'a>,
+    /// The servers, in the order of the layout's machines. A server that has ended or has not yet joined is `None`.
     servers: Vec<Option<RunningProgram>>,
     /// Nodes that are cut off.
     cut: Vec<usize>,
+    /// For each shard, the node that the last fault of its leader hit.
+    former_leaders: BTreeMap<usize, usize>,
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts all servers with empty data directories, and waits until the cluster is serving.
+    /// Starts the initial servers with empty data directories, and waits until the cluster is serving.
     pub(super) fn start(
         layout: Layout<'a>,
         clients: &[Box<dyn Machine>],
@@ -31,20 +35,29 @@ impl<'a> Cluster<'a> {
             fs::write(&file, list).map_err(|error| format!("{}: {error}", file.display()))?;
             layout.nodes.iter().chain(clients).try_for_each(|machine| machine.copy(&file, "nodes.json"))?;
         }
-        let mut servers = Vec::new();
+        let servers = layout.machines().map(|_| None).collect();
+        let mut new = Self { layout, servers, cut: Vec::new(), former_leaders: BTreeMap::new() };
         for (number, machine) in layout.machines().enumerate() {
             machine.run(&words("rm -rf data node.log"), READY_TIMEOUT)?;
-            servers.push(Some(machine.start(&layout.command(number), "node.log")?));
+            if !(layout.size.nodes..layout.nodes.len()).contains(&number) {
+                new.start_server(number)?;
+            }
         }
-        let mut new = Self { layout, servers, cut: Vec::new() };
         // Check the front server (the balancer or the faas service) first. If it failed to start, the nodes may wait
         // for it forever.
         (0..new.servers.len()).rev().try_for_each(|number| new.await_ready(number))?;
-        let serving = layout.await_serving();
+        let serving = layout.await_serving().and_then(|()| shards::form(layout));
         // If a server has exited, its error is more useful than the errors of the other servers that could not reach
         // it.
         new.servers.iter_mut().flatten().try_for_each(RunningProgram::check)?;
         serving.map(|()| new)
+    }
+
+    /// Starts a server without waiting for it to become ready.
+    pub(super) fn start_server(&mut self, number: usize) -> Result<(), String> {
+        let machine = self.layout.machines().nth(number).expect("every server should have a machine");
+        self.servers[number] = Some(machine.start(&self.layout.command(number), "node.log")?);
+        Ok(())
     }
 
     fn await_ready(&mut self, number: usize) -> Result<(), String> {
@@ -52,34 +65,46 @@ impl<'a> Cluster<'a> {
         server.map_or(Ok(()), |server| server.line("READY ", READY_TIMEOUT).map(drop))
     }
 
-    /// Applies an event to a node and returns a description of it.
-    pub(super) fn apply(&mut self, what: NodeEvent, node: usize) -> Result<String, String> {
-        let machine = &self.layout.nodes[node];
-        let mut signal = |signal: &str| match &mut self.servers[node] {
-            Some(started) => started.signal(signal),
-            None => Err(format!("node {node} is not running: it was killed earlier")),
-        };
-        let done = match what {
-            NodeEvent::Kill => {
-                signal("KILL")?;
-                self.servers[node] = None;
-                "killed"
+    /// Returns the node to which an event applies.
+    pub(super) fn select(&mut self, what: NodeEvent, target: Target) -> Result<usize, String> {
+        match target {
+            Target::Node(node) => Ok(node),
+            Target::LeaderOf(shard) => {
+                if what.is_fault() {
+                    self.former_leaders.insert(shard, shards::leader(self.layout, shard)?);
+                }
+                Ok(self.former_leaders[&shard])
             }
-            NodeEvent::Stop => signal("STOP").map(|()| "stopped")?,
-            NodeEvent::Continue => signal("CONT").map(|()| "continued")?,
+        }
+    }
+
+    /// Applies an event to the selected node and returns a description of it.
+    pub(super) fn apply(&mut self, what: NodeEvent, target: Target, node: usize) -> Result<String, String> {
+        const RUNNING: &str = "a valid scenario sends signals only to running nodes";
+        let machine = &self.layout.nodes[node];
+        let server = &mut self.servers[node];
+        let done = match what {
+            NodeEvent::Kill => server.take().expect(RUNNING).end_with("KILL").map(|()| "killed")?,
+            NodeEvent::Terminate => server.take().expect(RUNNING).end_with("TERM").map(|()| "terminated")?,
+            NodeEvent::Stop => server.as_mut().expect(RUNNING).signal("STOP").map(|()| "stopped")?,
+            NodeEvent::Continue => server.as_mut().expect(RUNNING).signal("CONT").map(|()| "continued")?,
             NodeEvent::Cut => {
                 self.cut.push(node);
                 machine.cut(true).map(|()| "cut off")?
             }
             NodeEvent::Join => machine.cut(false).map(|()| "reconnected")?,
             NodeEvent::Restart => {
-                self.servers[node] = None;
-                self.servers[node] = Some(machine.start(&self.layout.command(node), "node.log")?);
+                self.start_server(node)?;
                 self.await_ready(node)?;
                 "restarted"
             }
         };
-        Ok(format!("node {node} {done}"))
+        Ok(match target {
+            Target::LeaderOf(shard) if what.is_fault() => {
+                format!("node {node} (leader of shard {shard}) {done}")
+            }
+            Target::LeaderOf(_) | Target::Node(_) => format!("node {node} {done}"),
+        })
     }
 
     /// Returns the machine and PID of each running server.

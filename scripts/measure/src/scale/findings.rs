@@ -16,6 +16,8 @@ pub(crate) struct Findings {
     pub(crate) on: String,
     /// The date, commit, command and CPU, as one line for the end of the report.
     pub(crate) environment: String,
+    /// With `--on here`, a sentence about the CPU limit of the nodes.
+    pub(crate) cpu_limit: Option<String>,
     pub(crate) machines: Vec<MachineInfo>,
     pub(crate) steps: Vec<Step>,
 }
@@ -41,6 +43,8 @@ pub(crate) struct MachineInfo {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) nodes: usize,
+    /// The number of shards at the start, if the nodes form any.
+    pub(crate) shards: Option<usize>,
     /// Cores per node.
     pub(crate) cores: u16,
     pub(crate) clients: usize,
@@ -54,6 +58,16 @@ pub(crate) struct Step {
     pub(crate) events: Vec<Event>,
     /// Operations in each second of the measurement, if known.
     pub(crate) timeline: Vec<f64>,
+    /// The time at which the timeline begins. It is not zero if the warm-up ends within a second.
+    #[serde(default)]
+    pub(crate) timeline_start: f64,
+    /// The longest response time in each second of the timeline.
+    #[serde(default)]
+    pub(crate) slowest_ms: Vec<f64>,
+    #[serde(default)]
+    pub(crate) errors: Vec<ErrorCount>,
+    /// The first error message that a server sent.
+    pub(crate) first_refusal: Option<String>,
     /// The CPU usage of each server.
     pub(crate) time: Vec<Time>,
     /// Paths relative to the run's directory: logs, metrics, loadgen's results and stacks (`NODE.folded`).
@@ -80,6 +94,19 @@ pub(crate) struct Event {
     pub(crate) second: f64,
     /// A description, such as `node 1 killed`.
     pub(crate) what: String,
+    /// For a join or a drain, the time at which its migration ended.
+    pub(crate) finished: Option<f64>,
+}
+
+/// The errors of one kind in one second.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ErrorCount {
+    /// The index of the second in the timeline. Requests can also fail after the end of the timeline.
+    pub(crate) second: usize,
+    pub(crate) kind: String,
+    pub(crate) count: u64,
+    /// The time of the last of these errors, in seconds since the measurement began.
+    pub(crate) last: f64,
 }
 
 /// The CPU usage of one machine.

@@ -32,7 +32,7 @@ pub(crate) fn enter(tag: &str) -> Result<(), String> {
     for (program, package) in [("unshare", "util-linux"), ("nsenter", "util-linux"), ("ip", "iproute2")] {
         require(program, package)?;
     }
-    let is_root = output(Command::new("id").arg("-u")).is_ok_and(|id| id.trim() == "0");
+    let is_root = is_root();
     let group = if is_root { groups().map(|groups| groups.join(tag)) } else { None };
     let _removed = match &group {
         Some(group) => {
@@ -54,6 +54,22 @@ pub(crate) fn enter(tag: &str) -> Result<(), String> {
         .args(std::env::args_os().skip(1));
     let status = command.env(INSIDE, tag).status().map_err(|error| format!("unshare: {error}"))?;
     if status.success() { Ok(()) } else { Err("the run failed; see its output above".to_owned()) }
+}
+
+fn is_root() -> bool {
+    output(Command::new("id").arg("-u")).is_ok_and(|id| id.trim() == "0")
+}
+
+/// Describes how much CPU time each node gets.
+pub(crate) fn cpu_limit(wanted: &Wanted) -> String {
+    // Every user is root inside the namespaces, but only the real root has created a cgroup.
+    let has_cgroup =
+        groups().is_some_and(|groups| inside().map_or_else(is_root, |tag| groups.join(tag).is_dir()));
+    match share(wanted, allowed_cores().len()) {
+        None => "Each node has its own CPUs.".to_owned(),
+        Some(share) if has_cgroup => format!("Each node is limited to {:.1} % of a CPU in every step.", share * 100.0),
+        Some(_) => "The nodes share CPUs without quotas, so more nodes add no capacity. Quotas need root and cgroups.".to_owned(),
+    }
 }
 
 /// Returns the root of the CPU cgroup hierarchy (v2 or v1), if there is one.
@@ -102,17 +118,15 @@ struct LocalMachine {
 
 impl Provider for Here {
     fn plan(&self, wanted: &Wanted) -> Result<String, String> {
-        let limit = match share(wanted, allowed_cores().len()) {
-            Some(share) => format!("each node limited to {:.0} % of a CPU", share * 100.0),
-            None => "with no CPU limit for nodes".to_owned(),
-        };
+        let limit = cpu_limit(wanted);
         let Wanted { nodes, clients, .. } = wanted;
         Ok(format!(
-            "{nodes} nodes and {clients} clients in network namespaces of this machine, {limit}; no cost"
+            "{nodes} nodes and {clients} clients in network namespaces of this machine, at no cost. {limit}"
         ))
     }
 
     fn machines(&mut self, wanted: &Wanted) -> Result<Vec<Box<dyn Machine>>, String> {
+        println!("{}", cpu_limit(wanted));
         ip("link set lo up")?;
         output(Command::new("mount").args(["-t", "tmpfs", "scale", "/run"]))?;
         ip("link add bridge type bridge")?;

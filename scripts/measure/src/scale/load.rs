@@ -2,7 +2,7 @@
 //! agent.
 
 use super::experiment::{PHASES, Round};
-use super::findings::{Operation, Step};
+use super::findings::{ErrorCount, Operation, Step};
 use super::machine::{Machine, RunningProgram, words};
 use super::programs::Layout;
 use super::scenario::Load;
@@ -17,7 +17,15 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// The time that loadgen may take to exit after the measurement.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit for a load that ends after a number of requests.
+const UNTIMED_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The agents begin about this long after loadgen reports that they are ready. The estimate is high, so that an event at a
+/// whole second does not disturb the preceding second of the timeline.
+const START_DELAY: Duration = Duration::from_millis(25);
 const PORT: u16 = 7300;
+/// Columns of `timeline.csv`.
+const REQUESTS_COLUMN: usize = 2;
+const MAX_US_COLUMN: usize = 7;
 
 /// The parameters of a step's load.
 pub(super) struct LoadRun<'a> {
@@ -78,21 +86,16 @@ impl LoadRun<'_> {
             .iter()
             .map(|client| agent(&**client))
             .collect::<Result<Vec<RunningProgram>, String>>()?;
-        let listed: Vec<String> = self.clients.iter().map(|client| client.socket(PORT).to_string()).collect();
-        let mut words: Vec<String> =
-            ["sh", "-c", "exec \"$@\" 2>&1", "sh", "./loadgen", "run"].map(str::to_owned).into();
-        words.extend(self.layout.target(self.password)?);
-        words.extend(["--agents".to_owned(), listed.join(",")]);
-        words.extend(["--key-file", "password", "--out", "load"].map(str::to_owned));
-        words.extend(options.iter().flat_map(|(option, value)| arguments(option, value)));
-        let seconds = |option| options.get(option).and_then(toml::Value::as_str).and_then(seconds);
-        let (warm_up, duration) = (seconds("warm-up").unwrap_or(0.0), seconds("duration").unwrap_or(10.0));
+        let mut words: Vec<String> = ["sh", "-c", "exec \"$@\" 2>&1", "sh"].map(str::to_owned).into();
+        words.extend(loadgen_command(self.clients, self.layout.target(self.password)?, options));
+        let load = &self.layout.scenario.load;
+        let (warm_up, duration) = (load.warm_up(), load.duration());
         let mut run = self.clients[0].start(&words, "load.log")?;
         run.line(&format!("{} agents with ", agents.len()), START_TIMEOUT)?;
-        std::thread::sleep(Duration::from_secs_f64(warm_up));
-        began(Some(duration));
-        run.finish(Duration::from_secs_f64(duration) + FINISH_TIMEOUT)?;
-        for file in ["run.json", "timeline.csv", "report.html"] {
+        std::thread::sleep(START_DELAY + Duration::from_secs_f64(warm_up));
+        began(duration);
+        run.finish(duration.map_or(UNTIMED_MAX, Duration::from_secs_f64) + FINISH_TIMEOUT)?;
+        for file in ["run.json", "timeline.csv", "errors.csv", "report.html"] {
             self.clients[0].fetch(&format!("load/{file}"), &self.folder.join(file))?;
         }
         agents.into_iter().try_for_each(RunningProgram::stop)?;
@@ -100,8 +103,20 @@ impl LoadRun<'_> {
             |file| fs::read_to_string(self.folder.join(file)).map_err(|error| format!("{file}: {error}"));
         let result =
             serde_json::from_str(&read("run.json")?).map_err(|error| format!("run.json: {error}"))?;
-        Ok(step(&result, &read("timeline.csv")?))
+        Ok(step(&result, &read("timeline.csv")?, &read("errors.csv")?, warm_up))
     }
+}
+
+/// Returns the command line of `loadgen run`.
+pub(super) fn loadgen_command(
+    clients: &[Box<dyn Machine>],
+    target: Vec<String>,
+    options: &BTreeMap<String, toml::Value>,
+) -> Vec<String> {
+    let agents: Vec<String> = clients.iter().map(|client| client.socket(PORT).to_string()).collect();
+    let own = words(&format!("--agents {} --key-file password --out load", agents.join(",")));
+    let given = options.iter().flat_map(|(option, value)| arguments(option, value)).collect();
+    [words("./loadgen run"), target, own, given].concat()
 }
 
 /// Converts a TOML option to arguments. `true` becomes a flag without a value, and `false` is omitted.
@@ -114,30 +129,8 @@ fn arguments(option: &str, value: &toml::Value) -> Vec<String> {
     [format!("--{option}")].into_iter().chain(value).collect()
 }
 
-/// Parses a duration such as `2s`, `500ms` or `1m30s` into seconds, as `loadgen` does.
-fn seconds(text: &str) -> Option<f64> {
-    let (mut rest, mut sum) = (text, 0.0);
-    while !rest.is_empty() {
-        let (number, more) = rest.split_at(rest.find(char::is_alphabetic)?);
-        let (unit, more) =
-            more.split_at(more.find(|letter: char| !letter.is_alphabetic()).unwrap_or(more.len()));
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 0.001,
-            "s" => 1.0,
-            "m" | "min" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        sum += number.parse::<f64>().ok()? * unit;
-        rest = more;
-    }
-    Some(sum)
-}
-
-/// Converts loadgen's `run.json` and `timeline.csv` into a step.
-fn step(result: &Value, timeline: &str) -> Step {
+/// Converts loadgen's `run.json`, `timeline.csv` and `errors.csv` into a step.
+fn step(result: &Value, timeline: &str, errors: &str, warm_up: f64) -> Step {
     let time = |name: &str| result["latency_us"]["response"][name].as_f64();
     let operation = Operation {
         kind: "all".to_owned(),
@@ -160,15 +153,39 @@ fn step(result: &Value, timeline: &str) -> Step {
             Some(format!("{}: {}", verdict.unwrap_or("no verdict"), result["why"].as_str().unwrap_or("")))
         }
     };
-    let measured = timeline.lines().map(|line| line.split(',').collect::<Vec<_>>());
-    let measured = measured.filter(|cells| cells.get(1) == Some(&"measured"));
+    let whole_seconds = ((warm_up + operation.seconds).floor() - warm_up.ceil()) as usize;
+    let column = |at: usize, divisor: f64| {
+        let mut values = vec![0.0; whole_seconds];
+        for (second, cells) in measured_rows(timeline, warm_up).filter(|(second, _)| *second < whole_seconds)
+        {
+            values[second] = cells.get(at).and_then(|cell| cell.parse().ok()).unwrap_or(0.0) / divisor;
+        }
+        values
+    };
+    let errors = measured_rows(errors, warm_up).filter_map(|(second, cells)| {
+        let [_, kind, count, last_ms] = cells[..] else { return None };
+        let last = last_ms.parse::<f64>().ok()? / 1000.0 - warm_up;
+        Some(ErrorCount { second, kind: kind.to_owned(), count: count.parse().ok()?, last })
+    });
     Step {
         per_second: operation.per_second,
         operations: vec![operation],
         doubts: invalid_reason.into_iter().collect(),
-        timeline: measured.filter_map(|cells| cells.get(2)?.parse().ok()).collect(),
+        timeline_start: warm_up.ceil() - warm_up,
+        timeline: column(REQUESTS_COLUMN, 1.0),
+        slowest_ms: column(MAX_US_COLUMN, 1000.0),
+        errors: errors.collect(),
+        first_refusal: result["first_refusal"].as_str().map(str::to_owned),
         ..Step::default()
     }
+}
+
+/// Returns the rows after the warm-up, each with the index of its second in the step's timeline.
+fn measured_rows(csv: &str, warm_up: f64) -> impl Iterator<Item = (usize, Vec<&str>)> {
+    csv.lines().filter_map(move |line| {
+        let cells: Vec<&str> = line.split(',').collect();
+        Some((cells[0].parse::<usize>().ok()?.checked_sub(warm_up.ceil() as usize)?, cells))
+    })
 }
 
 #[cfg(test)]
@@ -178,16 +195,16 @@ mod tests {
 
     #[test]
     fn invalid_result_keeps_its_reason() {
-        let result = json!({"verdict": "INVALID: machine stalled", "why": "12 %", "rate": 5.0, "errors": {"a": 2, "b": 1}});
-        let step = step(&result, "second,phase,requests\n0,warm-up,9\n1,measured,5\n");
+        let result = json!({"verdict": "INVALID: machine stalled", "why": "12 %", "seconds": 1.0, "errors": {"a": 2, "b": 1}});
+        let step = step(
+            &result,
+            "second,phase,requests\n0,warm-up,9\n1,measured,5\n",
+            "0,a,9,10\n1,a,2,1250\n",
+            1.0,
+        );
+        assert_eq!(step.errors, [ErrorCount { second: 0, kind: "a".into(), count: 2, last: 0.25 }]);
         assert_eq!(step.doubts, ["INVALID: machine stalled: 12 %"]);
         assert_eq!((step.timeline, step.operations[0].errors), (vec![5.0], 3));
-    }
-
-    #[test]
-    fn durations_are_read() {
-        let read = ["2s", "500ms", "1m30s", "x"].map(seconds);
-        assert_eq!(read, [Some(2.0), Some(0.5), Some(90.0), None]);
     }
 
     #[test]

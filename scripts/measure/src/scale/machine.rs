@@ -145,6 +145,29 @@ pub(crate) trait Machine: Send + Sync {
     }
 }
 
+/// This machine without any isolation. It stands in for the machines of a run before they exist.
+pub(crate) struct ThisMachine;
+
+impl Machine for ThisMachine {
+    fn name(&self) -> &str {
+        "this machine"
+    }
+
+    fn address(&self) -> IpAddr {
+        IpAddr::from([127, 0, 0, 1])
+    }
+
+    fn cores(&self) -> u16 {
+        1
+    }
+
+    fn command(&self, words: &[String]) -> Command {
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
+        command
+    }
+}
+
 /// A source of machines: `here`, a hosts file or `ec2`.
 pub(crate) trait Provider {
     /// Describes the machines that would be started, and their price.
@@ -165,7 +188,7 @@ read -r pid <&4
 pass() { [ "$(readlink "/proc/$pid/cwd")" = "$(pwd -P)" ] && kill -s "$1" "$pid" 2>/dev/null; }
 while read -r signal <&4; do pass "$signal"; done
 pass CONT; pass TERM
-for _ in 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15; do pass 0 || exit 0; sleep 1; done
+for _ in $(seq 150); do pass 0 || exit 0; sleep 0.1; done
 pass KILL
 "#;
 
@@ -256,6 +279,13 @@ impl RunningProgram {
         }
     }
 
+    /// Sends a signal and waits for the program to exit, with any status.
+    pub(crate) fn end_with(mut self, signal: &str) -> Result<(), String> {
+        self.check()?;
+        self.signal(signal)?;
+        self.line("ENDED ", EXIT_TIMEOUT).map(drop)
+    }
+
     /// Stops the program with SIGTERM and waits for it to exit.
     pub(crate) fn stop(mut self) -> Result<(), String> {
         self.check()?;
@@ -337,28 +367,6 @@ impl Drop for CleanupGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    struct ThisMachine;
-
-    impl Machine for ThisMachine {
-        fn name(&self) -> &str {
-            "this machine"
-        }
-
-        fn address(&self) -> IpAddr {
-            IpAddr::from([127, 0, 0, 1])
-        }
-
-        fn cores(&self) -> u16 {
-            1
-        }
-
-        fn command(&self, words: &[String]) -> Command {
-            let mut command = Command::new(&words[0]);
-            command.args(&words[1..]);
-            command
-        }
-    }
 
     #[test]
     fn early_exit_ends_the_wait_and_reports_the_last_output() {

@@ -1,7 +1,7 @@
 //! The program-specific parts of a run: server command lines, readiness checks and load targets.
 
 use super::machine::{Machine, words};
-use super::scenario::{Program, Scenario};
+use super::scenario::{Program, Scenario, Size};
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// machine. Any two default ports of one server must therefore differ in their last two digits or be thousands apart. Otherwise
 /// the ports of two machines could collide.
 const DHT_FRAMED: u16 = 5050;
-const DHT_RESP: u16 = 5079;
+pub(super) const DHT_RESP: u16 = 5079;
+/// The first per-core port of a static node, or the cluster client port of a member of a shard.
 const DHT_CORES: u16 = 7000;
 /// The port of `/metrics`, and of the whole HTTP API of `faas` and `scheduler`.
 const HTTP: u16 = 9121;
@@ -28,7 +29,8 @@ const EVAL: &[u8] = b"\x80\x02cbuiltins\neval\n.";
 #[derive(Clone, Copy)]
 pub(super) struct Layout<'a> {
     pub(super) scenario: &'a Scenario,
-    pub(super) cores: u16,
+    pub(super) size: Size,
+    /// The nodes, including those that join during the step.
     pub(super) nodes: &'a [Box<dyn Machine>],
     pub(super) front: Option<&'a dyn Machine>,
 }
@@ -60,9 +62,18 @@ impl<'a> Layout<'a> {
     }
 
     fn node_line(&self, id: usize, machine: &dyn Machine) -> String {
-        let (address, cores) = (machine.address(), machine.core_list(self.cores));
+        let (address, cores) = (machine.address(), machine.core_list(self.size.cores));
         let port = |default| machine.socket(default).port();
         match self.scenario.program {
+            Program::Dht if self.size.shards.is_some() => format!(
+                "./dht serve --data data --key-file password --auth-file password --listen {address} --cores {cores} \
+                 --port {} --frame-port {} --cluster-client-port {} --metrics-port {} {}",
+                port(DHT_RESP),
+                port(DHT_FRAMED),
+                port(DHT_CORES),
+                port(HTTP),
+                self.membership_options(id)
+            ),
             Program::Dht => format!(
                 "./dht serve --nodes nodes.json --id {id} --listen {address} --core-port {} --metrics-port {} \
                  --placement {} --cores {cores} --auth-file password",
@@ -78,7 +89,7 @@ impl<'a> Layout<'a> {
             // run.
             Program::Faas => format!(
                 "taskset -c {cores} ./faas worker --push {} tcp://{} --auth-file password --allow-unrestricted",
-                self.cores,
+                self.size.cores,
                 self.entry_machine().socket(TRAFFIC)
             ),
             Program::Scheduler => format!(
@@ -88,6 +99,14 @@ impl<'a> Layout<'a> {
                 self.each_node(",", |id, node| format!("{}={}", id + 1, node.socket(HTTP)))
             ),
         }
+    }
+
+    /// The initial nodes join node 0. A later node may join any of them, because an event may have taken node 0 down.
+    fn membership_options(&self, id: usize) -> String {
+        let seeds = &self.nodes[..if id < self.size.nodes { id.min(1) } else { self.size.nodes }];
+        let joins: Vec<String> =
+            seeds.iter().map(|seed| format!("--join {}", seed.socket(DHT_RESP))).collect();
+        format!("--shard {} {}", shard_name(id / self.size.nodes_per_shard()), joins.join(" "))
     }
 
     fn front_line(&self) -> String {
@@ -105,7 +124,7 @@ impl<'a> Layout<'a> {
         };
         format!(
             "./{program} serve --listen {address} --cores {} --auth-file password {own}",
-            front.core_list(self.cores)
+            front.core_list(self.size.cores)
         )
     }
 
@@ -113,16 +132,16 @@ impl<'a> Layout<'a> {
         self.nodes.iter().enumerate().map(|(id, node)| text(id, &**node)).collect::<Vec<_>>().join(between)
     }
 
-    /// Returns the contents of `nodes.json` for the nodes and clients of `dht`, or `None` for other programs.
+    /// Returns the contents of `nodes.json` for static nodes of `dht` and their clients, or else `None`.
     pub(super) fn node_list(&self) -> Option<String> {
         let entries = self.nodes.iter().enumerate().map(|(id, node)| {
             let [framed, resp] = [DHT_FRAMED, DHT_RESP].map(|port| node.socket(port).port());
             (
                 id.to_string(),
-                json!({"ip": node.address().to_string(), "port": framed, "resp": resp, "cores": self.cores}),
+                json!({"ip": node.address().to_string(), "port": framed, "resp": resp, "cores": self.size.cores}),
             )
         });
-        (self.scenario.program == Program::Dht)
+        (self.scenario.program == Program::Dht && self.size.shards.is_none())
             .then(|| format!("{:#}\n", Value::Object(entries.collect::<Map<_, _>>())))
     }
 
@@ -174,6 +193,14 @@ impl<'a> Layout<'a> {
             ],
         })
     }
+}
+
+pub(super) fn shard_name(shard: usize) -> String {
+    format!("shard-{shard}")
+}
+
+pub(super) fn is_leader(machine: &dyn Machine) -> bool {
+    curl(machine, "/healthz/leader", &[]).is_ok()
 }
 
 pub(super) fn metrics(machine: &dyn Machine) -> Result<String, String> {

@@ -9,6 +9,7 @@ mod curve;
 mod fit;
 mod page;
 pub(crate) mod published;
+mod recovery;
 mod tables;
 mod text;
 
@@ -83,7 +84,7 @@ mod tests {
             ..Step::default()
         };
         let mut steps: Vec<Step> = [(1, 1000.0), (2, 1900.0), (4, 3500.0), (8, 5600.0)].map(step).into();
-        steps[3].events = vec![Event { second: 2.0, what: "node <1> killed".into() }];
+        steps[3].events = vec![Event { second: 2.0, what: "node <1> killed".into(), finished: None }];
         steps[3].timeline = vec![5600.0; 4];
         steps[3].time =
             vec![Time { machine: "node-0".into(), busy: 0.9, groups: vec![("kernel".into(), 0.6)] }];

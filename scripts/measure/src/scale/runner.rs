@@ -2,15 +2,15 @@
 
 use super::cluster::Cluster;
 use super::ec2::Ec2;
-use super::findings::{Event, Findings, Step};
+use super::findings::{Findings, Step};
 use super::here::{self, Here};
 use super::load::LoadRun;
 use super::machine::{Machine, Provider};
 use super::programs::Layout;
 use super::sampling::{client_saturation, node_busy, snapshot, stacks};
-use super::scenario::{Scenario, Size};
+use super::scenario::{Action, NodeEvent, Scenario, Size};
 use super::ssh::Hosts;
-use super::{Options, TAG, prepare, report};
+use super::{Options, TAG, preflight, prepare, report, schedule};
 use crate::peers::record::{Environment, load};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,15 +26,22 @@ pub(super) fn run(root: &Path, named: &str, options: &Options) -> Result<(), Str
         "ec2" => Box::new(Ec2::new(&options.ec2)),
         file => Box::new(Hosts::read(Path::new(file))?),
     };
+    if here::inside().is_none() {
+        let cut =
+            scenario.events.iter().find(|event| matches!(event.action, Action::Node(NodeEvent::Cut, _)));
+        if let Some(cut) = cut.filter(|_| options.on != "here") {
+            return Err(format!("{cut} is impossible: only `--on here` controls the network links"));
+        }
+        options.build(root, &[&scenario.program.to_string(), "loadgen"])?;
+        let program = options.program(root, scenario.program);
+        preflight::check_options(&scenario, &program, &options.loadgen(&program))?;
+    }
     if options.dry_run {
         println!("{}", provider.plan(&scenario.wanted(&tag))?);
         return Ok(());
     }
-    if here::inside().is_none() {
-        options.build(root, &[&scenario.program.to_string(), "loadgen"])?;
-        if options.on == "here" {
-            return here::enter(&tag);
-        }
+    if options.on == "here" && here::inside().is_none() {
+        return here::enter(&tag);
     }
     let load_before = load();
     let machines = provider.machines(&scenario.wanted(&tag));
@@ -67,7 +74,7 @@ impl<'a> Run<'a> {
         machines: &'a [Box<dyn Machine>],
     ) -> Result<Self, String> {
         let program = options.program(root, scenario.program);
-        let loadgen = options.loadgen.clone().unwrap_or_else(|| program.with_file_name("loadgen"));
+        let loadgen = options.loadgen(&program);
         let default_folder = || root.join("report/scale").join(&scenario.name);
         let folder = options.save.clone().unwrap_or_else(default_folder);
         fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
@@ -110,6 +117,7 @@ impl<'a> Run<'a> {
             question: self.scenario.question.clone(),
             on: self.on.to_owned(),
             environment: Environment::gather(self.root, load_before, script).with_paths(script).line(),
+            cpu_limit: (self.on == "here").then(|| here::cpu_limit(&self.scenario.wanted(""))),
             machines,
             steps,
         };
@@ -120,8 +128,9 @@ impl<'a> Run<'a> {
 
     /// Starts the nodes, applies the load and the planned events, and collects the results.
     fn step(&self, number: usize, size: Size, password: &str) -> Result<Step, String> {
+        let shards = size.shards.map(|shards| format!("shards {shards}, ")).unwrap_or_default();
         println!(
-            "step {}: nodes {}, cores per node {}, clients {}",
+            "step {}: {shards}nodes {}, cores per node {}, clients {}",
             number + 1,
             size.nodes,
             size.cores,
@@ -133,16 +142,19 @@ impl<'a> Run<'a> {
         let clients = &self.clients[..size.clients];
         let layout = Layout {
             scenario: self.scenario,
-            cores: size.cores,
-            nodes: &self.nodes[..size.nodes],
+            size,
+            nodes: &self.nodes[..self.scenario.nodes_max(size)],
             front: self.front,
         };
         let mut cluster = Cluster::start(layout, clients, &folder)?;
         let load_run = LoadRun { layout, clients, password, folder: &folder };
-        let mut step = self.measure(&load_run, &mut cluster, size, &folder)?;
-        step.files.extend(cluster.stop(&folder)?);
+        let step = self.measure(&load_run, &mut cluster, size, &folder);
+        // The logs are saved even if the step has failed.
+        let files = cluster.stop(&folder);
+        let mut step = step?;
+        step.files.extend(files?);
         step.files.iter_mut().for_each(|file| *file = format!("{within}/{file}"));
-        Ok(Step { nodes: size.nodes, cores: size.cores, clients: size.clients, ..step })
+        Ok(Step { nodes: size.nodes, shards: size.shards, cores: size.cores, clients: size.clients, ..step })
     }
 
     fn measure(
@@ -165,7 +177,7 @@ impl<'a> Run<'a> {
                 scope.spawn(move || load_run.run(|seconds| began_sender.send(seconds).unwrap_or_default()));
             let began = began_receiver.recv();
             let (start, before) = (Instant::now(), snapshots()?);
-            let mut events = Vec::new();
+            let mut events = None;
             let mut sampled = Vec::new();
             if let Ok(seconds) = began {
                 if self.scenario.flame_graphs {
@@ -174,7 +186,7 @@ impl<'a> Run<'a> {
                             .push(scope.spawn(move || stacks(machine, pid, seconds, &self.program, folder)));
                     }
                 }
-                events = self.apply_events(cluster, start)?;
+                events = Some(schedule::apply(scope, cluster, start)?);
             }
             // If the duration is known, take the snapshots exactly when the measurement ends, because loadgen keeps
             // running for a while to write its results.
@@ -187,7 +199,8 @@ impl<'a> Run<'a> {
             };
             let mut step = load.join().map_err(|_| "the load thread failed".to_owned())??;
             let after = over.map_or_else(snapshots, Ok)?;
-            step.events = events;
+            step.events = events.map_or(Ok(Vec::new()), |finish| finish())?;
+            step.doubts.extend(late_event(&step));
             let pairs = || before.iter().zip(&after);
             let busy = running.iter().zip(pairs());
             step.time =
@@ -208,19 +221,11 @@ impl<'a> Run<'a> {
             Ok(step)
         })
     }
+}
 
-    /// Applies each planned event at its scheduled time.
-    fn apply_events(&self, cluster: &mut Cluster<'_>, start: Instant) -> Result<Vec<Event>, String> {
-        let mut planned: Vec<_> = self.scenario.events.iter().collect();
-        planned.sort_by(|one, other| one.second.total_cmp(&other.second));
-        let mut events = Vec::new();
-        for event in planned {
-            std::thread::sleep(Duration::from_secs_f64(event.second).saturating_sub(start.elapsed()));
-            let second = start.elapsed().as_secs_f64();
-            let what = cluster.apply(event.what, event.node)?;
-            println!("{second:.1} s: {what}");
-            events.push(Event { second, what });
-        }
-        Ok(events)
-    }
+/// Returns a warning if the measurement missed an event, or a part of its migration.
+fn late_event(step: &Step) -> Option<String> {
+    let end: f64 = step.operations.iter().map(|operation| operation.seconds).sum();
+    let late = step.events.iter().find(|event| event.finished.unwrap_or(event.second) > end)?;
+    Some(format!("the load ended at second {end:.1}, too early for the event \"{}\"", late.what))
 }

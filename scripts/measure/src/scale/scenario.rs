@@ -1,11 +1,21 @@
 //! Parses and validates scenario files, which define the program, load, steps and events of a run.
 
+mod events;
+
+pub(super) use events::{Action, NodeEvent, Planned, ShardChange, Target};
+
 use super::COUNT_MAX;
 use super::machine::Wanted;
 use crate::named::named;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+/// The maximum number of members in a shard of `dht`.
+const SHARD_NODES_MAX: usize = 9;
+/// The default `--duration` of `loadgen run`, in seconds.
+const DURATION_DEFAULT: f64 = 10.0;
 
 /// The contents of a scenario file.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -18,7 +28,7 @@ pub(crate) struct Scenario {
     pub(crate) question: String,
     #[serde(default)]
     pub(crate) program: Program,
-    /// For `dht`, how keys are assigned to nodes: `md5-mod`, where clients pick the node, or `ring`.
+    /// For `dht`, how keys are assigned to static nodes: `md5-mod`, where clients pick the node, or `ring`.
     #[serde(default = "md5_mod")]
     pub(crate) placement: String,
     /// Extra arguments for every node, such as `["--max-memory", "1gb"]`.
@@ -32,7 +42,7 @@ pub(crate) struct Scenario {
     pub(crate) load: Load,
     #[serde(rename = "step")]
     pub(crate) steps: Vec<Size>,
-    /// The timed events, which are applied in every step.
+    /// The events in order of time, which are applied in every step.
     #[serde(default, rename = "event")]
     pub(crate) events: Vec<Planned>,
     /// Whether to profile every node for flame graphs. Profiling adds a few percent of overhead.
@@ -45,7 +55,7 @@ named! {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub(crate) enum Program {
-        /// Static nodes
+        /// Static nodes, or the members of shards
         #[default]
         Dht = "dht",
         /// The nodes are replicas, and the balancer is the front server
@@ -67,12 +77,26 @@ impl Program {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Size {
+    /// The number of nodes at the start, in all shards together.
     pub(crate) nodes: usize,
+    /// For `dht`, the number of Raft groups at the start, or `None` for static nodes.
+    pub(crate) shards: Option<usize>,
     #[serde(default = "one")]
     pub(crate) clients: usize,
     /// Cores of each node.
     #[serde(default = "one_core")]
     pub(crate) cores: u16,
+}
+
+impl Size {
+    pub(crate) fn nodes_per_shard(self) -> usize {
+        self.nodes / self.shards.unwrap_or(1)
+    }
+
+    /// Returns the numbers of a shard's nodes.
+    pub(crate) fn members(self, shard: usize) -> Range<usize> {
+        shard * self.nodes_per_shard()..(shard + 1) * self.nodes_per_shard()
+    }
 }
 
 /// The load generator and its parameters.
@@ -89,32 +113,43 @@ pub(crate) enum Load {
     Loadgen { options: BTreeMap<String, toml::Value> },
 }
 
-/// An event that is scheduled for a node.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Planned {
-    /// Seconds after the load began.
-    pub(crate) second: f64,
-    pub(crate) what: NodeEvent,
-    pub(crate) node: usize,
+impl Load {
+    /// Returns the duration of the measurement in seconds, or `None` if it ends after a number of requests.
+    pub(crate) fn duration(&self) -> Option<f64> {
+        let Self::Loadgen { options } = self else { return None };
+        match options.get("duration") {
+            Some(duration) => seconds(duration.as_str()?),
+            None => (!options.contains_key("requests")).then_some(DURATION_DEFAULT),
+        }
+    }
+
+    /// Returns the duration of the warm-up in seconds.
+    pub(crate) fn warm_up(&self) -> f64 {
+        let Self::Loadgen { options } = self else { return 0.0 };
+        options.get("warm-up").and_then(toml::Value::as_str).and_then(seconds).unwrap_or(0.0)
+    }
 }
 
-/// A fault, or the recovery from one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum NodeEvent {
-    /// Kill the process with SIGKILL
-    Kill,
-    /// Start the process again
-    Restart,
-    /// Suspend the process, leaving its connections open
-    Stop,
-    /// Resume the process
-    Continue,
-    /// Disconnect the machine from all others
-    Cut,
-    /// Reconnect the machine
-    Join,
+/// Parses a duration such as `2s`, `500ms` or `1m30s` into seconds, as `loadgen` does.
+fn seconds(text: &str) -> Option<f64> {
+    let (mut rest, mut sum) = (text, 0.0);
+    while !rest.is_empty() {
+        let (number, more) = rest.split_at(rest.find(char::is_alphabetic)?);
+        let (unit, more) =
+            more.split_at(more.find(|letter: char| !letter.is_alphabetic()).unwrap_or(more.len()));
+        let unit = match unit {
+            "ns" => 1e-9,
+            "us" | "µs" => 1e-6,
+            "ms" => 0.001,
+            "s" => 1.0,
+            "m" | "min" => 60.0,
+            "h" => 3600.0,
+            _ => return None,
+        };
+        sum += number.parse::<f64>().ok()? * unit;
+        rest = more;
+    }
+    Some(sum)
 }
 
 fn md5_mod() -> String {
@@ -137,7 +172,7 @@ impl Scenario {
     /// Reads a scenario from a `.toml` file, or a built-in scenario by name.
     pub(crate) fn read(root: &Path, named: &str) -> Result<Self, String> {
         let built_in = root.join("scripts/scenarios");
-        let file = match named.ends_with(".toml") {
+        let file = match named.ends_with(".toml") || named.contains('/') {
             true => PathBuf::from(named),
             false => built_in.join(format!("{named}.toml")),
         };
@@ -150,7 +185,8 @@ impl Scenario {
 
     fn parse(name: &str, text: &str) -> Result<Self, String> {
         let read: Self = toml::from_str(text).map_err(|error| error.to_string())?;
-        let new = Self { name: name.to_owned(), ..read };
+        let mut new = Self { name: name.to_owned(), ..read };
+        new.events.sort_by(|one, other| one.second.total_cmp(&other.second));
         new.check()?;
         Ok(new)
     }
@@ -185,7 +221,9 @@ impl Scenario {
         if let Some((_, what)) = misplaced.iter().find(|(is_misplaced, _)| *is_misplaced) {
             return Err(format!("{what}, but the program is {}", self.program));
         }
-        if self.program == Program::Dht
+        if self.steps.iter().any(|step| step.shards.is_some()) {
+            self.check_shards()?;
+        } else if self.program == Program::Dht
             && matches!(self.load, Load::Loadgen { .. })
             && self.placement != "ring"
         {
@@ -193,25 +231,38 @@ impl Scenario {
                         and with md5-mod they do not know"
                 .to_owned());
         }
-        let fewest = self.steps.iter().map(|step| step.nodes).min().unwrap_or(0);
-        match self
+        self.steps
+            .iter()
+            .try_for_each(|size| events::check(&self.events, self.program, *size, self.load.duration()))
+    }
+
+    fn check_shards(&self) -> Result<(), String> {
+        if self.program != Program::Dht || matches!(self.load, Load::Client { .. }) {
+            return Err("`shards` applies only to dht with `by = \"loadgen\"`".to_owned());
+        }
+        self.steps.iter().try_for_each(|&Size { nodes, shards, .. }| match shards {
+            None => Err("if one step sets `shards`, all steps must".to_owned()),
+            Some(shards) if nodes.is_multiple_of(shards) && nodes / shards <= SHARD_NODES_MAX => Ok(()),
+            Some(shards) => Err(format!(
+                "{nodes} nodes cannot form {shards} equal shards of 1 to {SHARD_NODES_MAX} nodes; `nodes` is the total"
+            )),
+        })
+    }
+
+    /// Returns the number of a step's nodes, including those that join during the step.
+    pub(crate) fn nodes_max(&self, size: Size) -> usize {
+        let joins = self
             .events
             .iter()
-            .find(|event| event.node >= fewest || !event.second.is_finite() || event.second < 0.0)
-        {
-            Some(event) => Err(format!(
-                "the event for node {} has an invalid time, or the node is missing from a step",
-                event.node
-            )),
-            None => Ok(()),
-        }
+            .filter(|event| matches!(&event.action, Action::Shard(change) if change.is_join));
+        size.nodes + joins.count() * size.nodes_per_shard()
     }
 
     /// Returns the machines needed for the largest step. Smaller steps use only the first machines of each role.
     pub(crate) fn wanted(&self, tag: &str) -> Wanted {
         Wanted {
             tag: tag.to_owned(),
-            nodes: self.steps.iter().map(|step| step.nodes).max().unwrap_or(0),
+            nodes: self.steps.iter().map(|step| self.nodes_max(*step)).max().unwrap_or(0),
             cores: self.steps.iter().map(|step| step.cores).max().unwrap_or(0),
             has_front: self.program.has_front(),
             clients: self.steps.iter().map(|step| step.clients).max().unwrap_or(0),
@@ -258,6 +309,23 @@ mod tests {
         let event = "[[step]]\nnodes = 1\n[[event]]\nsecond = 1\nwhat = \"kill\"\nnode = ";
         assert!(parse(&format!("{event}0\n")).is_ok());
         assert!(parse(&format!("{event}1\n")).is_err());
+    }
+
+    #[test]
+    fn durations_are_read() {
+        let read = ["2s", "500ms", "1m30s", "x"].map(seconds);
+        assert_eq!(read, [Some(2.0), Some(0.5), Some(90.0), None]);
+    }
+
+    #[test]
+    fn nodes_must_form_equal_shards() {
+        for (shards, nodes, is_valid) in [(2, 6, true), (2, 3, false), (0, 3, false), (1, 10, false)] {
+            let text = "question = '?'\nload = { by = 'loadgen', options = {} }\n[[step]]";
+            assert_eq!(
+                Scenario::parse("x", &format!("{text}\nshards = {shards}\nnodes = {nodes}")).is_ok(),
+                is_valid
+            );
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! colours come from the page's CSS and follow its light or dark theme.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 const WIDTH: f64 = 420.0;
 const HEIGHT: f64 = 270.0;
@@ -25,8 +26,8 @@ pub(super) struct Chart {
     /// The ticks of the x axis.
     pub(super) marks: Vec<f64>,
     pub(super) lines: Vec<Line>,
-    /// The x position and label of each event.
-    pub(super) events: Vec<(f64, String)>,
+    /// The x range and label of each event.
+    pub(super) events: Vec<(Range<f64>, String)>,
 }
 
 pub(super) struct Line {
@@ -117,7 +118,12 @@ impl Chart {
         text += &label((LEFT + WIDTH - RIGHT) / 2.0, HEIGHT - 8.0, "middle", &title);
         let mut free_from = 0.0;
         for (at, what) in &self.events {
-            let (x, floor) = (x(*at), HEIGHT - BOTTOM);
+            let (width, height) = (x(at.end) - x(at.start), HEIGHT - BOTTOM - TOP);
+            let (x, floor) = (x(at.start), HEIGHT - BOTTOM);
+            let _ = writeln!(
+                text,
+                r#"<rect class="period" x="{x:.1}" y="{TOP}" width="{width:.1}" height="{height}"/>"#
+            );
             let _ =
                 writeln!(text, r#"<line class="event" x1="{x:.1}" x2="{x:.1}" y1="{TOP}" y2="{floor}"/>"#);
             text += &label(x.max(free_from), TOP - 4.0, "middle", &escaped(what));
@@ -172,7 +178,7 @@ fn label(x: f64, y: f64, anchor: &str, text: &str) -> String {
 }
 
 /// Rounds up to 1, 2 or 5 times a power of ten.
-fn round_step(rough: f64) -> f64 {
+pub(super) fn round_step(rough: f64) -> f64 {
     let power = 10_f64.powf(rough.log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].map(|times| times * power);
     steps.into_iter().find(|step| *step >= rough * 0.999).unwrap_or(rough)
@@ -246,7 +252,7 @@ mod tests {
     fn names_are_escaped() {
         let line =
             Line { name: "<script>".into(), colour: 0, kind: Kind::Measured, points: vec![(1.0, 2.0)] };
-        let events = vec![(1.0, "a&b".to_owned())];
+        let events = vec![(1.0..1.0, "a&b".to_owned())];
         let chart = Chart {
             x_label: "\"x\"".into(),
             y_label: "y",

@@ -1,4 +1,4 @@
-//! Groups the steps of a run into curves. The steps of a curve differ only in their number of nodes, cores or clients.
+//! Groups the steps of a run into curves. The steps of a curve differ only in their number of shards, nodes, cores or clients.
 //!
 //! The number of clients usually grows with the number of nodes. Steps are therefore split into curves by client count
 //! only if the same number of nodes and cores was measured with different numbers of clients.
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 named! {
     /// The quantity that varies along a curve.
     pub(super) enum Over {
+        Shards = "shards",
         Nodes = "nodes",
         Cores = "cores per node",
         Clients = "clients",
@@ -28,6 +29,7 @@ pub(super) struct Curve<'a> {
 impl Over {
     pub(super) fn of(self, step: &Step) -> f64 {
         match self {
+            Self::Shards => step.shards.unwrap_or(0) as f64,
             Self::Nodes => step.nodes as f64,
             Self::Cores => f64::from(step.cores),
             Self::Clients => step.clients as f64,
@@ -44,6 +46,7 @@ impl Over {
         for step in steps {
             let (cores, clients) = (usize::from(step.cores), if is_by_clients { step.clients } else { 0 });
             let common = match self {
+                Self::Shards => [step.nodes / step.shards.unwrap_or(1).max(1), cores, clients],
                 Self::Nodes => [0, cores, clients],
                 Self::Cores => [step.nodes, 0, clients],
                 Self::Clients => [step.nodes, cores, 0],
@@ -52,7 +55,7 @@ impl Over {
         }
         let curves = groups.into_iter().map(|(common, mut steps)| {
             steps.sort_by(|one, other| self.of(one).total_cmp(&self.of(other)));
-            Curve { over: self, with: in_common(common), steps }
+            Curve { over: self, with: in_common(self, common), steps }
         });
         let mut curves: Vec<Curve<'_>> = curves.filter(|curve| curve.first_n() < curve.last_n()).collect();
         if let [alone] = &mut curves[..] {
@@ -61,15 +64,16 @@ impl Over {
         curves
     }
 
-    /// Returns the curves over the first quantity that varies: nodes, then cores, then clients.
+    /// Returns the curves over the first quantity that varies: shards, then nodes, then cores, then clients.
     pub(super) fn main(steps: &[Step]) -> Vec<Curve<'_>> {
-        let all = [Self::Nodes, Self::Cores, Self::Clients].map(|over| over.curves(steps));
+        let all = [Self::Shards, Self::Nodes, Self::Cores, Self::Clients].map(|over| over.curves(steps));
         all.into_iter().find(|curves| !curves.is_empty()).unwrap_or_default()
     }
 }
 
-fn in_common(common: [usize; 3]) -> String {
-    let known = common.into_iter().zip(["node", "core", "client"]).filter(|(count, _)| *count > 0);
+fn in_common(over: Over, common: [usize; 3]) -> String {
+    let node = if over == Over::Shards { "member" } else { "node" };
+    let known = common.into_iter().zip([node, "core", "client"]).filter(|(count, _)| *count > 0);
     known.map(|(count, name)| counted(count, name)).collect::<Vec<_>>().join(", ")
 }
 
@@ -131,6 +135,8 @@ mod tests {
     fn steps_that_differ_in_one_quantity_form_a_curve() {
         let more_nodes = [step(2, 1, 4, 0.0), step(1, 1, 2, 0.0)];
         assert_eq!(summary(&more_nodes), [(Over::Nodes, String::new(), vec![1.0, 2.0])]);
+        let shards = [1, 2].map(|shards| Step { shards: Some(shards), ..step(3 * shards, 1, 1, 0.0) });
+        assert_eq!(summary(&shards), [(Over::Shards, String::new(), vec![1.0, 2.0])]);
         let classic = [step(8, 1, 1, 0.0), step(8, 1, 2, 0.0), step(8, 1, 4, 0.0)];
         assert_eq!(summary(&classic), [(Over::Clients, String::new(), vec![1.0, 2.0, 4.0])]);
         let grid = [step(1, 1, 1, 0.0), step(2, 1, 2, 0.0), step(1, 2, 1, 0.0), step(2, 2, 2, 0.0)];

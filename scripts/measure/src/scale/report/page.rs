@@ -1,9 +1,9 @@
 //! Renders the report as one HTML file with inline CSS, no scripts and no external resources.
 
 use super::super::findings::{Findings, Step};
-use super::chart::{Chart, Kind, Line, escaped, figure};
+use super::chart::{Chart, Kind, Line, escaped, round_step};
 use super::curve::{Curve, Over};
-use super::{published, tables};
+use super::{published, recovery, tables};
 use crate::peers::record::Table;
 use std::fmt::Write as _;
 
@@ -12,6 +12,8 @@ const KIT: &str = include_str!("../../../../../runtime/web/kit/kit.css");
 const OWN: &str = include_str!("page.css");
 /// The number of segments used to draw a fitted curve.
 const POINTS: u32 = 60;
+/// The maximum number of intervals on a time axis.
+const TIME_MARKS_MAX: f64 = 8.0;
 
 /// A flame graph's name and SVG.
 pub(super) type Flame = (String, String);
@@ -33,9 +35,13 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
     );
     text += &panel(
         "Result",
-        &format!("<p class=\"sentence\">{}</p>", escaped(&tables::headline(findings, curves))),
+        &(paragraphs("sentence", &tables::answer(findings, curves))
+            + &paragraphs("note", findings.cpu_limit.as_slice())),
     );
-    text += &charts(findings, curves);
+    if !curves.is_empty() {
+        text += &charts(findings, curves);
+    }
+    text.extend(findings.steps.iter().map(timeline));
     text += &panel(
         "Steps",
         &(table(&tables::steps(findings, curves)) + &paragraphs("why", &tables::doubts(findings))),
@@ -46,10 +52,6 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
             &panel("Comparison with the published figures", &(table(&beside) + &paragraphs("note", &[note])));
     }
     text += &findings.steps.last().map(time).unwrap_or_default();
-    let timelines: String = findings.steps.iter().map(timeline).collect();
-    if !timelines.is_empty() {
-        let _ = writeln!(text, "<div class=\"side\">\n{timelines}</div>");
-    }
     if !flames.is_empty() {
         text += &panel("Flame graphs", &flames.iter().map(flame).collect::<String>());
     }
@@ -108,7 +110,7 @@ fn table(table: &Table) -> String {
 fn charts(findings: &Findings, curves: &[Curve<'_>]) -> String {
     let mut text = "<div class=\"side\">\n".to_owned();
     let cores = Over::Cores.curves(&findings.steps);
-    let both = tables::over(curves) == Over::Nodes && !cores.is_empty();
+    let both = matches!(tables::over(curves), Over::Shards | Over::Nodes) && !cores.is_empty();
     for curves in
         [Some(curves), both.then_some(&cores[..])].into_iter().flatten().filter(|curves| !curves.is_empty())
     {
@@ -209,36 +211,63 @@ fn time(step: &Step) -> String {
             writeln!(text, "<div><h3>{}</h3><div class=\"bars\">{bars}</div></div>", escaped(&time.machine));
     }
     let title = format!("CPU usage in the last step: {}", tables::size(step));
-    let mut note = "Busy is the utilization of the machine's cores.".to_owned();
+    let mut note = "Busy is the utilization of the machine's cores, or of its CPU quota.".to_owned();
     if step.time.iter().any(|time| !time.groups.is_empty()) {
         note += " The other bars are shares of the profile's samples.";
     }
     panel(&title, &(text + "</div>\n" + &paragraphs("note", &[note])))
 }
 
-/// Renders a step's throughput over time, with its events.
+/// Renders a step's events, and its throughput, errors and latency over time.
 fn timeline(step: &Step) -> String {
-    if step.events.is_empty() {
+    if step.events.is_empty() && step.errors.is_empty() {
         return String::new();
     }
-    let points: Vec<(f64, f64)> =
-        step.timeline.iter().enumerate().map(|(at, rate)| (at as f64 + 0.5, *rate)).collect();
-    let events: Vec<(f64, String)> =
-        step.events.iter().zip(1..).map(|(event, number)| (event.second, format!("{number}"))).collect();
-    let notes = step.events.iter().zip(1..);
-    let notes =
-        notes.map(|(event, number)| format!("{number}: after {} s, {}", figure(event.second), event.what));
-    let line = Line { name: "measured".to_owned(), colour: 0, kind: Kind::Timeline, points };
-    let last = events.iter().map(|(second, _)| *second).fold(step.timeline.len() as f64, f64::max);
-    let marks = (0..=5).map(|part| (last * f64::from(part) / 5.0).round()).collect();
-    let chart = Chart {
+    let errors = recovery::by_kind(&step.errors).into_keys().map(|kind| {
+        // Requests that failed after the end are drawn in the last second.
+        let mut counts = vec![0.0; step.timeline.len().max(1)];
+        for errors in step.errors.iter().filter(|errors| errors.kind == kind) {
+            counts[errors.second.min(step.timeline.len().saturating_sub(1))] += errors.count as f64;
+        }
+        (kind, counts)
+    });
+    let charts = [
+        time_chart(step, "operations/s", vec![("succeeded", step.timeline.clone())]),
+        time_chart(step, "errors/s", errors.collect()),
+        Chart { is_log: true, ..time_chart(step, "ms", vec![("slowest request", step.slowest_ms.clone())]) },
+    ];
+    let has_points = |chart: &&Chart| chart.lines.iter().any(|line| !line.points.is_empty());
+    let charts: String = charts.iter().filter(has_points).map(Chart::draw).collect();
+    let events = if step.events.is_empty() { String::new() } else { table(&recovery::table(step)) };
+    let notes = paragraphs("note", &recovery::error_notes(step));
+    panel(
+        &format!("Timeline for {}", tables::size(step)),
+        &format!("<div class=\"timeline\">\n{charts}</div>\n{events}{notes}"),
+    )
+}
+
+/// Plots series that have one value per second, with the step's events. Each value spans its whole second.
+fn time_chart(step: &Step, y_label: &'static str, series: Vec<(&str, Vec<f64>)>) -> Chart {
+    let lines = series.into_iter().enumerate().map(|(colour, (name, values))| {
+        let span = |(second, value): (usize, f64)| {
+            [second, second + 1].map(|at| (step.timeline_start + at as f64, value))
+        };
+        let points = values.into_iter().enumerate().flat_map(span).collect();
+        Line { name: name.to_owned(), colour, kind: Kind::Timeline, points }
+    });
+    let end = step.timeline.len().max(1) as f64;
+    let interval = round_step(end / TIME_MARKS_MAX);
+    let events = step.events.iter().zip(1..);
+    Chart {
         x_label: "seconds".to_owned(),
-        y_label: "operations/s",
+        y_label,
         is_log: false,
-        marks,
-        lines: vec![line],
-        events,
-    };
-    let title = format!("Timeline for {}", tables::size(step));
-    panel(&title, &(chart.draw() + &paragraphs("note", &notes.collect::<Vec<_>>())))
+        marks: (0..=(end / interval) as u32).map(|count| interval * f64::from(count)).collect(),
+        lines: lines.collect(),
+        events: events
+            .map(|(event, number)| {
+                (event.second..event.finished.unwrap_or(event.second), format!("{number}"))
+            })
+            .collect(),
+    }
 }

@@ -3,7 +3,7 @@
 use super::super::findings::{Findings, MachineInfo, Operation, Step};
 use super::chart::figure;
 use super::curve::{Curve, Over, counted};
-use super::published;
+use super::{published, recovery};
 use crate::peers::record::Table;
 
 /// Selects a latency statistic of an operation, in µs.
@@ -29,7 +29,7 @@ pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
         curve.and_then(|curve| curve.share_of_ideal(step)).map_or_else(|| "–".to_owned(), percent)
     };
     let errors = |step: &Step| step.operations.iter().map(|operation| operation.errors).sum::<u64>();
-    Table::of(
+    let mut table = Table::of(
         &findings.steps,
         &[
             ("nodes", &|step| step.nodes.to_string()),
@@ -43,7 +43,14 @@ pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
             ("errors", &|step| errors(step).to_string()),
             ("verdict", &|step| if step.doubts.is_empty() { "VALID" } else { "INVALID" }.to_owned()),
         ],
-    )
+    );
+    if findings.steps.iter().any(|step| step.shards.is_some()) {
+        table.columns.insert(0, "shards");
+        for (row, step) in table.rows.iter_mut().zip(&findings.steps) {
+            row.insert(0, step.shards.unwrap_or(0).to_string());
+        }
+    }
+    table
 }
 
 /// Builds one row per step and kind of operation, if any step has several kinds.
@@ -115,7 +122,8 @@ pub(super) fn machines(findings: &Findings) -> Table {
 /// Describes the size of a step, such as `2 nodes, 1 core per node and 4 clients`.
 pub(super) fn size(step: &Step) -> String {
     let (nodes, cores) = (counted(step.nodes, "node"), counted(usize::from(step.cores), "core"));
-    format!("{nodes}, {cores} per node and {}", counted(step.clients, "client"))
+    let shards = step.shards.map(|shards| format!(" in {}", counted(shards, "shard"))).unwrap_or_default();
+    format!("{nodes}{shards}, {cores} per node and {}", counted(step.clients, "client"))
 }
 
 /// Lists the reasons why steps are invalid.
@@ -171,8 +179,22 @@ pub(super) fn law(curve: &Curve<'_>) -> Vec<String> {
     lines
 }
 
-/// Summarizes the result in one sentence.
-pub(super) fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
+/// Answers the scenario's question, with the throughput and with the effect of each event.
+pub(super) fn answer(findings: &Findings, curves: &[Curve<'_>]) -> Vec<String> {
+    if let [step] = &findings.steps[..]
+        && !step.events.is_empty()
+    {
+        let warning =
+            (!step.doubts.is_empty()).then(|| "The step is not valid; the reasons are below.".to_owned());
+        return recovery::summary(step).into_iter().chain(warning).collect();
+    }
+    let with_events = findings.steps.iter().filter(|step| !step.events.is_empty());
+    let events = with_events.map(|step| format!("{}. {}", size(step), recovery::summary(step).join(" ")));
+    [headline(findings, curves)].into_iter().chain(events).collect()
+}
+
+/// Summarizes the throughput in one sentence.
+fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
     let counting = findings.steps.iter().filter(|step| step.doubts.is_empty());
     let Some(best) = counting.max_by(|one, other| one.per_second.total_cmp(&other.per_second)) else {
         return "No step is valid; the reasons are below.".to_owned();

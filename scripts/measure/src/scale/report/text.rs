@@ -2,7 +2,7 @@
 
 use super::super::findings::{Findings, Step};
 use super::curve::Curve;
-use super::tables;
+use super::{recovery, tables};
 use crate::peers::record::Table;
 use std::fmt::Write as _;
 
@@ -10,8 +10,9 @@ use std::fmt::Write as _;
 const BAR: f64 = 30.0;
 
 pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
-    let mut text =
-        format!("{}: {}\n{}\n\n", findings.scenario, findings.question, tables::headline(findings, curves));
+    let mut answer = tables::answer(findings, curves);
+    answer.extend(findings.cpu_limit.clone());
+    let mut text = format!("{}: {}\n{}\n\n", findings.scenario, findings.question, answer.join("\n"));
     text += &aligned(&tables::steps(findings, curves));
     for why in tables::doubts(findings) {
         let _ = writeln!(text, "  {why}");
@@ -43,8 +44,17 @@ pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
         }
     }
     for step in &findings.steps {
-        for event in &step.events {
-            let _ = writeln!(text, "{}, after {:.1} s: {}", tables::size(step), event.second, event.what);
+        if !step.events.is_empty() {
+            let _ =
+                write!(text, "\nEvents with {}:\n{}", tables::size(step), aligned(&recovery::table(step)));
+        }
+        if !step.errors.is_empty() {
+            let _ = writeln!(
+                text,
+                "\nErrors with {}:\n  {}",
+                tables::size(step),
+                recovery::error_notes(step).join("\n  ")
+            );
         }
     }
     text

@@ -1,0 +1,65 @@
+//! Applies the events of a step at their times. Migrations run one after another on a second thread, so that a fault
+//! can occur during a migration.
+
+use super::cluster::Cluster;
+use super::findings::Event;
+use super::programs::Layout;
+use super::scenario::{Action, ShardChange};
+use super::shards;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread::Scope;
+use std::time::{Duration, Instant};
+
+/// Returns when the last event has begun. The returned function waits for the migrations, and returns all events in order.
+pub(super) fn apply<'scope, 'a: 'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    cluster: &mut Cluster<'a>,
+    start: Instant,
+) -> Result<impl FnOnce() -> Result<Vec<Event>, String> + use<'scope, 'a>, String> {
+    let layout = cluster.layout;
+    let (sender, changes) = channel();
+    let migrations = scope.spawn(move || migrate(layout, &changes, start));
+    let mut events = Vec::new();
+    for planned in &layout.scenario.events {
+        std::thread::sleep(Duration::from_secs_f64(planned.second).saturating_sub(start.elapsed()));
+        match &planned.action {
+            Action::Node(what, target) => {
+                let node = cluster.select(*what, *target)?;
+                let second = start.elapsed().as_secs_f64();
+                let what = cluster.apply(*what, *target, node)?;
+                println!("{second:.1} s: {what}");
+                events.push(Event { second, what, finished: None });
+            }
+            Action::Shard(change) => {
+                if change.is_join {
+                    layout.size.members(change.shard).try_for_each(|node| cluster.start_server(node))?;
+                }
+                if sender.send(change).is_err() {
+                    // An earlier migration has failed, and the returned function reports its error.
+                    break;
+                }
+            }
+        }
+    }
+    Ok(move || {
+        events.extend(migrations.join().map_err(|_| "the migration thread failed".to_owned())??);
+        events.sort_by(|one, other| one.second.total_cmp(&other.second));
+        Ok(events)
+    })
+}
+
+fn migrate(
+    layout: Layout<'_>,
+    changes: &Receiver<&ShardChange>,
+    start: Instant,
+) -> Result<Vec<Event>, String> {
+    let events = changes.iter().map(|change| {
+        let second = start.elapsed().as_secs_f64();
+        shards::migrate(layout, change)?;
+        let finished = start.elapsed().as_secs_f64();
+        let what = format!("shard {} {}", change.shard, if change.is_join { "joined" } else { "drained" });
+        println!("{second:.1} to {finished:.1} s: {what}");
+        Ok(Event { second, what, finished: Some(finished) })
+    });
+    events.collect()
+}
