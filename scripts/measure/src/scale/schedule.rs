@@ -10,6 +10,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::Scope;
 use std::time::{Duration, Instant};
 
+/// How long to wait for migrations after the end of the load. A migration never finishes if a fault has left one of its
+/// shards without a leader.
+const OVERTIME_MAX: Duration = Duration::from_secs(60);
+/// The assumed duration of a load that ends after a number of requests.
+const UNTIMED_DURATION: Duration = Duration::from_secs(1800);
+
 /// Returns when the last event has begun. The returned function waits for the migrations, and returns all events in order.
 pub(super) fn apply<'scope, 'a: 'scope>(
     scope: &'scope Scope<'scope, '_>,
@@ -53,11 +59,20 @@ fn migrate(
     changes: &Receiver<&ShardChange>,
     start: Instant,
 ) -> Result<Vec<Event>, String> {
+    let until = start
+        + layout.scenario.load.duration().map_or(UNTIMED_DURATION, Duration::from_secs_f64)
+        + OVERTIME_MAX;
     let events = changes.iter().map(|change| {
         let second = start.elapsed().as_secs_f64();
-        shards::migrate(layout, change)?;
+        let outcome = match (shards::migrate(layout, change, until), change.is_join) {
+            (Ok(()), true) => "joined",
+            (Ok(()), false) => "drained",
+            (Err(why), _) if Instant::now() < until => return Err(why),
+            (Err(_), true) => "did not finish joining",
+            (Err(_), false) => "did not finish draining",
+        };
         let finished = start.elapsed().as_secs_f64();
-        let what = format!("shard {} {}", change.shard, if change.is_join { "joined" } else { "drained" });
+        let what = format!("shard {} {outcome}", change.shard);
         println!("{second:.1} to {finished:.1} s: {what}");
         Ok(Event { second, what, finished: Some(finished) })
     });

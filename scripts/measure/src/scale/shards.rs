@@ -3,34 +3,37 @@
 use super::machine::words;
 use super::programs::{DHT_RESP, Layout, is_leader, shard_name};
 use super::scenario::ShardChange;
+use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// The timeout for a shard to form, or to elect a leader.
-const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for a command, including its migration.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(1800);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for the initial shards to form and to receive their slots.
+const FORM_TIMEOUT: Duration = Duration::from_secs(300);
+/// `dht` reports a smaller shard as unhealthy, because it survives no failure.
+const HEALTHY_NODES_MIN: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the initial shards have formed, and divides the slots among them. Does nothing in a step without shards.
 pub(super) fn form(layout: Layout<'_>) -> Result<(), String> {
     let shards = layout.size.shards.unwrap_or(0);
-    (0..shards).try_for_each(|shard| await_members(layout, shard))?;
+    let until = Instant::now() + FORM_TIMEOUT;
+    (0..shards).try_for_each(|shard| await_members(layout, shard, until))?;
     if shards > 1 {
-        administer(layout, 0, &words("./dht cluster rebalance --yes"))?;
+        administer(layout, 0, &words("./dht cluster rebalance --yes"), until)?;
     }
     Ok(())
 }
 
 /// Moves slots to a shard whose nodes have just been started, or away from a shard. Returns when they have moved.
-pub(super) fn migrate(layout: Layout<'_>, change: &ShardChange) -> Result<(), String> {
+pub(super) fn migrate(layout: Layout<'_>, change: &ShardChange, until: Instant) -> Result<(), String> {
     if change.is_join {
-        await_members(layout, change.shard)?;
+        await_members(layout, change.shard, until)?;
     }
     // Another event may take a node down. The same command on the next node attaches to the running operation.
     let mut result = Ok(());
     for node in layout.size.members(change.shard).chain([0]) {
-        result = administer(layout, node, &migration_command(change));
-        if result.is_ok() {
+        result = administer(layout, node, &migration_command(change), until).map(drop);
+        if result.is_ok() || Instant::now() >= until {
             break;
         }
     }
@@ -47,30 +50,44 @@ pub(super) fn migration_command(change: &ShardChange) -> Vec<String> {
 
 /// Returns the node that leads `shard`.
 pub(super) fn leader(layout: Layout<'_>, shard: usize) -> Result<usize, String> {
-    let until = Instant::now() + HEALTHY_TIMEOUT;
+    let until = Instant::now() + ELECTION_TIMEOUT;
     while Instant::now() < until {
         if let Some(node) = layout.size.members(shard).find(|node| is_leader(&*layout.nodes[*node])) {
             return Ok(node);
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    Err(format!("shard {shard} had no leader for {} s", HEALTHY_TIMEOUT.as_secs()))
+    Err(format!("shard {shard} had no leader for {} s", ELECTION_TIMEOUT.as_secs()))
 }
 
-/// Every node is asked, because a shard is also healthy before its last node has joined.
-fn await_members(layout: Layout<'_>, shard: usize) -> Result<(), String> {
-    let line =
-        format!("./dht cluster status --shard {} --wait {}s", shard_name(shard), HEALTHY_TIMEOUT.as_secs());
-    layout.size.members(shard).try_for_each(|node| administer(layout, node, &words(&line)))
+/// Waits until all nodes of a shard have joined it and have a leader.
+fn await_members(layout: Layout<'_>, shard: usize, until: Instant) -> Result<(), String> {
+    let command = words(&format!("./dht cluster status --json --shard {}", shard_name(shard)));
+    let members = layout.size.members(shard);
+    let is_complete = |status: Value| {
+        status["members"].as_array().is_some_and(|all| all.len() == members.len())
+            && status["leader"].is_u64()
+            && (status["healthy"] == true || members.len() < HEALTHY_NODES_MIN)
+    };
+    loop {
+        match administer(layout, members.start, &command, until) {
+            Ok(status) if serde_json::from_str(&status).is_ok_and(is_complete) => return Ok(()),
+            Ok(last) | Err(last) if Instant::now() >= until => {
+                return Err(format!("shard {shard} did not form: {last}"));
+            }
+            Ok(_) | Err(_) => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
 }
 
-/// Runs a command against `node`, on that node's machine.
-fn administer(layout: Layout<'_>, node: usize, command: &[String]) -> Result<(), String> {
+/// Runs a command against `node`, on that node's machine, and returns its output. The command is killed soon after `until`.
+fn administer(layout: Layout<'_>, node: usize, command: &[String], until: Instant) -> Result<String, String> {
+    let time_limit = until.saturating_duration_since(Instant::now()) + Duration::from_secs(1);
     let machine = &layout.nodes[node];
     let login = words(&format!("--server {} --auth-file password", machine.socket(DHT_RESP)));
-    let output = machine.run(&[command, &login].concat(), COMMAND_TIMEOUT)?;
+    let output = machine.run(&[command, &login].concat(), time_limit)?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let text = [output.stdout, output.stderr].concat();
     Err(format!(
