@@ -149,7 +149,8 @@ impl Replica {
     }
 
     pub(super) fn new_cluster(&self, predecessor: Option<u64>, cx: &impl DhtContext) -> Membership {
-        let cluster = self.new_cluster_id(cx);
+        // This run of the process may also have created the predecessor, whose number must not be used again.
+        let cluster = self.new_cluster_id(cx).wrapping_add(predecessor.unwrap_or(0));
         let disk = self.entries.membership.disk;
         let member_list = MemberList::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
         Membership {

@@ -18,7 +18,10 @@ fn recover(operator: &mut Operator<'_>, host: NodeId) {
 fn a_survivor_keeps_the_slots_of_its_shard() {
     for_operators(1, |operator| {
         operator.form_with_keys(&[A, B].concat());
-        for shard in [B, A] {
+        // In one shard, the survivor is the process that has founded it.
+        let mut founder_last = B;
+        founder_last.sort_by_key(|host| operator.view(*host).node == 1);
+        for shard in [founder_last, A] {
             shard[..2].iter().for_each(|host| operator.sim.kill(*host));
             recover(operator, shard[2]);
             operator.restart(shard[1]);
