@@ -188,6 +188,8 @@ def check_clients_follow_a_drain(shards: Shards) -> None:
         send(reader, f"XREAD BLOCK 600000 STREAMS {tag}:stream $")
         await_blocked(shards, B, len(plain) + 2)
         subscriber.ask("SSUBSCRIBE", tag)
+        plain_subscriber = stack.enter_context(Wire(shards.addresses[B_REPLICA]))
+        plain_subscriber.ask("SSUBSCRIBE", tag)
         watcher.ask("WATCH", tag)
         scan = stack.enter_context(redis.Redis(*shards.addresses[B])).scan_iter()
         scanned = set(itertools.islice(scan, len(KEYS) * 3 // 4))
@@ -196,6 +198,8 @@ def check_clients_follow_a_drain(shards: Shards) -> None:
         assert scanned | set(scan) == set(shards.ask(A, "KEYS", "*"))
         assert decoded(redirected.reply()) == shards.moved(tag, A)
         assert decoded(subscriber.reply()) == [b"sunsubscribe", tag.encode(), 0]
+        ask(shards.at(A), "SPUBLISH", tag, "moved")
+        assert decoded(plain_subscriber.reply()) == [b"smessage", tag.encode(), b"moved"]
         assert pipeline(watcher, "MULTI", f"INCR {tag}", "EXEC")[-1] is None
         assert shards.ask(B, "XADD", f"{tag}:stream", "*", "field", "value") in reader.reply()
         shards.ask(B, "RPUSH", f"{tag}:list", *["job"] * len(plain))
