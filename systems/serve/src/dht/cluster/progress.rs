@@ -16,6 +16,8 @@ pub(super) struct Progress {
     /// The time and the text of the last line in a pipe, without the estimate.
     last_line: Option<(Instant, String)>,
     obstacle: Option<String>,
+    /// The length of the line on the terminal.
+    width: usize,
 }
 
 impl Progress {
@@ -24,7 +26,7 @@ impl Progress {
         let text = format!("{percent:>3}%  {}", operation.progress());
         let line = text.clone() + &self.estimate(operation).unwrap_or_default();
         if stdout().is_terminal() {
-            redraw(&line);
+            self.redraw(&line);
         } else if self
             .last_line
             .as_ref()
@@ -38,10 +40,19 @@ impl Progress {
     /// Prints an obstacle when it first appears.
     pub(super) fn set_obstacle(&mut self, obstacle: Option<String>) {
         if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
-            redraw("");
+            self.redraw("");
             print(&format!("Waiting, because {new}."));
         }
         self.obstacle = obstacle;
+    }
+
+    /// Overwrites the line on the terminal.
+    fn redraw(&mut self, line: &str) {
+        let width = std::mem::replace(&mut self.width, line.len());
+        if width > 0 {
+            let _ = write!(stdout(), "\r{:width$}\r", "");
+        }
+        let _ = write!(stdout(), "{line}").and_then(|()| stdout().flush());
     }
 
     fn estimate(&mut self, operation: &Operation) -> Option<String> {
@@ -60,13 +71,6 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        redraw("");
-    }
-}
-
-/// Replaces the current line of a terminal. Wrapping is off meanwhile, because a wrapped line could not be replaced.
-fn redraw(line: &str) {
-    if stdout().is_terminal() {
-        let _ = write!(stdout(), "\r\x1b[K\x1b[?7l{line}\x1b[?7h").and_then(|()| stdout().flush());
+        self.redraw("");
     }
 }
