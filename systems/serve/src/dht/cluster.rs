@@ -290,9 +290,14 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
     if !is_done(&retry(RECOVERY_TIMEOUT, || nodes.status(), is_done)?) {
         return Err(failed(format!("{survivor} has not started a new cluster: see its log")));
     }
-    print(&format!(
-        "The data of {survivor} now form a new cluster. Start the other nodes with empty data directories and --join."
-    ));
+    print(&match nodes.shard_map().ok().flatten().filter(|map| map.shards.len() > 1) {
+        Some(ShardMap { shard, .. }) => format!(
+            "The data of {survivor} now form shard {shard}. Start only that shard's other nodes with empty data directories, --join and --shard."
+        ),
+        None => format!(
+            "The data of {survivor} now form a new cluster. Start the other nodes with empty data directories and --join."
+        ),
+    });
     Ok(())
 }
 
