@@ -102,7 +102,9 @@ impl Clients {
         let Some(relay) = &mut session.routing.relay else { return true };
         // Returned requests wait until the pipes are empty, so later replies must be buffered meanwhile.
         let must_drain = !relay.returned.is_empty();
-        if relay.has_failed || (must_drain && is_overfull) {
+        // A blocking command that was sent again for a departed client could pop an element that nobody receives.
+        let is_abandoned = has_ended && relay.may_block;
+        if relay.has_failed || (must_drain && (is_overfull || is_abandoned)) {
             return false;
         }
         let was_blocked = relay.may_block;
