@@ -64,6 +64,11 @@ impl Engine {
         self.arriving_slots().is_some()
     }
 
+    /// Returns the shard from which slots are arriving.
+    pub(crate) fn source_of_arriving_slots(&self) -> Option<ShardId> {
+        self.ownership.stored.import.as_ref().filter(|import| import.is_prepared).map(|import| import.source)
+    }
+
     fn arriving_slots(&self) -> Option<&SlotRanges> {
         self.ownership.stored.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
     }

@@ -178,7 +178,7 @@ impl Dht {
     }
 
     /// Returns the slot that determines the shard of a request without keys.
-    fn implied_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Option<Slot> {
+    pub(super) fn implied_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Option<Slot> {
         match command.name {
             _ if self.scans_slots(session, command, words) => {
                 Some(SlotCursor::from(parse_cursor(words[1]).ok()?).slot)

@@ -129,6 +129,12 @@ impl Dht {
             if !self.awaits_slot(session, command, words) {
                 return self.route(session, need, change, cx);
             }
+            // Only the source can end the wait for an arriving slot.
+            if let Some(source) = self.engine.source_of_arriving_slots()
+                && let Err(error) = self.check_shard(source, cx.now())
+            {
+                return self.refuse_after_pipe(session, error, cx);
+            }
             let waited = session.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
             let waits = waited < self.forwarding_patience() && self.await_access(session, cx);
             return if waits {

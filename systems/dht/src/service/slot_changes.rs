@@ -91,7 +91,9 @@ impl Dht {
     /// Whether a request must wait on the leader until a slot has left or arrived.
     pub(super) fn awaits_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
         let must_wait = |command: &Command, words: &[&[u8]]| {
-            slots_of(session, command, words).any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
+            slots_of(session, command, words)
+                .chain(self.implied_slot(session, command, words))
+                .any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
                 || (Combination::of(command) == Some(Combination::Flush) && self.engine.has_arriving_slots())
         };
         let mut result = must_wait(command, words);
