@@ -157,6 +157,11 @@ impl Dht {
         let entry_node = settings.first().and_then(|disk| (*disk).try_into().ok()).map(u64::from_le_bytes);
         let is_accepted =
             if entry_node.is_some() { self.accepts_shard_token(token) } else { self.accepts_token(token) };
+        if !is_accepted && session.routing.entry_node.is_some() {
+            // An error would be taken for the reply to the next request, which would then run with the previous user and database.
+            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+            return Ok(());
+        }
         if !is_accepted {
             return Err(REFUSED);
         }
