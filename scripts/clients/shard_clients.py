@@ -175,6 +175,26 @@ def check_forwarding(shards: Shards, node: int) -> None:
         assert wire.socket.makefile("rb").read(5) == b"\0\0\0\x011"
 
 
+def check_a_message_follows_earlier_writes(shards: Shards) -> None:
+    with Wire(shards.addresses[A]) as subscriber, Wire(shards.addresses[A]) as writer:
+        subscriber.ask("SUBSCRIBE", "news")
+        assert shards.ask(B, "CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
+        send(writer, f"SET {shards.key_of(B)} 1", "PUBLISH news written")
+        await_blocked(shards, B, 1)
+        shards.ask(A, "PUBLISH", "news", "paused")
+        shards.ask(B, "CLIENT", "UNPAUSE")
+        assert [decoded(subscriber.reply())[2] for _ in range(2)] == [b"paused", b"written"]
+
+
+def check_sentinel_discovery(shards: Shards) -> None:
+    [name] = (fields[1].decode() for fields in shards.ask(B_REPLICA, "SENTINEL", "MASTERS"))
+    sentinel = redis.Sentinel([shards.addresses[B_REPLICA]])
+    assert sentinel.discover_master(name) == shards.addresses[B]
+    for client in (sentinel.master_for(name), sentinel.slave_for(name)):
+        with client:
+            assert [client.get(shards.key_of(leader)) for leader in (A, B)] == [b"1"] * 2
+
+
 def check_clients_follow_a_drain(shards: Shards) -> None:
     tag = "{" + shards.key_of(B) + "}"
     with contextlib.ExitStack() as stack:
@@ -231,9 +251,24 @@ def test_clients_of_two_shards() -> None:
         check_redirects(shards)
         for node in (A, A_REPLICA):
             check_forwarding(shards, node)
+        check_a_message_follows_earlier_writes(shards)
+        check_sentinel_discovery(shards)
         check_clients_follow_a_drain(shards)
         shards.move("REBALANCE", "INCLUDE", "b")
         check_a_lost_shard_fails_only_its_keys(shards)
+
+
+def test_the_cluster_client_port_accepts_tls() -> None:
+    authority = Authority()
+    options = ["--cluster-client-port", CLUSTER_PORT, "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
+    tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
+    with Shards(sys.argv[1]) as shards:
+        for node in (A, B):
+            shards.launch(node, *options)
+        for port, expected in ((TLS_PORT, 1), (CLUSTER_PORT, 2)):
+            with redis.RedisCluster(*shards.at(B, port), **tls) as client:
+                assert client.incr("key") == expected and client.get_node_from_key("key").port == CLUSTER_PORT
+        assert ask(shards.at(B), "GET", "key") == shards.moved("key", A)
 
 
 def test_the_ordinary_ports_can_be_announced() -> None:
