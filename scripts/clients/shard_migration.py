@@ -181,6 +181,15 @@ def test_watches_caches_and_waiters_notice_a_move_but_subscribers_do_not() -> No
         assert all(call(subscriber, "PING") == [[b"pong", b""]] for subscriber in subscribers)
 
 
+def test_a_job_that_is_pending_during_the_move_is_delivered_again() -> None:
+    with two_shards("--job-queues", "*") as shards, Wire(shards.addresses[SOURCE]) as wire:
+        begin_stalled_drain(shards)
+        # The pause keeps the source from dropping the pending job after its grace period.
+        call(wire, "RPUSH {t}jobs job", "BLPOP {t}jobs 0", "CLIENT PAUSE 600000 WRITE")
+        drain(shards, UNLIMITED)
+        until(lambda: shards.ask(TARGET, "LRANGE", "{t}jobs", 0, -1) == [b"job"], "the requeued job")
+
+
 def test_a_queue_that_is_written_faster_than_the_rate_still_moves() -> None:
     size, length = 60_000, 5000 if IS_FULL else 20
     with two_shards("--max-value", "512mb") as shards, Wire(shards.addresses[SOURCE]) as wire:

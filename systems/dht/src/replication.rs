@@ -421,7 +421,7 @@ impl Replica {
         self.end(cx);
     }
 
-    fn inform(&self, sentence: &str) {
+    pub(crate) fn inform(&self, sentence: &str) {
         self.config.inform.inspect(|inform| inform(sentence));
     }
 }

@@ -36,7 +36,7 @@ pub(super) enum ToTarget {
     },
 }
 
-#[derive(Archive, Serialize, Deserialize, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub(super) struct Offer {
     pub(super) attempt: u64,
     pub(super) move_id: u64,

@@ -19,9 +19,9 @@ use machine::{CoreId, Instant};
 const BATCH_PERIOD: Duration = Duration::from_millis(500);
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 const BATCH_SLOTS_MAX: usize = 1024;
-/// The delays before the next attempt, after a brief disturbance and after an obstacle that is reported to the operator.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
-const OBSTACLE_DELAY: Duration = Duration::from_secs(1);
+/// The delay before the next attempt doubles within these bounds. After an obstacle, it is the maximum.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Source {
@@ -29,6 +29,7 @@ pub(super) struct Source {
     attempts: u32,
     pace: Pace,
     retry_at: Instant,
+    retry_delay: Duration,
     /// The reason why the move does not advance.
     obstacle: Option<&'static str>,
     /// The stored release has been sent on the current link.
@@ -82,6 +83,7 @@ impl Source {
     pub(super) fn on_link_lost(&mut self, shard: ShardId, step: &mut Step<'_>) {
         self.has_sent_release = false;
         if self.transfer_if(|transfer| transfer.target == shard).is_some() {
+            log_interruption(shard, "the link to its leader was lost", step);
             self.abort(None, step);
         }
     }
@@ -98,6 +100,7 @@ impl Source {
                 if let Some(transfer) = self.transfer_if(|transfer| transfer.attempt == attempt) {
                     transfer.on_progress(import, received, is_prepared);
                     self.obstacle = None;
+                    self.retry_delay = Duration::ZERO;
                 }
             }
             ToSource::Refused { attempt, reason } => {
@@ -147,8 +150,13 @@ impl Source {
         };
         step.engine.instruct_all(&Instruction::End { attempt: transfer.attempt });
         step.send(transfer.target, ToTarget::Cancel { attempt: transfer.attempt });
-        self.obstacle = obstacle;
-        self.retry_at = step.now + if obstacle.is_some() { OBSTACLE_DELAY } else { RETRY_DELAY };
+        if let Some(reason) = obstacle.filter(|_| obstacle != self.obstacle) {
+            log_interruption(transfer.target, reason, step);
+        }
+        self.obstacle = obstacle.or(self.obstacle);
+        let delay_min = if obstacle.is_some() { RETRY_DELAY_MAX } else { RETRY_DELAY_MIN };
+        self.retry_delay = (2 * self.retry_delay).clamp(delay_min, RETRY_DELAY_MAX);
+        self.retry_at = step.now + self.retry_delay;
     }
 
     pub(super) fn advance(&mut self, step: &mut Step<'_>) {
@@ -232,12 +240,9 @@ impl Source {
         let (slots, memory) =
             select_batch(remaining, stores, self.pace.bytes_in(BATCH_PERIOD, BATCH_BYTES_MAX));
         stores.iter_mut().for_each(|store| store.begin_outgoing(attempt, &slots));
-        step.send(
-            order.target,
-            ToTarget::Offer(Offer { attempt, move_id: order.id, slots: slots.clone(), memory }),
-        );
-        self.state =
-            State::Transferring(Box::new(Transfer::new(attempt, order.id, order.target, slots, step)));
+        let offer = Offer { attempt, move_id: order.id, slots, memory };
+        step.send(order.target, ToTarget::Offer(offer.clone()));
+        self.state = State::Transferring(Box::new(Transfer::new(offer, order.target, step)));
     }
 
     fn has_reported_obstacle(&self) -> bool {
@@ -262,6 +267,14 @@ impl Source {
             self.reported = Some(progress);
         }
     }
+}
+
+fn log_interruption(target: ShardId, reason: &str, step: &Step<'_>) {
+    let sentence = format!(
+        "a batch of slots for shard {} will be sent again, because {reason}",
+        step.map.name_of(target)
+    );
+    step.engine.replica.iter().for_each(|replica| replica.inform(&sentence));
 }
 
 /// Returns the first slots of `remaining` that fit into `bytes_max` bytes of memory, or else its first slot, and the memory that they use.

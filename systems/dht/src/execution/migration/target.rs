@@ -166,7 +166,7 @@ impl Reception {
         self.has_progressed = true;
         self.chunk.append(&mut part.bytes);
         // A chunk may overwrite imported data, so its size does not show how much memory it needs.
-        check_room(0, step)?;
+        check_memory(0, step)?;
         if part.ends_chunk { import(&take(&mut self.chunk), step) } else { Ok(()) }
     }
 
@@ -198,6 +198,10 @@ fn import_from(source: ShardId, step: &Step<'_>) -> Option<u64> {
 }
 
 fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Refusal> {
+    // A full disk comes first, because it also prevents the target from becoming ready.
+    if step.is_disk_full() {
+        return Err(Refusal::NoDisk);
+    }
     let is_ordered = step.map.current_move().is_some_and(|order| {
         (order.id, order.source, order.target) == (offer.move_id, source, step.own)
             && offer.slots.without(&order.slots).is_empty()
@@ -206,13 +210,10 @@ fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Re
         return Err(Refusal::NotReady);
     }
     let served = offer.slots.without(&step.ownership().absent);
-    if served.is_empty() { check_room(offer.memory, step) } else { Err(Refusal::AlreadyServed(served)) }
+    if served.is_empty() { check_memory(offer.memory, step) } else { Err(Refusal::AlreadyServed(served)) }
 }
 
-fn check_room(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {
-    if step.is_disk_full() {
-        return Err(Refusal::NoDisk);
-    }
+fn check_memory(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {
     step.engine.check_memory(memory).map_err(|_| Refusal::NoMemory)
 }
 

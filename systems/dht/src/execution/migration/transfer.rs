@@ -4,7 +4,7 @@
 
 use super::backlog::{Backlog, CHUNK_BYTES, WINDOW_BYTES};
 use super::pace::Pace;
-use super::protocol::ToTarget;
+use super::protocol::{Offer, ToTarget};
 use super::shipment::{Instruction, MigrationShipment, Report};
 use super::step::Step;
 use crate::keyspace::ownership::SlotRelease;
@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 
 /// The tail waits in memory until the snapshot has been sent. Beyond this many bytes of tail, the snapshot ignores the rate limit.
 const PACED_TAIL_MAX: u64 = 8 * 1024 * 1024;
-/// The slots are closed early if the tail exceeds both this size and the size of the snapshot, because it might otherwise never end.
+/// The slots are closed early if the tail exceeds both this size and the memory of the batch, because it might otherwise never end.
 const OPEN_TAIL_MAX: u64 = 64 * 1024 * 1024;
 /// Scripts can still write undeclared keys of closed slots. The attempt fails if they add this many bytes.
 const CLOSED_TAIL_MAX: u64 = 256 * 1024 * 1024;
@@ -44,7 +44,8 @@ pub(super) struct Transfer {
     undrained: Option<u16>,
     backlog: Backlog,
     keys: u64,
-    snapshot_bytes: u64,
+    /// The memory that the slots used when the snapshot began.
+    memory: u64,
     tail_bytes: u64,
     closed_tail_bytes: u64,
     /// The start of the current wait for the target, if there is one.
@@ -72,13 +73,8 @@ struct Copying {
 
 impl Transfer {
     /// The stores must have begun their copies in this step.
-    pub(super) fn new(
-        attempt: u64,
-        move_id: u64,
-        target: ShardId,
-        slots: SlotRanges,
-        step: &Step<'_>,
-    ) -> Self {
+    pub(super) fn new(offer: Offer, target: ShardId, step: &Step<'_>) -> Self {
+        let Offer { attempt, move_id, slots, memory } = offer;
         Self {
             attempt,
             move_id,
@@ -92,7 +88,7 @@ impl Transfer {
             undrained: None,
             backlog: Backlog::default(),
             keys: 0,
-            snapshot_bytes: 0,
+            memory,
             tail_bytes: 0,
             closed_tail_bytes: 0,
             waiting_since: None,
@@ -118,7 +114,6 @@ impl Transfer {
         };
         let bytes = self.backlog.add(&effects, &self.slots);
         self.keys += keys;
-        self.snapshot_bytes += bytes;
         copying.uncharged = (copying.uncharged.0 + bytes, copying.uncharged.1 + keys);
         copying.busy -= 1;
         copying.idle.extend((!is_last).then_some(core));
@@ -159,7 +154,7 @@ impl Transfer {
     }
 
     fn is_outrun(&self) -> bool {
-        self.tail_bytes > OPEN_TAIL_MAX.max(self.snapshot_bytes)
+        self.tail_bytes > OPEN_TAIL_MAX.max(self.memory)
     }
 
     fn is_target_silent(&mut self, step: &mut Step<'_>) -> bool {
