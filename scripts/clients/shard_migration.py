@@ -8,7 +8,9 @@ import itertools
 import json
 import os
 import sys
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from _ports import own_host
 from _replicas import PORT, Cluster, ask, until
@@ -204,6 +206,26 @@ def test_a_queue_that_is_written_faster_than_the_rate_still_moves() -> None:
             assert decoded(wire.ask("RPUSH", "{t}queue", b"%*d" % (size, length + number))) == length + 1
             assert int(decoded(wire.ask("LPOP", "{t}queue"))) == number
         assert decoded(wire.ask("GETRANGE", "{t}string", size * length, -1)) == b"x" + ending
+
+
+def test_slots_move_while_commands_keep_the_stores_of_all_cores_busy() -> None:
+    with two_shards() as shards, ThreadPoolExecutor(4) as pool:
+        has_ended = threading.Event()
+
+        def search_keys() -> None:
+            with direct(shards, SOURCE) as wire:
+                while not has_ended.is_set():
+                    assert call(wire, *["KEYS *absent"] * 50) == [[]] * 50
+
+        shards.ask(SOURCE, "EVAL", "for i = 1, 100 do redis.call('set', '{t}' .. i, i) end", 0)
+        searches = [pool.submit(search_keys) for _ in range(4)]
+        try:
+            finish_drain(shards)
+        finally:
+            has_ended.set()
+        for search in searches:
+            search.result()
+        assert shards.ask(TARGET, "DBSIZE") == 100
 
 
 if __name__ == "__main__":

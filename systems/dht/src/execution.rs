@@ -359,7 +359,7 @@ impl Engine {
             Shipment::Replies(replies) => return Some(replies),
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
             Shipment::Transaction(transaction) => self.submit(transaction),
-            Shipment::Release(release) => self.on_release(*release),
+            Shipment::Release(release) => self.on_release(*release, cx),
             Shipment::BeginStrictOrder(transaction) => self
                 .defer_behind_directives(transaction)
                 .into_iter()

@@ -131,6 +131,7 @@ impl Engine {
         self.serve_waiters(stores, Some(transaction));
         self.execute_rest(collected, false);
         self.configure_store();
+        self.continue_migration(cx);
         self.run_granted();
     }
 

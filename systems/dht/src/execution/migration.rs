@@ -153,7 +153,8 @@ impl Engine {
         }
     }
 
-    /// Runs a step at the end of a turn. The caller must then deliver this core's own shipments.
+    /// Runs a step. Must be called at the end of a turn, and also when the store returns, because a busy core lends it again before the
+    /// turn ends. The caller must then deliver this core's own shipments.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
         if self.migration.is_some() && self.store.is_some() {
@@ -163,7 +164,7 @@ impl Engine {
 
     fn run_migration_step(&mut self, stores: Option<&mut [Box<Store>]>, cx: &mut impl DhtContext) {
         self.end_outdated_migration();
-        let Some(replica) = self.replica.as_ref().filter(|replica| replica.are_cores_leading()) else {
+        let Some(replica) = self.replica.as_ref().filter(|replica| replica.may_move_slots()) else {
             return;
         };
         let Some(map) = replica.stored_map().cloned() else { return };

@@ -6,6 +6,7 @@ use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::route::Router;
 use crate::execution::transaction::{Order, Purpose, Release, Stop, Transaction};
+use crate::message::DhtContext;
 use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
 use state::Slot;
@@ -194,7 +195,9 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_release(&mut self, Release { mut stop, now, has_changed, snapshot, wakes }: Release) {
+    pub(super) fn on_release(&mut self, release: Release, cx: &mut impl DhtContext) {
+        let Release { mut stop, now, has_changed, snapshot, wakes } = release;
+        let returns_store = stop.store.is_some();
         self.advance_time(now);
         if let Some(store) = stop.store.take() {
             self.store = Some(store);
@@ -216,6 +219,9 @@ impl Engine {
         }
         wakes.into_iter().for_each(|wake| self.hand_over(wake));
         self.locks.release(stop.lock.expect("every stop but the last has a lock"));
+        if returns_store {
+            self.continue_migration(cx);
+        }
         self.run_granted();
     }
 

@@ -121,7 +121,7 @@ impl Replica {
     }
 
     /// Whether all cores have applied the entries of earlier leaders, and may execute writes.
-    pub(crate) fn are_cores_leading(&self) -> bool {
+    pub(super) fn are_cores_leading(&self) -> bool {
         self.leadership
             .as_ref()
             .is_some_and(|leadership| leadership.is_settled(self.cores) && leadership.handover.is_none())

@@ -46,6 +46,11 @@ impl Coordination {
 }
 
 impl Replica {
+    /// Whether this node may take part in a move now. A new leader must first have reset its `Coordination`, which would lose a report.
+    pub(crate) fn may_move_slots(&self) -> bool {
+        self.are_cores_leading() && self.shards.leads_in == self.leadership_term()
+    }
+
     /// Reports the progress of a move whose source is this leader's shard. The report is repeated until the coordinator has it.
     pub(crate) fn report_move(&mut self, progress: MoveProgress) {
         let coordination = &mut self.shards.coordination;
