@@ -22,7 +22,8 @@ pub(crate) fn apply(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
         effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
         table.free_some(usize::MAX);
     })?;
-    while store.free_some() {}
+    // Every released batch of slots outdates the whole index of field expiries, so that index is rebuilt only after the recovery.
+    while store.free_some_data() {}
     Some(())
 }
 

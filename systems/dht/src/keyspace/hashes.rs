@@ -80,8 +80,7 @@ impl Keyspace<'_> {
     #[inline]
     fn remove_due_fields(&mut self, key: Key<'_>) -> Result {
         let now_ms = self.now.millis();
-        let first_due = self.store(key).field_expiries[usize::from(key.database)].first();
-        if first_due.is_some_and(|(due, _)| *due <= now_ms)
+        if self.store(key).may_have_due_fields(key.database, now_ms)
             && !self.journal.keeps_expired
             && let Some(ValueRef::Hash(hash)) = self.peek(key).as_ref().map(ValueRef::of)
             && hash.next_expiry().is_some_and(|due| due <= now_ms)

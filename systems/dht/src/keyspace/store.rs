@@ -226,6 +226,13 @@ impl Store {
         self.field_expiries.iter().chain(&self.garbage.indexes).any(|expiries| expiries.first().is_some())
     }
 
+    /// Whether a hash of a database may have expired fields. The index cannot rule that out while it is being rebuilt.
+    #[inline]
+    pub(super) fn may_have_due_fields(&self, database: u8, now_ms: u64) -> bool {
+        self.field_expiries[usize::from(database)].first().is_some_and(|(due, _)| *due <= now_ms)
+            || !self.garbage.indexes.is_empty()
+    }
+
     pub(super) fn remove(&mut self, database: u8, key: &[u8], place: Place) {
         self.field_expiries[usize::from(database)].set(key, None);
         self.garbage.add(self.databases.table_mut(database).remove_at(place));
@@ -351,16 +358,21 @@ impl Store {
         }
     }
 
-    /// Frees a bounded amount of removed data. Returns whether more is left.
+    /// Frees a bounded amount of removed data and of outdated indexes. Returns whether more is left.
     pub(crate) fn free_some(&mut self) -> bool {
+        self.reindex_some();
+        self.free_some_data() || !self.garbage.indexes.is_empty()
+    }
+
+    /// Like [`free_some`](Self::free_some), but keeps the outdated indexes.
+    pub(super) fn free_some_data(&mut self) -> bool {
         self.garbage.objects.pop_if(|object| !values::free_some(&mut **object));
         if let Some(mut table) = self.garbage.tables.pop()
             && table.free_some_except_objects(FREE_SEGMENTS, |object| self.garbage.add(Some(object)))
         {
             self.garbage.tables.push(table);
         }
-        self.reindex_some();
-        let mut has_more = !self.garbage.is_empty();
+        let mut has_more = !self.garbage.objects.is_empty() || !self.garbage.tables.is_empty();
         has_more |= self.moving.staging.as_mut().is_some_and(|staging| staging.free_some());
         for database in self.databases.numbers() {
             has_more |= self.databases.table_mut(database).free_some(FREE_SEGMENTS);

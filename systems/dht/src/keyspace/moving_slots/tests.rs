@@ -5,12 +5,13 @@ use crate::keyspace::apply::{apply, apply_on_follower};
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::effect::{self, Consumer};
 use crate::keyspace::field_expiries::FieldExpiries;
+use crate::keyspace::journal::Journal;
 use crate::keyspace::ownership::Import;
 use crate::shard_map::ShardId;
 use crate::values::Type;
 use crate::values::hash::Field;
 use crate::values::list::End;
-use machine::{CoreId, Rng};
+use machine::{CoreId, Rng, WallTime};
 
 const TAGS: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -139,4 +140,23 @@ fn index_of_field_expiries_follows_the_served_slots() {
         }
         assert_eq!(store.field_expiries[0].bytes(), expected.bytes());
     }
+}
+
+#[test]
+fn expired_field_is_invisible_while_the_index_is_rebuilt() {
+    let mut effects = Vec::new();
+    for name in [b"a", b"b"] {
+        Effect::Key { database: 0, slot: Slot::of(name), name }.write(&mut effects);
+        Effect::SetField(Field::new(b"field", b"value", Some(5))).write(&mut effects);
+    }
+    let absent = SlotRanges::from_iter([Slot::of(b"a").number()]);
+    Ownership { is_logged: true, absent, ..Ownership::default() }.write(&mut effects);
+    let mut stores = [new_store(0)];
+    apply(&effects, &mut stores[0]).unwrap();
+    assert!(stores[0].field_expiries[0].first().is_none(), "recovery does not rebuild the index");
+
+    let mut journal = Journal::default();
+    let mut keyspace = Keyspace::new(&mut stores, &mut journal, WallTime::from_millis(6));
+    let key = keyspace.key(b"b");
+    assert!(keyspace.hash(key).unwrap().get(b"field").is_none());
 }
