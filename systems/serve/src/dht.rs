@@ -13,8 +13,8 @@ mod picked_ports;
 mod redis_options;
 mod replica_of;
 mod replication;
-pub mod shard_map;
-mod static_nodes;
+mod shard_map;
+pub mod static_nodes;
 mod tls_setup;
 
 use crate::auth;
