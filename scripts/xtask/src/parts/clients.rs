@@ -28,10 +28,12 @@ const LONG: &[(&str, &str)] = &[
     ("loadgen_", "loadgen"),
     ("packages", DHT),
     ("redis_pipeline", DHT),
+    ("replicaof", DHT),
     ("replicated_", DHT),
     ("request_costs", DHT),
     ("scale_", DHT),
     ("scheduler_", "scheduler"),
+    ("shard_", DHT),
     ("waves_", "waves"),
 ];
 
