@@ -175,6 +175,21 @@ def test_half_loaded_copy_is_not_promoted_after_a_crash() -> None:
         assert ask(dht, "REPLICATION", "PROMOTE") == b"OK" and ask(dht, "GETSET", "k", 1) == b"v"
 
 
+def test_copy_that_awaits_a_new_snapshot_is_not_promoted() -> None:
+    with primary() as redis, Server() as dht:
+        follow(dht.resp, redis.resp)
+        ask(redis.resp, "CONFIG", "SET", "repl-backlog-size", 16384, "rdb-key-save-delay", WAIT_MS * 1000)
+        ask(dht.resp, "REPLICAOF", "127.0.0.1", claim())
+        for _ in range(4):
+            ask(redis.resp, "SET", "missed", "x" * 100_000)
+        ask(dht.resp, "REPLICAOF", *redis.resp)
+        until(lambda: info(dht.resp)["replicaof_full_syncs"] == "2", "the announcement")
+        reply = promote(dht.resp)
+        # FLUSHALL ends the process that writes the snapshot.
+        ask(redis.resp, "FLUSHALL")
+        assert b"REPLICATION PROMOTE" in reply
+
+
 def test_restart_resumes_and_does_not_undo_the_promotion() -> None:
     with primary() as redis, Durable() as node:
         for _ in range(2):

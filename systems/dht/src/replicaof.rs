@@ -183,6 +183,12 @@ impl Receiver {
     /// Returns the reply to an order that is refused or has no effect.
     fn answer_without_change(&self, change: &RoleChange, node: &Node<'_>) -> Option<Result<&'static str>> {
         let Upstream { primary, contents, .. } = node.upstream;
+        let lacks_data = match contents {
+            Contents::Own => false,
+            // The primary could not continue from this position, and is preparing a snapshot.
+            Contents::Complete(_) => self.state() == LinkState::Sync,
+            Contents::Partial | Contents::Outdated => true,
+        };
         match change {
             RoleChange::Follow(new) if primary.as_ref() == Some(new) && !self.is_stopped => {
                 Some(Ok("OK Already connected to specified master"))
@@ -190,9 +196,7 @@ impl Receiver {
             RoleChange::Follow(_) => {
                 (primary.is_none() && node.has_other_shards).then_some(Err(SEVERAL_SHARDS))
             }
-            RoleChange::Promote if matches!(contents, Contents::Partial | Contents::Outdated) => {
-                Some(Err(INCOMPLETE))
-            }
+            RoleChange::Promote if lacks_data => Some(Err(INCOMPLETE)),
             RoleChange::Promote | RoleChange::ForcePromotion => primary.is_none().then_some(Ok("OK")),
             RoleChange::TakeOver { id, next_offset } => {
                 let position = node.upstream.position().filter(|position| position.id.as_bytes() == &**id);
