@@ -83,6 +83,19 @@ def new_shards_get_earlier_definitions(shards: Shards) -> None:
         assert client.script_exists(sha) == [True] and len(client.function_list()) == 1
 
 
+def restricted_exports_omit_nothing_silently(shards: Shards) -> None:
+    credentials = shards.folder / "restricted"
+    credentials.touch(0o600)
+    credentials.write_text("restricted:secret")
+    # Shard b has no keys yet, so its INFO lists no database.
+    shards.client(B).execute_command("ACL SETUSER restricted on >secret ~* +@all -@admin -select")
+    until(lambda: "restricted" in shards.client(B).acl_users(), "the user")
+    export = ["export", "--auth-file", credentials]
+    assert shards.run(*export, shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
+    shards.client(MAIN).execute_command("ACL SETUSER restricted +select -info")
+    assert b"only its share" in shards.run(*export, shards.ready_address(MAIN, "cluster")).stderr
+
+
 def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
     assert "CROSSSLOT" in shards.manage("rebalance --dry-run")
     assert "add --yes" in shards.manage("rebalance", status=1)
@@ -257,6 +270,7 @@ def a_new_shard_is_never_open(shards: Shards) -> None:
 # Each step continues with the cluster that the previous one has left.
 STEPS = [
     new_shards_get_earlier_definitions,
+    restricted_exports_omit_nothing_silently,
     the_first_rebalance_needs_confirmation,
     exports_never_miss_moving_slots,
     an_operation_outlives_its_watchers_and_nodes,

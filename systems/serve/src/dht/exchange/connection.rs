@@ -101,6 +101,29 @@ impl Connection {
         Ok(self.call(&[b"SHARDING", b"STATUS"], json::<ShardMap>)?.ok().filter(|map| map.shards.len() > 1))
     }
 
+    /// Whether the connection reaches only a share of the keys. It fails if the same node has another port that reaches all shards.
+    pub(super) fn check_cluster_mode(&mut self) -> Result<bool, ExitError> {
+        let mode = self.call(&[b"INFO", b"server"], |reply| match reply {
+            Reply::Bulk(text) => Some(String::from_utf8_lossy(text).contains("_mode:cluster")),
+            _ => None,
+        })?;
+        let is_cluster = match mode {
+            Some(is_cluster) => is_cluster,
+            // HELLO needs no permission, but old servers lack it.
+            None => self.call(&[b"HELLO", b"2"], |reply| match reply {
+                Reply::Array(fields) => fields.iter().any(|field| matches!(field, Reply::Bulk(b"cluster"))),
+                _ => false,
+            })?,
+        };
+        if is_cluster && self.shard_map()?.is_some() {
+            return Err(ExitError::misuse(format!(
+                "{} is a port for cluster clients, and serves only one shard: use the node's ordinary port",
+                self.address
+            )));
+        }
+        Ok(is_cluster)
+    }
+
     fn authenticate(&mut self, file: &Path) -> Result<(), ExitError> {
         let shown = crate::auth::first_credentials(file)?;
         let secret = shown.secret.as_bytes();

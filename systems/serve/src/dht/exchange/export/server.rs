@@ -25,12 +25,7 @@ pub(super) struct LeftOut {
 /// Connects to a server, and warns if it holds only part of the keys.
 pub(super) fn connect(address: &str, access: &Access<'_>) -> Result<Connection, ExitError> {
     let mut server = Connection::open(address, access)?;
-    if server.call(&[b"INFO", b"server"], is_cluster_node)? {
-        if server.shard_map()?.is_some() {
-            return Err(ExitError::misuse(format!(
-                "{address} is a port for cluster clients, and serves only one shard: export the node's ordinary port"
-            )));
-        }
+    if server.check_cluster_mode()? {
         eprintln!(
             "{address} is one node of a cluster, or the port of one core, so the export has only its share of the keys; \
              export every node, at its main port"
@@ -62,8 +57,7 @@ struct Export<'a, W> {
 
 impl<W: Write> Export<'_, W> {
     fn read_database(&mut self, database: u64) -> Result<(), ExitError> {
-        let unreadable =
-            |error| ExitError::unreadable(format!("database {database} cannot be read: {error}"));
+        let unreadable = |error: String| unreadable_database(database, &error);
         self.database = database;
         if database > 0
             && let Some(error) =
@@ -132,17 +126,36 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
 fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
     // A replicated node passes reads to its leader, but its INFO describes its own copy of the data, which may be incomplete.
     // It also lacks the other shards. Only such a node knows this command, so NOPERM identifies it too.
-    if server.call(&[b"REPLICATION", b"STATUS"], error_text)?.is_none_or(|error| error.starts_with("NOPERM"))
+    if server
+        .call(&[b"REPLICATION", b"STATUS"], error_text)?
+        .is_some_and(|error| !error.starts_with("NOPERM"))
     {
-        let mut databases = vec![0];
-        while server.call(&[b"SELECT", databases.len().to_string().as_bytes()], error_text)?.is_none() {
-            databases.push(databases.len() as u64);
-        }
-        if server.call(&[b"SELECT", b"0"], error_text)?.is_none() {
-            return Ok(databases);
+        return server.call(&[b"INFO", b"keyspace"], databases)?;
+    }
+    let mut found = vec![0];
+    for database in 1..=u64::from(u8::MAX) {
+        match server.call(&[b"SELECT", database.to_string().as_bytes()], error_text)? {
+            None => found.push(database),
+            Some(error) if error.starts_with("ERR") => break,
+            // If one of the remaining databases is known to have keys, the export must try it, and fail if it cannot read them.
+            Some(error) if error.starts_with("NOPERM") => {
+                let known = server.call(&[b"INFO", b"keyspace"], databases)??;
+                found.extend(known.into_iter().filter(|known| *known >= database));
+                break;
+            }
+            Some(error) => return Err(unreadable_database(database, &error)),
         }
     }
-    server.call(&[b"INFO", b"keyspace"], databases)?
+    if found.len() > 1
+        && let Some(error) = server.call(&[b"SELECT", b"0"], error_text)?
+    {
+        return Err(unreadable_database(found[1], &error));
+    }
+    Ok(found)
+}
+
+fn unreadable_database(database: u64, error: &str) -> ExitError {
+    ExitError::unreadable(format!("database {database} cannot be read: {error}"))
 }
 
 /// Returns the databases that have keys, from INFO lines such as `db0:keys=1,expires=0,avg_ttl=0`.
@@ -162,8 +175,4 @@ fn library_code(library: Reply<'_>) -> Replied<Vec<u8>> {
         Some(Reply::Bulk(code)) => Ok(code.to_vec()),
         _ => Err(describe(library)),
     }
-}
-
-fn is_cluster_node(info: Reply<'_>) -> bool {
-    matches!(info, Reply::Bulk(text) if String::from_utf8_lossy(text).contains("_mode:cluster"))
 }
