@@ -207,6 +207,18 @@ def backups_cover_all_shards(shards: Shards) -> None:
     assert b"only one shard" in subprocess.run(command, capture_output=True, check=False).stderr
 
 
+def one_shard_can_be_restored(shards: Shards) -> None:
+    backup = shards.run("export", shards.endpoint(B)).stdout
+    client = shards.client(B)
+    client.flushall()
+    for target in ([shards.ready_address(B, "cluster")], [shards.endpoint(B), "--shard", "typo"]):
+        shards.run("import", "-", "--to", *target, stdin=backup, status=2)
+    shards.run("import", "-", "--to", shards.endpoint(MAIN), "--shard", "b", stdin=backup)
+    restored = client.dbsize()
+    shards.run("import", "-", "--to", shards.endpoint(MAIN), stdin=backup)
+    assert restored == client.info("keyspace")["db0"]["keys"]
+
+
 def an_absent_shard_catches_up(shards: Shards) -> None:
     client = shards.client(C)
     flushed = client.script_load("return 'flushed'")
@@ -278,6 +290,7 @@ STEPS = [
     acknowledged_definitions_are_on_all_shards,
     cluster_clients_may_repeat_changes,
     backups_cover_all_shards,
+    one_shard_can_be_restored,
     an_absent_shard_catches_up,
     scripts_need_no_coordinator,
     members_and_the_coordinator_can_be_removed,

@@ -21,6 +21,8 @@ pub(super) struct ShardMap {
 pub(super) struct Shard {
     pub(super) name: String,
     pub(super) slots: u64,
+    /// The first and the last slot of each range, in ascending order.
+    ranges: Vec<(u16, u16)>,
     pub(super) drained: bool,
     pub(super) leader: Option<u16>,
     pub(super) members: Vec<Member>,
@@ -80,6 +82,11 @@ impl ShardMap {
 }
 
 impl Shard {
+    pub(super) fn owns(&self, slot: u16) -> bool {
+        let index = self.ranges.partition_point(|(_, last)| *last < slot);
+        self.ranges.get(index).is_some_and(|(first, _)| *first <= slot)
+    }
+
     /// Returns the members in the order in which to try them. The leader is first, and unreachable members are last.
     pub(super) fn candidates(&self) -> Vec<&Member> {
         let mut members: Vec<_> = self.members.iter().collect();

@@ -56,6 +56,12 @@ impl LoadedKey<'_> {
         self.entry.key
     }
 
+    /// The key's hash slot, which is below 16,384.
+    #[must_use]
+    pub fn slot(&self) -> u16 {
+        Slot::of(self.name()).number()
+    }
+
     /// The time at which the key expires.
     #[must_use]
     pub fn expiry(&self) -> Option<WallTime> {

@@ -19,8 +19,10 @@ mod target;
 mod window;
 
 use super::connection::{Access, Connection};
+use crate::dht::shard_map::Shard;
 use crate::tls_options::DialOptions;
 use clap::Args;
+use dht::import::Loaded;
 use reactor::ExitError;
 use report::Report;
 use source::Source;
@@ -45,6 +47,10 @@ pub struct Options {
     /// If an export or an append-only file is truncated, import its complete commands and transactions
     #[arg(long)]
     allow_truncated: bool,
+    /// Import only the keys that belong to this shard, and no function libraries. This restores a lost shard from a backup of the
+    /// whole cluster
+    #[arg(long, value_name = "NAME", conflicts_with = "check")]
+    shard: Option<String>,
     /// Only verify that the input is readable and complete, without connecting to a server
     #[arg(long)]
     check: bool,
@@ -70,8 +76,30 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
         eprintln!("the input is readable");
         return Ok(());
     }
-    let mut target = Target::new(connect()?, report)?;
-    let sent = source.libraries().iter().try_for_each(|library| target.add_library(library));
-    let sent = sent.and_then(|()| source.each_key(|key| target.add(key)));
+    let mut server = connect()?;
+    server.check_cluster_mode()?;
+    let shard = options.shard.as_deref().map(|name| find_shard(&mut server, name)).transpose()?;
+    let mut target = Target::new(server, report)?;
+    let sent = match shard {
+        Some(shard) => source.each_key(|loaded| match loaded {
+            Loaded::Key(key) if !shard.owns(key.slot()) => Ok(()),
+            loaded => target.add(loaded),
+        }),
+        None => {
+            let sent = source.libraries().iter().try_for_each(|library| target.add_library(library));
+            sent.and_then(|()| source.each_key(|key| target.add(key)))
+        }
+    };
     target.finish(sent)
+}
+
+fn find_shard(server: &mut Connection, name: &str) -> Result<Shard, ExitError> {
+    let Some(map) = server.shard_map()? else {
+        return Err(ExitError::misuse("--shard needs a cluster of several shards, and a user with @admin"));
+    };
+    if map.operation.is_some() {
+        return Err(ExitError::misuse("--shard cannot be used while slots move: see `dht cluster status`"));
+    }
+    let shard = map.shards.into_iter().find(|shard| shard.name == name);
+    shard.ok_or_else(|| ExitError::misuse(format!("the cluster has no shard {name}")))
 }
