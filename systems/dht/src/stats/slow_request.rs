@@ -25,6 +25,7 @@ const SECRET_REQUESTS: &[&[&str]] = &[
     &["acl|setuser"],
     &["acl|dryrun"],
     &["acl-replace"],
+    &["install-defs"],
 ];
 
 /// The sender of a request.
