@@ -205,6 +205,10 @@ def backups_cover_all_shards(shards: Shards) -> None:
     host, port = shards.addresses[B]
     command = ["redis-cli", "-h", host, "-p", str(port), "--rdb", shards.folder / "one.rdb"]
     assert b"only one shard" in subprocess.run(command, capture_output=True, check=False).stderr
+    command = ["redis-cli", "--cluster", "backup", shards.endpoint(B), shards.folder]
+    subprocess.run(command, capture_output=True, timeout=WAIT_SECONDS_MAX, check=True)
+    files = shards.folder.glob("redis-node-*.rdb")
+    assert sum(file.read_bytes().count(VALUE.encode()) for file in files) == len(KEYS)
 
 
 def one_shard_can_be_restored(shards: Shards) -> None:

@@ -49,13 +49,16 @@ struct Export {
 impl Dht {
     pub(super) fn sync(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> Result {
         let options = session.sync_options;
-        if !options.accepts_end_mark || options.is_file_only != Some(true) {
+        // `redis-cli --cluster backup` sends SYNC to every master right after CLUSTER NODES, without announcing its options.
+        let is_cluster_backup = session.routing.follows_cluster_nodes;
+        if !(is_cluster_backup || (options.accepts_end_mark && options.is_file_only == Some(true))) {
             return Err(NO_REPLICAS);
         }
         let has_all_slots = self.engine.topology().is_none_or(|topology| {
             !topology.map.is_partitioned() && topology.owner(Default::default()) == topology.own
         });
         if !(has_all_slots
+            || is_cluster_backup
             || options.accepts_one_shard
             || options.omits_keys
             || session.routing.is_cluster_client)
