@@ -117,7 +117,8 @@ def exports_never_miss_moving_slots(shards: Shards) -> None:
 def an_operation_outlives_its_watchers_and_nodes(shards: Shards) -> None:
     watchers = [shards.begin("rebalance", stdout=subprocess.PIPE, stderr=subprocess.STDOUT) for _ in range(2)]
     for watcher in watchers:
-        assert b"already running" in watcher.stdout.readline() and any(b"%" in line for line in watcher.stdout)
+        assert any(b"already running" in line for line in watcher.stdout)
+        assert any(b"%" in line for line in watcher.stdout)
     watchers[0].send_signal(signal.SIGTERM)
     shards.kill(B)
     assert any(b"shard b has no reachable leader" in line for line in watchers[1].stdout)
@@ -259,6 +260,8 @@ def scripts_need_no_coordinator(shards: Shards) -> None:
 def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
     assert "--shard" in shards.manage("remove 2", status=2)
     assert "was removed" in shards.manage(f"remove {shards.endpoint(C_LEARNER)}")
+    assert "remove --shard b" in shards.manage(f"remove {shards.endpoint(B)}", status=1)
+    assert shards.manage("status --shard c").startswith("Shard c,")
     assert "drain" in shards.manage("remove --shard main", status=1)
     shards.manage("drain main --rate 0", node=MAIN)
     shards.manage("remove --shard main", node=MAIN)

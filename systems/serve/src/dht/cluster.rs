@@ -198,10 +198,13 @@ fn show_status(
     };
     print(&match &report {
         Report::Shard(status) if is_json => format!("{:#}", status.json()),
-        Report::Shard(status) => status.table(),
+        Report::Shard(status) => status.table(shard),
         Report::Cluster(overview) if is_json => format!("{:#}", overview.json()),
         Report::Cluster(overview) => overview.table(),
     });
+    if !is_json && let Some(primary) = nodes.followed_primary() {
+        print(&format!("The cluster follows {primary}, and refuses writes until REPLICAOF NO ONE."));
+    }
     report.require_leaders()?;
     wait.zip(report.problem())
         .map_or(Ok(()), |(timeout, problem)| Err(failed(format!("after {timeout:?}, {problem}"))))
@@ -240,7 +243,15 @@ fn find_shard<'m>(map: &'m ShardMap, name: &str) -> Result<&'m Shard, ExitError>
 }
 
 fn remove(nodes: &mut Nodes<'_>, name: &str) -> Result<(), ExitError> {
-    let node = current(nodes)?.find(name)?;
+    let before = current(nodes)?;
+    let node = before.find(name)?;
+    if before.members.len() == 1
+        && let Some(shard) = nodes.shard_among_several()
+    {
+        return Err(failed(format!(
+            "node {node} is the last member of shard {shard}: drain any slots, and run `dht cluster remove --shard {shard}`"
+        )));
+    }
     let status = change(nodes, &["REMOVE", &node.to_string()], |status| status.member(node).is_none())?;
     print(&format!("Node {node} was removed. {}", status.summary()));
     Ok(())
@@ -290,9 +301,9 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
     if !is_done(&retry(RECOVERY_TIMEOUT, || nodes.status(), is_done)?) {
         return Err(failed(format!("{survivor} has not started a new cluster: see its log")));
     }
-    print(&match nodes.shard_map().ok().flatten().filter(|map| map.shards.len() > 1) {
-        Some(ShardMap { shard, .. }) => format!(
-            "The data of {survivor} now form shard {shard}. Start only that shard's other nodes with empty data directories, --join and --shard."
+    print(&match nodes.shard_among_several() {
+        Some(shard) => format!(
+            "The data of {survivor} now form shard {shard}. Start only that shard's other nodes with empty data directories, --join and --shard {shard}."
         ),
         None => format!(
             "The data of {survivor} now form a new cluster. Start the other nodes with empty data directories and --join."

@@ -4,6 +4,7 @@ use super::status::Status;
 use super::{LEADER_TIMEOUT, failed, retry};
 use crate::dht::exchange::connection::{Access, Connection, error_text, json};
 use crate::dht::shard_map::{Shard, ShardMap};
+use dht::export::Reply;
 use reactor::{ExitError, fatal};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -46,6 +47,11 @@ impl<'a> Nodes<'a> {
         })
     }
 
+    /// Returns the shard of the first node that answers, if the cluster has several shards.
+    pub(super) fn shard_among_several(&mut self) -> Option<String> {
+        self.shard_map().ok()?.filter(|map| map.shards.len() > 1).map(|map| map.shard)
+    }
+
     /// Returns the shard map, and adds the members of all shards to the addresses that are tried.
     pub(super) fn discover_shards(&mut self) -> Result<ShardMap, ExitError> {
         let map = match self.shard_map()? {
@@ -65,10 +71,24 @@ impl<'a> Nodes<'a> {
             Some(("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY", reason)) => {
                 ExitError::unreadable(reason.to_owned())
             }
+            _ if error.starts_with("ERR unknown command") => {
+                failed("this version of the server has no shards: upgrade all nodes first".to_owned())
+            }
             _ => failed(error.trim_start_matches("ERR ").to_owned()),
         };
         let reply = self.call(&self.addresses[0], &[&["SHARDING"], words].concat(), timeout);
         reply.and_then(|reply| reply.map_err(classify)).inspect_err(|_| self.prefer_next())
+    }
+
+    /// Returns the Redis server that the first node's shard follows, if that node reports one.
+    pub(super) fn followed_primary(&self) -> Option<String> {
+        let mut node = Connection::connect(&self.addresses[0], &self.access, TIMEOUT).ok()?;
+        let primary = node.call(&[b"INFO", b"replication"], |reply| {
+            let Reply::Bulk(text) = reply else { return None };
+            let mut lines = str::from_utf8(text).ok()?.lines();
+            lines.find_map(|line| line.strip_prefix("replicaof_primary:")).map(str::to_owned)
+        });
+        primary.ok()?
     }
 
     /// Moves the first address to the end of the list.

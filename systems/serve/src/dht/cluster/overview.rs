@@ -115,6 +115,9 @@ impl Overview {
         let tolerated = self.tolerated_failures();
         let weakest = list(&self.lacking(|status| status.tolerated_failures() > tolerated));
         match tolerated {
+            None if self.require_leaders().is_err() => {
+                format!("The cluster cannot serve the keys of {}.", list(&self.lacking(Status::has_leader)))
+            }
             None => format!("The cluster cannot accept writes in {weakest}."),
             Some(0) => format!("The cluster is serving, but {weakest} cannot survive a failure."),
             Some(1) => {

@@ -157,7 +157,13 @@ fn confirm() -> Result<(), ExitError> {
 
 /// Sends a subcommand of `SHARDING`, and repeats it during a failover.
 fn request<T: DeserializeOwned>(nodes: &mut Nodes<'_>, words: &[&str]) -> Result<T, ExitError> {
-    retry(CHANGE_TIMEOUT, || nodes.sharding(words), |_| true)
+    let mut progress = Progress::default();
+    let attempt = || {
+        nodes
+            .sharding(words)
+            .inspect_err(|error| progress.set_obstacle(is_temporary(error).then(|| error.sentence.clone())))
+    };
+    retry(CHANGE_TIMEOUT, attempt, |_| true)
 }
 
 /// Gives the answering node time to learn of a change that the coordinator has committed.

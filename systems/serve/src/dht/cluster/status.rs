@@ -134,13 +134,14 @@ impl Status {
         }
     }
 
-    pub(super) fn table(&self) -> String {
+    /// `shard` is the name by which the operator has selected these members.
+    pub(super) fn table(&self, shard: Option<&str>) -> String {
         if self.members.is_empty() {
             return "The node has no cluster.".to_owned();
         }
         let width = self.members.iter().map(|member| member.address.len()).fold("ADDRESS".len(), usize::max);
-        let mut text =
-            format!("Cluster {}, term {}, as seen by {}\n", self.cluster, self.term, self.name(self.node));
+        let title = shard.map_or_else(|| format!("Cluster {}", self.cluster), |name| format!("Shard {name}"));
+        let mut text = format!("{title}, term {}, as seen by {}\n", self.term, self.name(self.node));
         for [node, address, role, state, lag] in [COLUMNS.map(str::to_owned)].into_iter().chain(self.rows()) {
             let _ = writeln!(text, "{node:<4}  {address:<width$}  {role:<8}  {state:<11}  {lag}");
         }
