@@ -54,9 +54,10 @@ impl<'a> Nodes<'a> {
 
     /// Returns the shard map, and adds the members of all shards to the addresses that are tried.
     pub(super) fn discover_shards(&mut self) -> Result<ShardMap, ExitError> {
-        let map = match self.shard_map()? {
-            Some(map) => map,
-            None => retry(LEADER_TIMEOUT, || self.sharding(&["STATUS"]), |_| true)?,
+        let map = match self.shard_map() {
+            Ok(Some(map)) => map,
+            Err(error) if !error.sentence.contains("LOADING") => return Err(error),
+            Ok(None) | Err(_) => retry(LEADER_TIMEOUT, || self.sharding(&["STATUS"]), |_| true)?,
         };
         for shard in &map.shards {
             shard.addresses(self.access.is_tls()).into_iter().for_each(|address| self.add(address));

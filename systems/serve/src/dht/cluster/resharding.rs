@@ -4,7 +4,7 @@
 use super::nodes::{Nodes, is_temporary};
 use super::progress::Progress;
 use super::{CHANGE_TIMEOUT, align, failed, print, retry};
-use crate::dht::shard_map::{Move, Operation, ShardMap, format_bytes};
+use crate::dht::shard_map::{Move, Operation, Shard, ShardMap, format_bytes};
 use crate::values;
 use clap::Args;
 use reactor::ExitError;
@@ -80,12 +80,17 @@ pub(super) fn move_slots(
     goal: &[&str],
     options: &MoveOptions,
 ) -> Result<(), ExitError> {
-    nodes.discover_shards()?;
+    let map = nodes.discover_shards()?;
     let rate = options.rate.map(|rate| rate.to_string());
     let mut words = goal.to_vec();
     words.extend(rate.iter().flat_map(|rate| ["RATE", rate]));
     let plan: Plan = request(nodes, &[&words[..], &["DRYRUN"]].concat())?;
     plan.show();
+    if goal == ["REBALANCE"] && !plan.running {
+        for Shard { name, .. } in map.shards.iter().filter(|shard| shard.drained) {
+            print(&format!("Shard {name} is drained. To give it slots again, add `--include {name}`."));
+        }
+    }
     if options.dry_run {
         print("This was a dry run, so nothing has changed.");
         return Ok(());
