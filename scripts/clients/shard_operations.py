@@ -264,7 +264,7 @@ def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
     assert shards.manage("status --shard c").startswith("Shard c,")
     assert "drain" in shards.manage("remove --shard main", status=1)
     shards.manage("drain main --rate 0", node=MAIN)
-    assert "--include main" in shards.manage("rebalance --dry-run")
+    assert "--include main" in shards.manage("rebalance --dry-run", node=MAIN)
     shards.manage("remove --shard main", node=MAIN)
     for node in (MAIN, C_LEARNER):
         assert shards.processes[node].wait(WAIT_SECONDS_MAX) == 2
