@@ -464,7 +464,7 @@ impl Clients {
     pub(crate) fn have_running_requests(&self) -> bool {
         self.sessions
             .iter()
-            .filter(|session| !session.routing.may_block())
+            .filter(|session| !session.routing.may_block() && !session.awaits_only_relay())
             .any(|session| session.is_pipelining() || (session.is_in_transaction && !session.is_waiting()))
     }
 

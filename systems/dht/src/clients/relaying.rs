@@ -1,7 +1,7 @@
 //! Ties a [relay](super::relay) to its session: the order of replies, back-pressure, and the end of the connection.
 
 use super::Clients;
-use crate::clients::pipe::Phase;
+use crate::clients::pipe::{Origin, Phase};
 use crate::clients::relay::{Forwarded, Relay, ShardPipe};
 use crate::clients::session::Session;
 use crate::cluster::topology::Client;
@@ -31,6 +31,15 @@ impl Session {
     /// Returns the session's relay, which is created on first use.
     pub(crate) fn relay(&mut self) -> &mut Relay {
         self.routing.relay.get_or_insert_default()
+    }
+
+    /// Whether the client's only unanswered request has been forwarded, so that its reply does not depend on this node's role. A handover
+    /// must not wait for such a request, because a leader forwards a part of a command on all keys to itself.
+    pub(crate) fn awaits_only_relay(&self) -> bool {
+        self.routing.has_forwarded_requests()
+            && self.replies.len() == 1
+            && !self.is_in_transaction
+            && self.origin == Origin::Direct
     }
 
     /// Keeps a request that was not executed, and stops reading until all requests have their replies.

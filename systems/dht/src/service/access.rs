@@ -175,8 +175,8 @@ impl Dht {
         }
         if self.engine.on_view(view, cx) {
             self.clients.dismiss_pipes(|_| true, cx);
-            self.clients
-                .close_matching(|session| session.awaits_replies() || session.depends_on_leader(), cx);
+            let is_undecided = |session: &Session| session.awaits_replies() && !session.awaits_only_relay();
+            self.clients.close_matching(|session| is_undecided(session) || session.depends_on_leader(), cx);
         }
         self.update_routes(cx);
     }
