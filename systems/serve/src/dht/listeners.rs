@@ -125,7 +125,12 @@ impl PortOptions {
         };
         let overlaps = is_core_port(resp) || tls.is_some_and(is_core_port);
         let core_port = self.core_port.unwrap_or(if overlaps { 0 } else { default(CORE_PORT) });
-        let cores = ports.bind_each("core", listen, core_port, core_count, guard)?;
+        let cores = ports.bind_each("core", listen, core_port, core_count, guard).map_err(|mut error| {
+            if self.core_port.is_none() {
+                error.sentence += " (--core-port sets the ports of the cores)";
+            }
+            error
+        })?;
         let metrics = bind("metrics", self.metrics_port.unwrap_or(default(METRICS_PORT)))?;
         Ok(Listeners {
             resp,
