@@ -124,7 +124,8 @@ impl Replica {
                     if self.are_seeds_members() { "" } else { ", or it runs a version without shards" };
                 let addresses: Vec<_> = self.joining.seeds.iter().map(Address::to_string).collect();
                 format!(
-                    "no node with a cluster answers at the link address of --join ({}){version}",
+                    "no node with a cluster answers at the link address of --join ({}){version}; \
+                     --join needs a node's --port, not the port that CLUSTER NODES lists",
                     addresses.join(", ")
                 )
             };
