@@ -39,6 +39,8 @@ SECONDS_MAX = 40
 LATE_SECONDS_MAX = 10
 # A command within a sentence.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
+# The list of subcommands in the output of `--help`.
+SUBCOMMANDS = re.compile(r"^Commands:\n((?: .*\n)+)", re.MULTILINE)
 DONE = re.compile(r"(.*)<done (\d+)>$")
 # Python's HTTP server writes this text and its line ending separately, so a READY line can come between them.
 REPLICA_BANNER = re.compile(r"^Serving HTTP on \S+ port \d+ \(\S+\) \.\.\.")
@@ -158,14 +160,24 @@ def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
 @functools.cache
 def manual(command: str) -> str:
     """Returns the `--help` output of a command, or an empty string if the command does not exist."""
-    words = [PROGRAMS / command.split()[0], *command.split()[1:], "--help"]
+    words = [str(PROGRAMS / command.split()[0]), *command.split()[1:], "--help"]
     return subprocess.run(words, check=False, capture_output=True, text=True, timeout=SECONDS_MAX).stdout
+
+
+def innermost_command(command: str, arguments: str) -> str:
+    """Returns the command, extended by the nested subcommands among its arguments."""
+    for word in arguments.split():
+        listed = SUBCOMMANDS.search(manual(command))
+        if listed and word in re.findall(r"^  (\S+)", listed[1], re.MULTILINE):
+            command += f" {word}"
+    return command
 
 
 def mentions(text: str) -> Iterator[str]:
     """Yields errors in inline commands. These are not run, but the commands and their options must exist."""
     for command, options in MENTIONED.findall(text):
-        missing = [each for each in re.findall(r" (--[a-z-]+)", options) if each not in manual(command)]
+        known = manual(command) + manual(innermost_command(command, options))
+        missing = [each for each in re.findall(r" (--[a-z-]+)", options) if each not in known]
         if missing or not manual(command):
             yield f"`{command}{options}`: there is no {' '.join(missing) or command}"
 
