@@ -135,6 +135,8 @@ struct Node<S: Service> {
     lanes: Vec<Lane>,
     children_spawned: Vec<u64>,
     pool: ThreadPool,
+    sent_packets: u64,
+    sent_bytes: u64,
 }
 
 /// A process's threads for blocking work.

@@ -85,6 +85,9 @@ impl Placement {
     /// Computes the first placement, with epoch 1. Each slot in turn is assigned by walking the ring from the slot's
     /// position to the first core that is not full. The result does not depend on the order of `members`.
     pub fn propose(members: &[Member]) -> Result<Self, Refused> {
+        if let [only] = *members {
+            return Ok(Self { epoch: 1, members: vec![only], owners: vec![pack(only); Slot::COUNT].into() });
+        }
         let empty = Self { epoch: 0, members: Vec::new(), owners: vec![0; Slot::COUNT].into() };
         empty.with(members, &[])
     }

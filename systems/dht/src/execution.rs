@@ -13,6 +13,7 @@ mod executor;
 mod exports;
 mod following;
 mod forwarded;
+pub(crate) mod inspection;
 mod job_reviews;
 mod last_stop;
 mod locks;

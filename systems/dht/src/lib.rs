@@ -51,6 +51,8 @@ pub use config::settings::{FullConfig, Settings};
 pub use config::tls::{TlsAddress, TlsSetup};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 #[doc(hidden)]
+pub use execution::inspection::MoveStage;
+#[doc(hidden)]
 pub use log::import;
 pub use log::legacy::record::{LogEntry, LogReader};
 pub use log::{LOG_VERSION, export};

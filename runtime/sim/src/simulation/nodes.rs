@@ -47,6 +47,8 @@ impl<S: Service> Simulation<S> {
             lanes: Vec::new(),
             children_spawned: Vec::new(),
             pool: ThreadPool::default(),
+            sent_packets: 0,
+            sent_bytes: 0,
         });
     }
 

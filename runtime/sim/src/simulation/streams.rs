@@ -14,6 +14,13 @@ const PACKET_MAX: usize = 64 * 1024;
 const RESEND: Duration = Duration::from_millis(200);
 
 impl<S: Service> Simulation<S> {
+    /// Returns the packets and the payload bytes that a node has sent on its open connections, in all its runs. Without
+    /// faults, the output of one turn to one connection is one packet, if it fits into 64 KiB and the peer's window.
+    #[must_use]
+    pub fn sent_by(&self, node: NodeId) -> (u64, u64) {
+        (self.node(node).sent_packets, self.node(node).sent_bytes)
+    }
+
     /// Sends the bytes queued at this end, as far as the peer's window allows.
     pub(super) fn pump(&mut self, key: Key, side: usize) {
         loop {
@@ -54,6 +61,8 @@ impl<S: Service> Simulation<S> {
             }
             self.send_packet(key, side, Packet::Bytes(bytes));
             if let Owner::Service(node, core, conn) = owner {
+                self.node_mut(node).sent_packets += 1;
+                self.node_mut(node).sent_bytes += size as u64;
                 let now = self.now_on(node).at;
                 let context = &mut self.core_mut(node, core).context;
                 context.handed_over(conn, size, now);

@@ -112,8 +112,14 @@ impl<S: Service> Simulation<S> {
     }
 
     fn receive_from_link(&mut self, node: NodeId, core: CoreId, from: NodeId) {
-        let items = self.core_mut(node, core).context.from_links.get_mut(&from);
-        match items.and_then(std::collections::VecDeque::pop_front) {
+        let queues = &mut self.core_mut(node, core).context.from_links;
+        let Some(items) = queues.get_mut(&from) else { return };
+        let item = items.pop_front();
+        // Every turn visits all queues, which would be slow with hundreds of nodes.
+        if items.is_empty() {
+            queues.remove(&from);
+        }
+        match item {
             None => {}
             Some(FromLink::Link(link)) => {
                 let id = (u64::from(from.0), 0);

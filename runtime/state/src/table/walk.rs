@@ -148,7 +148,7 @@ impl Table {
     pub fn clear(&mut self) {
         self.hints = Hints::default();
         self.indexes = Default::default();
-        for slot in Slot::all() {
+        for slot in Slot::all().take(self.slots.len()) {
             self.free_later(slot);
         }
     }

@@ -108,6 +108,11 @@ impl Replicated {
         self.is_leading() && self.use_lease(now)
     }
 
+    /// Like [`may_lead`](Self::may_lead), but never renews the lease.
+    pub(super) fn leads_under_lease(&self, now: Instant) -> bool {
+        matches!(self.role, Role::Leading { .. }) && now < self.lease.until
+    }
+
     /// Whether this core is a follower whose data are recent enough for a READONLY request that has arrived by `now`.
     pub(crate) fn may_read_stale(&mut self, now: Instant) -> bool {
         self.role == Role::Following && self.use_lease(now)

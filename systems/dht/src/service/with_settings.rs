@@ -4,8 +4,10 @@
 use super::Dht;
 use crate::config::settings::FullConfig;
 use crate::config::tls::TlsSetup;
+use crate::execution::inspection::MoveStage;
 use crate::membership::view::View;
 use crate::message::Message;
+use core::ops::RangeInclusive;
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId, Listening,
     Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
@@ -21,6 +23,34 @@ impl DhtWithSettings {
     #[must_use]
     pub fn view(&self) -> Option<View> {
         self.0.engine.replica.as_ref().map(|replica| replica.view())
+    }
+
+    /// For simulations, returns the slots for which this core would admit a write at `now`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admitted_slots(&self, now: Instant) -> Vec<RangeInclusive<u16>> {
+        self.0.engine.admitted_slots(now).ranges().collect()
+    }
+
+    /// For simulations, returns the stage of the batch of slots that this leader is moving.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn move_stage(&self) -> Option<MoveStage> {
+        self.0.engine.move_stage()
+    }
+
+    /// For simulations, returns the ID of the last rebalance or drain that this node knows to have ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_operation(&self) -> Option<u64> {
+        Some(self.0.engine.topology()?.map.last_operation.as_ref()?.id)
+    }
+
+    /// For simulations, returns whether this node is receiving the slot of a key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_importing(&self, key: &[u8]) -> bool {
+        self.0.engine.is_importing(key)
     }
 }
 

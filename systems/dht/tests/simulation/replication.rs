@@ -9,7 +9,9 @@ mod faults;
 mod history;
 mod job_queues;
 mod scenarios;
+mod shards;
 
+use crate::model::Data;
 use clients::{Clients, Mix};
 use cluster::{Cluster, Coverage, MS};
 use faults::Nemesis;
@@ -38,8 +40,8 @@ fn run(seeds: u64, faults: Faults, mix: Mix) -> Coverage {
     })
 }
 
-/// Stops the faults, and checks the history and the data of all nodes, before and after a power cut of the whole cluster.
-fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) {
+/// Stops the faults, and checks the history and the data of all nodes, before and after a power cut of the whole cluster. Returns the data.
+fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) -> Data {
     cluster.repair();
     clients.finish(cluster);
     let data = cluster.common_data();
@@ -53,6 +55,7 @@ fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) {
     cluster.repair();
     let differences = crate::dump::differences(&data, &cluster.common_data());
     assert!(differences.is_empty(), "the restart has changed the data:\n{}", differences.join("\n"));
+    data
 }
 
 #[test]

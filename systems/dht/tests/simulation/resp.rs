@@ -1,7 +1,7 @@
 //! Requests and replies as values, and a client's end of a connection.
 
 use machine::{NodeId, Service};
-use sim::{Client, Simulation};
+use sim::{Client, Listener, Simulation};
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -246,8 +246,16 @@ impl Connection {
     }
 
     pub(crate) fn to(simulation: &mut Simulation<impl Service>, node: NodeId) -> Self {
+        Self::to_listener(simulation, node, Listener::Nth(0))
+    }
+
+    pub(crate) fn to_listener(
+        simulation: &mut Simulation<impl Service>,
+        node: NodeId,
+        listener: Listener,
+    ) -> Self {
         let parser = Replies::new(ReplyLimits::default());
-        Self { client: simulation.connect(node, 0), parser, unparsed: Vec::new(), replies: Vec::new() }
+        Self { client: simulation.connect(node, listener), parser, unparsed: Vec::new(), replies: Vec::new() }
     }
 
     pub(crate) fn send(&self, simulation: &mut Simulation<impl Service>, requests: &[Request]) {

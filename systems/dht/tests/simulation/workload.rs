@@ -233,6 +233,12 @@ impl Workload {
         Self { rng, keys, main_tables, last_id: 0, is_shared: false, has_scripts: false, variant: 1, now_ms }
     }
 
+    /// Puts `prefix` before every key. With a hash tag in the prefix, all keys share a slot.
+    pub(crate) fn with_prefix(mut self, prefix: &str) -> Self {
+        self.keys.iter_mut().flatten().for_each(|key| key.insert_str(0, prefix));
+        self
+    }
+
     /// A command or a transaction.
     pub(crate) fn request(&mut self) -> Request {
         if self.rng.below(5) == 0 { self.transaction() } else { Request::Command(self.command()) }

@@ -1,20 +1,23 @@
 //! Clients that connect to random nodes, and record what they send and receive.
 
-use super::cluster::{Cluster, MS};
+use super::cluster::{CLUSTER_CLIENT_PORT, Cluster, MS};
 use super::history::{self, Step, Transaction};
 use crate::model::{Data, Value, scripts};
 use crate::resp::{Bytes, Command, Connection, Reply, Request};
 use crate::workload::Workload;
 use machine::{Instant, NodeId, Seed};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The number of lists that transactions read and append to.
+/// The number of lists that transactions read and append to, in each [`Group`].
 const LISTS: usize = 6;
 /// The number of a further list, whose elements are moved to the key `popped` by blocking commands.
 const QUEUE: usize = LISTS;
+/// The history numbers the lists of all groups consecutively.
+const GROUP_SIZE: usize = QUEUE + 1;
 /// A client gives up on a connection after this long without a reply.
-const TIMEOUT: Duration = Duration::from_millis(2500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);
 /// READONLY reads may be stale by at most one second. This is the real duration of that second on a clock that is 10% slow.
 const STALENESS_MAX: Duration = Duration::from_millis(1112);
 /// A value of this length does not fit into one log entry.
@@ -27,6 +30,17 @@ pub(super) enum Mix {
     Lists,
     /// Commands of all types including FLUSHALL, whose replies are not checked.
     AllCommands,
+    /// Transactions on lists in this many slots. Half of the connections use the cluster client port.
+    Slots(usize),
+}
+
+/// Lists that one transaction may use together.
+#[derive(Default)]
+struct Group {
+    /// The prefix of the keys.
+    tag: String,
+    /// The host that the last `MOVED` has named.
+    owner: Option<NodeId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,11 +65,18 @@ struct Client {
     kind: Kind,
     host: NodeId,
     connection: Option<Connection>,
+    /// A connection to the cluster client port uses only one group.
+    fixed_group: Option<usize>,
+    /// The length of each list after the last append of this connection.
+    lengths: BTreeMap<usize, usize>,
     pending: VecDeque<(Request, Purpose, Instant)>,
 }
 
 pub(super) struct Clients {
     clients: Vec<Client>,
+    groups: Vec<Group>,
+    /// The group that gets most requests.
+    pub(super) hot_group: Option<usize>,
     workload: Workload,
     history: Vec<Transaction>,
     /// The elements that pops have returned, and the number of pops without a reply.
@@ -65,8 +86,9 @@ pub(super) struct Clients {
     echoes: u64,
 }
 
-fn key(list: usize) -> String {
-    format!("list{list}")
+/// Whether an error is one with which a cluster may refuse a valid request.
+pub(super) fn is_refusal(error: &str) -> bool {
+    ["MOVED", "CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF"].iter().any(|code| error.contains(code))
 }
 
 impl Clients {
@@ -80,18 +102,55 @@ impl Clients {
                 Workload::private(rng, "other", 1, now_ms),
             ),
             Mix::AllCommands => (&[AllCommands; 4][..], Workload::shared(rng, 2, now_ms)),
+            Mix::Slots(_) => (
+                &[Writer, Writer, Writer, Writer, Reader, StaleReader, Popper, Popper][..],
+                Workload::shared(rng, 1, now_ms),
+            ),
+        };
+        let groups = match mix {
+            Mix::Lists | Mix::AllCommands => vec![Group::default()],
+            Mix::Slots(count) => (0..count)
+                .map(|group| Group {
+                    tag: format!("{{{group}.{}}}", cluster.rng.below(100_000)),
+                    owner: None,
+                })
+                .collect(),
         };
         workload.has_scripts = mix == Mix::AllCommands && cluster.rng.below(2) == 0;
-        let client =
-            |kind: &Kind| Client { kind: *kind, host: NodeId(0), connection: None, pending: VecDeque::new() };
+        let client = |kind: &Kind| Client {
+            kind: *kind,
+            host: NodeId(0),
+            connection: None,
+            fixed_group: None,
+            lengths: BTreeMap::new(),
+            pending: VecDeque::new(),
+        };
         Self {
             clients: kinds.iter().map(client).collect(),
+            groups,
+            hot_group: None,
             workload,
             history: Vec::new(),
             popped: Vec::new(),
             unknown_pops: 0,
             large_writes_left: cluster.rng.below(8).saturating_sub(5),
             echoes: 0,
+        }
+    }
+
+    pub(super) fn tags(&self) -> impl Iterator<Item = &str> {
+        self.groups.iter().map(|group| group.tag.as_str())
+    }
+
+    fn key(&self, list: usize) -> String {
+        format!("{}list{}", self.groups[list / GROUP_SIZE].tag, list % GROUP_SIZE)
+    }
+
+    fn draw_group(&self, cluster: &mut Cluster<'_>) -> usize {
+        match self.hot_group {
+            _ if self.groups.len() == 1 => 0,
+            Some(group) if cluster.rng.below(4) > 0 => group,
+            _ => cluster.rng.below(self.groups.len() as u64) as usize,
         }
     }
 
@@ -111,6 +170,11 @@ impl Clients {
 
     fn tick(&mut self, cluster: &mut Cluster<'_>, sending_per_mille: u64) {
         cluster.tick();
+        self.exchange(cluster, sending_per_mille);
+    }
+
+    /// Receives replies and sends requests, without advancing the time.
+    pub(super) fn exchange(&mut self, cluster: &mut Cluster<'_>, sending_per_mille: u64) {
         let mut clients = std::mem::take(&mut self.clients);
         for client in &mut clients {
             self.receive(client, cluster);
@@ -139,21 +203,22 @@ impl Clients {
     }
 
     fn send(&mut self, client: &mut Client, cluster: &mut Cluster<'_>) {
-        if client.pending.is_empty() && cluster.rng.below(8) == 0 {
+        let owner = client.fixed_group.and_then(|group| self.groups[group].owner);
+        let is_redirected =
+            client.kind != Kind::StaleReader && owner.is_some_and(|owner| owner != client.host);
+        if client.pending.is_empty() && (is_redirected || cluster.rng.below(8) == 0) {
             self.disconnect(client, cluster);
         }
         let mut requests = Vec::new();
         if client.connection.is_none() {
-            let members = cluster.members();
-            let any = *cluster.rng.pick(&members).expect("the cluster has members");
-            client.host = cluster.leader().filter(|_| cluster.rng.below(3) == 0).unwrap_or(any);
-            client.connection = Some(Connection::to(cluster.sim, client.host));
+            self.connect(client, cluster);
             requests.extend(
                 (client.kind == Kind::StaleReader)
                     .then(|| (Request::command("READONLY"), Purpose::Unchecked)),
             );
         }
-        requests.push(self.draw(client.kind, cluster));
+        let group = client.fixed_group.unwrap_or_else(|| self.draw_group(cluster));
+        requests.push(self.draw(client.kind, group, cluster));
         for (request, purpose) in requests {
             client
                 .connection
@@ -163,10 +228,28 @@ impl Clients {
         }
     }
 
-    fn draw(&mut self, kind: Kind, cluster: &mut Cluster<'_>) -> (Request, Purpose) {
+    fn connect(&self, client: &mut Client, cluster: &mut Cluster<'_>) {
+        let any = cluster.pick(&cluster.members());
+        client.host = cluster.leader().filter(|_| cluster.rng.below(3) == 0).unwrap_or(any);
+        client.lengths.clear();
+        client.fixed_group =
+            (cluster.has_cluster_clients && cluster.rng.below(2) == 0).then(|| self.draw_group(cluster));
+        let Some(group) = client.fixed_group else {
+            return client.connection = Some(Connection::to(cluster.sim, client.host));
+        };
+        client.host = self.groups[group].owner.filter(|_| cluster.rng.below(4) > 0).unwrap_or(any);
+        let address = SocketAddr::new(cluster.sim.ip_address(client.host), CLUSTER_CLIENT_PORT);
+        client.connection = Some(Connection::to_listener(cluster.sim, client.host, address.into()));
+    }
+
+    fn draw(&mut self, kind: Kind, group: usize, cluster: &mut Cluster<'_>) -> (Request, Purpose) {
         match (kind, cluster.rng.below(10)) {
             (Kind::Popper, _) => {
-                (Request::command(&format!("BLMOVE {} popped LEFT RIGHT 0.2", key(QUEUE))), Purpose::Pop)
+                let tag = &self.groups[group].tag;
+                (
+                    Request::command(&format!("BLMOVE {tag}list{QUEUE} {tag}popped LEFT RIGHT 0.2")),
+                    Purpose::Pop,
+                )
             }
             (Kind::AllCommands, 0) => {
                 (Request::command(&self.workload.expand("SET $string $value PX $count")), Purpose::Unchecked)
@@ -177,24 +260,24 @@ impl Clients {
                 let text = format!("echo{}", self.echoes);
                 (Request::command(&format!("ECHO {text}")), Purpose::Echo(Bytes::new(text)))
             }
-            _ => (self.draw_transaction(kind, cluster), Purpose::Transaction(self.history.len() - 1)),
+            _ => (self.draw_transaction(kind, group, cluster), Purpose::Transaction(self.history.len() - 1)),
         }
     }
 
-    fn draw_transaction(&mut self, kind: Kind, cluster: &mut Cluster<'_>) -> Request {
+    fn draw_transaction(&mut self, kind: Kind, group: usize, cluster: &mut Cluster<'_>) -> Request {
         let rng = &mut cluster.rng;
         let mut steps = BTreeMap::new();
         for _ in 0..rng.between(1, 3) {
             let list = rng.below(LISTS as u64 + u64::from(kind == Kind::Writer)) as usize;
             let appends = kind == Kind::Writer && (list == QUEUE || rng.below(4) > 0);
             steps.insert(
-                list,
+                group * GROUP_SIZE + list,
                 if appends { Step::Append { length: None } } else { Step::Read { found: None } },
             );
         }
         let command = |(list, step): (&usize, &Step)| match step {
-            Step::Append { .. } => Command::new(&format!("RPUSH {} {}", key(*list), self.history.len())),
-            Step::Read { .. } => Command::new(&format!("LRANGE {} 0 -1", key(*list))),
+            Step::Append { .. } => Command::new(&format!("RPUSH {} {}", self.key(*list), self.history.len())),
+            Step::Read { .. } => Command::new(&format!("LRANGE {} 0 -1", self.key(*list))),
         };
         let mut commands: Vec<Command> = steps.iter().map(command).collect();
         let request = if kind == Kind::Writer && self.large_writes_left > 0 && rng.below(30) == 0 {
@@ -202,14 +285,14 @@ impl Clients {
             cluster.reached.insert("large write");
             commands.push(Command(vec![
                 Bytes::new("SET"),
-                Bytes::new("large"),
+                Bytes::new(format!("{}large", self.groups[group].tag)),
                 Bytes::new(vec![b'x'; LARGE]),
             ]));
             Request::Transaction(commands)
         } else if commands.len() == 1 {
             Request::Command(commands.remove(0))
         } else if kind == Kind::Writer && rng.below(4) == 0 {
-            let keys: Vec<String> = steps.keys().copied().map(key).collect();
+            let keys: Vec<String> = steps.keys().map(|list| self.key(*list)).collect();
             Request::Command(scripts::eval(0, &keys.iter().collect::<Vec<_>>(), &commands))
         } else {
             Request::Transaction(commands)
@@ -226,6 +309,16 @@ impl Clients {
             client.pending.front().and_then(|(request, ..)| connection.poll(cluster.sim, request))
         {
             let (request, purpose, _) = client.pending.pop_front().expect("a request was answered");
+            if let Reply::Error(error) = &reply
+                && cluster.has_cluster_clients
+            {
+                assert!(is_refusal(error), "{request:?} got {error}");
+                if let Some(owner) = cluster.redirect_target(error) {
+                    self.groups[client.fixed_group.expect("only cluster clients are redirected")].owner =
+                        Some(owner);
+                    cluster.count("requests: redirected");
+                }
+            }
             let state = match (purpose, reply) {
                 (Purpose::Transaction(index), Reply::Error(_)) => {
                     self.history[index].steps.clear();
@@ -235,7 +328,9 @@ impl Clients {
                     let is_plain = matches!(&request, Request::Command(command) if *command.0[0] != *b"EVAL");
                     let replies = if is_plain { std::slice::from_ref(&reply) } else { reply.items() };
                     self.on_replies(index, replies, cluster.sim.now());
-                    match (cluster.leader() == Some(client.host), client.kind) {
+                    check_pipeline_order(&self.history[index], &mut client.lengths);
+                    match (cluster.leader_among(&[client.host]).is_some(), client.kind) {
+                        _ if client.fixed_group.is_some() => "acknowledged on a cluster client port",
                         (true, _) => "acknowledged through the leader",
                         (false, Kind::StaleReader) => "READONLY read on a follower",
                         (false, _) => "acknowledged through a follower",
@@ -251,7 +346,7 @@ impl Clients {
                     continue;
                 }
             };
-            cluster.reached.insert(state);
+            cluster.count(format!("requests: {state}"));
         }
         let is_late = client.pending.front().is_some_and(|(.., sent)| *sent + TIMEOUT < cluster.sim.now());
         if is_late || cluster.sim.is_closed(connection.client) {
@@ -267,7 +362,7 @@ impl Clients {
             match (step, replies.next()) {
                 (_, Some(Reply::Error(_))) => return false,
                 (Step::Append { length }, Some(Reply::Integer(number))) => {
-                    *length = (*list != QUEUE).then_some(*number as usize)
+                    *length = (*list % GROUP_SIZE != QUEUE).then_some(*number as usize)
                 }
                 (Step::Read { found }, Some(Reply::Array(items))) => {
                     *found = Some(items.iter().map(|item| item.number() as usize).collect())
@@ -282,7 +377,7 @@ impl Clients {
         client.connection.take().into_iter().for_each(|connection| cluster.sim.reset(connection.client));
         for (_, purpose, _) in client.pending.drain(..) {
             self.unknown_pops += usize::from(matches!(purpose, Purpose::Pop));
-            cluster.reached.insert("unknown outcome");
+            cluster.count("requests: unknown outcome");
         }
     }
 
@@ -295,14 +390,31 @@ impl Clients {
             }
             Some(other) => panic!("{key} is {other:?}"),
         };
-        let popped = read("popped");
-        let mut unclaimed: BTreeSet<usize> = popped.iter().copied().collect();
+        let popped = self.tags().map(|tag| read(&format!("{tag}popped"))).collect::<Vec<Vec<usize>>>();
+        let mut unclaimed: BTreeSet<usize> = popped.iter().flatten().copied().collect();
         self.popped.iter().for_each(|element| {
             assert!(unclaimed.remove(element), "the pop of {element} was lost or repeated")
         });
         assert!(unclaimed.len() <= self.unknown_pops, "no client can have popped all of {unclaimed:?}");
-        let mut lists: Vec<Vec<usize>> = (0..=QUEUE).map(|list| read(&key(list))).collect();
-        lists[QUEUE].splice(..0, popped);
+        let mut lists: Vec<Vec<usize>> =
+            (0..self.groups.len() * GROUP_SIZE).map(|list| read(&self.key(list))).collect();
+        for (group, popped) in lists.chunks_mut(GROUP_SIZE).zip(popped) {
+            group[QUEUE].splice(..0, popped);
+        }
         history::check(&self.history, &lists);
+    }
+}
+
+/// Asserts that a transaction has seen the earlier appends of its connection, after which the lists had `lengths`.
+fn check_pipeline_order(transaction: &Transaction, lengths: &mut BTreeMap<usize, usize>) {
+    for (list, step) in &transaction.steps {
+        let earlier = lengths.entry(*list).or_default();
+        let is_in_order = match step {
+            Step::Append { length } => {
+                length.is_none_or(|length| std::mem::replace(earlier, length) < length)
+            }
+            Step::Read { found } => found.as_ref().is_none_or(|found| *earlier <= found.len()),
+        };
+        assert!(is_in_order, "{transaction:?} has overtaken an append to list {list} on its connection");
     }
 }

@@ -7,7 +7,7 @@ use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, 
 use machine::{Address, CoreId, Instant, NodeId, Rng, Seed};
 use sim::{Counts, Faults, Simulation};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::cluster_auth::Key;
 use wire::link_tls::LinkTls;
@@ -17,6 +17,9 @@ pub(super) const MS: Duration = Duration::from_millis(1);
 pub(super) const TICK: Duration = Duration::from_millis(5);
 pub(super) const HOSTS: [NodeId; 5] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
 const LINK_PORT: u16 = 16_379;
+pub(super) const CLUSTER_CLIENT_PORT: u16 = 7000;
+/// The maximum number of addresses in `--join`.
+const SEEDS_MAX: usize = 4;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 thread_local! {
@@ -28,31 +31,50 @@ fn log<const HOST: u16>(sentence: &str) {
     LOGGED.with_borrow_mut(|logged| logged.push(format!("host {HOST}: {sentence}")));
 }
 
+/// The log of each host. Further hosts have none.
+const LOGS: [fn(&str); 9] =
+    [log::<0>, log::<1>, log::<2>, log::<3>, log::<4>, log::<5>, log::<6>, log::<7>, log::<8>];
+
 /// The events and fault counts of all seeds of a test.
 #[derive(Default)]
 pub(super) struct Coverage {
     counts: Counts,
     events: BTreeSet<String>,
+    /// The sums of [`Cluster::count`].
+    pub(super) totals: BTreeMap<String, u64>,
 }
 
 impl Coverage {
     /// Asserts that each named situation has occurred. A name is either one of the simulator's counters or a substring of a logged event.
     #[track_caller]
     pub(super) fn assert_all(&self, names: &[&str]) {
-        let is_unseen = |name: &&str| !self.events.iter().any(|event| event.contains(name));
+        let is_unseen =
+            |name: &&str| !self.events.iter().chain(self.totals.keys()).any(|event| event.contains(name));
         self.counts.assert_all(&names.iter().copied().filter(is_unseen).collect::<Vec<_>>());
     }
 }
 
-pub(super) fn for_clusters(seeds: u64, faults: Faults, mut test: impl FnMut(&mut Cluster<'_>)) -> Coverage {
+pub(super) fn for_clusters(seeds: u64, faults: Faults, test: impl FnMut(&mut Cluster<'_>)) -> Coverage {
+    for_clusters_of(HOSTS.len() as u16, seeds, faults, test)
+}
+
+pub(super) fn for_clusters_of(
+    hosts: u16,
+    seeds: u64,
+    faults: Faults,
+    mut test: impl FnMut(&mut Cluster<'_>),
+) -> Coverage {
     let mut coverage = Coverage::default();
-    let runs = sim::seeds(seeds).nodes(HOSTS.len() as u16).stopped().faults(faults);
+    let runs = sim::seeds(seeds).nodes(hosts).stopped().faults(faults);
     runs.run::<DhtWithSettings>(FullConfig::default(), |sim| {
         let mut cluster = Cluster::new(sim);
         test(&mut cluster);
         let without_numbers = |event: &str| event.replace(|character: char| character.is_ascii_digit(), "");
         coverage.events.extend(cluster.events.iter().map(|(_, event)| without_numbers(event)));
         coverage.events.extend(cluster.reached.iter().map(|state| (*state).to_owned()));
+        for (name, count) in std::mem::take(&mut cluster.totals) {
+            *coverage.totals.entry(name).or_default() += count;
+        }
         coverage.counts.add(cluster.sim.counts());
     });
     coverage
@@ -64,6 +86,10 @@ pub(super) struct Host {
     pub(super) is_member: bool,
     /// The node is started with `--join`.
     pub(super) joins: bool,
+    /// The number of cores at the last start.
+    pub(super) cores: u16,
+    /// The value of `--shard`.
+    pub(super) shard: Option<Box<str>>,
     /// If the node is allowed to fail, a substring of the expected error message.
     pub(super) expected_failure: Option<&'static str>,
     /// The sum of the jumps of the wall clock, and its highest value so far.
@@ -78,7 +104,10 @@ pub(super) struct Host {
 pub(super) struct Cluster<'a> {
     pub(super) sim: &'a mut Simulation<DhtWithSettings>,
     pub(super) rng: Rng,
-    hosts: [Host; HOSTS.len()],
+    hosts: Vec<Host>,
+    pub(super) has_cluster_clients: bool,
+    cores_max: u64,
+    check_interval: Duration,
     pub(super) tail_bytes: usize,
     pub(super) job_queues: Vec<String>,
     snapshot_after: u64,
@@ -87,6 +116,7 @@ pub(super) struct Cluster<'a> {
     /// The logs of the nodes and the actions of the operator, which are printed if the test fails.
     events: Vec<(Instant, String)>,
     pub(super) reached: BTreeSet<&'static str>,
+    totals: BTreeMap<String, u64>,
 }
 
 impl<'a> Cluster<'a> {
@@ -95,8 +125,12 @@ impl<'a> Cluster<'a> {
         LOGGED.take();
         let mut rng = Seed::new(sim.seed()).stream("cluster");
         Self {
+            hosts: (0..sim.nodes()).map(|_| Host::default()).collect(),
             sim,
-            hosts: Default::default(),
+            has_cluster_clients: false,
+            cores_max: 3,
+            check_interval: 1500 * MS,
+            totals: BTreeMap::new(),
             tail_bytes: [0, 500, 5000, 1 << 20][rng.below(4) as usize],
             job_queues: Vec::new(),
             snapshot_after: [0, 2000, 20_000][rng.below(3) as usize],
@@ -108,12 +142,44 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Gives each node one core and avoids needless snapshots and checksums, so that the traffic is that of a real cluster.
+    pub(super) fn use_realistic_settings(&mut self) {
+        self.cores_max = 1;
+        self.check_interval = Duration::from_secs(3600);
+        self.tail_bytes = 64 << 20;
+        self.snapshot_after = Limits::default().snapshot_after;
+        self.uses_names = false;
+    }
+
+    pub(super) fn all_hosts(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (0..self.sim.nodes()).map(NodeId)
+    }
+
+    pub(super) fn count(&mut self, name: impl Into<String>) {
+        *self.totals.entry(name.into()).or_default() += 1;
+    }
+
+    pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        *self.rng.pick(choices).expect("there are choices")
+    }
+
+    /// Returns the host to which a `MOVED` error redirects.
+    pub(super) fn redirect_target(&self, error: &str) -> Option<NodeId> {
+        let (_, address) = error.strip_prefix("MOVED ")?.split_once(' ')?;
+        let is_named = |host: &NodeId| {
+            [format!("node{}", host.0), self.sim.ip_address(*host).to_string()]
+                .iter()
+                .any(|name| address == format!("{name}:{CLUSTER_CLIENT_PORT}"))
+        };
+        Some(self.all_hosts().find(is_named).unwrap_or_else(|| panic!("{error} names no host")))
+    }
+
     pub(super) fn host(&mut self, host: NodeId) -> &mut Host {
         &mut self.hosts[usize::from(host.0)]
     }
 
     pub(super) fn members(&self) -> Vec<NodeId> {
-        HOSTS.into_iter().filter(|host| self.hosts[usize::from(host.0)].is_member).collect()
+        self.all_hosts().filter(|host| self.hosts[usize::from(host.0)].is_member).collect()
     }
 
     pub(super) fn note(&mut self, event: String) {
@@ -145,9 +211,10 @@ impl<'a> Cluster<'a> {
     /// Starts a host that is down, with a random number of cores.
     pub(super) fn start(&mut self, host: NodeId) {
         if !self.sim.is_alive(host) {
-            let cores = self.rng.between(1, 3) as u16;
+            let cores = self.rng.between(1, self.cores_max) as u16;
             self.note(format!("start host {} with {cores} cores", host.0));
             self.sim.set_cores(host, cores);
+            self.host(host).cores = cores;
             self.configure(host);
             self.host(host).exits_by = None;
             self.sim.restart(host);
@@ -155,7 +222,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn configure(&mut self, host: NodeId) {
-        let log = [log::<0>, log::<1>, log::<2>, log::<3>, log::<4>][usize::from(host.0)];
+        let log = LOGS.get(usize::from(host.0)).copied();
         let mut secret = [0; 32];
         self.rng.fill(&mut secret);
         let key = Key::new(b"the key of the cluster").expect("the key is long enough");
@@ -168,23 +235,31 @@ impl<'a> Cluster<'a> {
             (_, _) => LinkTls::Off,
         };
         replication.tail_bytes = self.tail_bytes;
-        replication.check_interval = 1500 * MS;
+        replication.check_interval = self.check_interval;
         replication.job_queues = self.job_queues.clone();
-        replication.inform = Some(log);
+        replication.inform = log;
+        replication.shard = self.host(host).shard.clone();
+        replication.cluster_client_port =
+            self.has_cluster_clients.then(|| ([0, 0, 0, 0], CLUSTER_CLIENT_PORT).into());
         if self.host(host).joins {
             let address = |other: NodeId| match self.uses_names {
                 true => Address::Name(format!("node{}", other.0).into(), LINK_PORT),
                 false => Address::Ip((self.sim.ip_address(other), LINK_PORT).into()),
             };
-            replication.join =
-                self.members().into_iter().filter(|other| *other != host).map(address).collect();
+            replication.join = self
+                .members()
+                .into_iter()
+                .filter(|other| *other != host)
+                .take(SEEDS_MAX)
+                .map(address)
+                .collect();
         }
         let base = Config {
             resp: Some(([0, 0, 0, 0], 6379).into()),
             durability: Durability::Sync,
             has_data: true,
             limits: Limits { snapshot_after: self.snapshot_after, ..Limits::default() },
-            warn: Some(log),
+            warn: log,
             ..Config::default()
         };
         let mut config = FullConfig::new(base, Settings::default());
@@ -200,14 +275,13 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn isolate(&mut self, host: NodeId) {
-        HOSTS
-            .into_iter()
+        self.all_hosts()
             .filter(|other| *other != host)
             .for_each(|other| self.sim.cut_link(host, other, true));
     }
 
     pub(super) fn reconnect(&mut self, host: NodeId) {
-        HOSTS.into_iter().filter(|other| *other != host).for_each(|other| self.sim.heal_link(host, other));
+        self.all_hosts().filter(|other| *other != host).for_each(|other| self.sim.heal_link(host, other));
     }
 
     pub(super) fn move_wall(&mut self, host: NodeId, by_us: i64) {
@@ -231,9 +305,14 @@ impl<'a> Cluster<'a> {
     /// Advances the time by one tick, and checks that no node has failed unexpectedly.
     pub(super) fn tick(&mut self) {
         self.sim.run_for(TICK);
+        self.supervise();
+    }
+
+    /// Collects the logs and the failures of the nodes. It must be called at least once per tick.
+    pub(super) fn supervise(&mut self) {
         LOGGED.take().into_iter().for_each(|sentence| self.note(sentence));
         self.check_failures();
-        for host in HOSTS {
+        for host in self.all_hosts() {
             if self.host(host).exits_by.is_some_and(|by| by <= self.sim.now() || self.sim.drained(host)) {
                 self.host(host).exits_by = None;
                 self.sim.kill(host);
@@ -267,7 +346,11 @@ impl<'a> Cluster<'a> {
 
     /// Returns the running node that leads in the highest term.
     pub(super) fn leader(&self) -> Option<NodeId> {
-        let running = self.members().into_iter().filter(|host| self.sim.is_alive(*host));
+        self.leader_among(&self.members())
+    }
+
+    pub(super) fn leader_among(&self, hosts: &[NodeId]) -> Option<NodeId> {
+        let running = hosts.iter().copied().filter(|host| self.sim.is_alive(*host));
         let leaders =
             running.map(|host| (host, self.view(host))).filter(|(_, view)| view.leader == Some(view.node));
         leaders.max_by_key(|(_, view)| view.term).map(|(host, _)| host)
@@ -318,7 +401,7 @@ impl<'a> Cluster<'a> {
     pub(super) fn repair(&mut self) {
         self.note("repair everything".to_owned());
         let latest = self.hosts.iter().map(|host| host.wall_shift_max_us).max().unwrap_or(0);
-        for host in HOSTS {
+        for host in self.all_hosts() {
             let behind = latest - self.host(host).wall_shift_us;
             self.move_wall(host, behind);
         }

@@ -7,7 +7,7 @@ use machine::{Instant, NodeId};
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+pub(super) enum Fault {
     Kill,
     PowerCut,
     PowerCutOfAll,
@@ -17,6 +17,10 @@ enum Fault {
     /// The node receives nothing, or nothing that it sends arrives.
     IsolateOneWay,
     CutOneLink,
+    /// The members of a shard reach each other, but no other shard.
+    IsolateShard,
+    /// The node reaches only the other shards.
+    IsolateWithinShard,
     SlowDisk,
     FullDisk,
     WallJump,
@@ -46,6 +50,24 @@ const FAULTS: [Fault; 16] = [
     Fault::Remove,
 ];
 
+/// The faults for a cluster with several shards, whose members do not change.
+pub(super) const SHARD_FAULTS: [Fault; 14] = [
+    Fault::Kill,
+    Fault::Kill,
+    Fault::PowerCut,
+    Fault::PowerCutOfAll,
+    Fault::Terminate,
+    Fault::Pause,
+    Fault::Isolate,
+    Fault::IsolateOneWay,
+    Fault::CutOneLink,
+    Fault::IsolateShard,
+    Fault::IsolateWithinShard,
+    Fault::SlowDisk,
+    Fault::FullDisk,
+    Fault::Transfer,
+];
+
 pub(super) struct Nemesis {
     /// Each seed uses only a few kinds of fault, so that it repeats and combines those.
     kinds: Vec<Fault>,
@@ -59,25 +81,46 @@ pub(super) struct Nemesis {
 
 impl Nemesis {
     pub(super) fn new(cluster: &mut Cluster<'_>) -> Self {
+        Self::with_faults(cluster, &FAULTS)
+    }
+
+    pub(super) fn with_faults(cluster: &mut Cluster<'_>, faults: &[Fault]) -> Self {
         let count = cluster.rng.between(2, 10);
-        let kinds = (0..count).filter_map(|_| cluster.rng.pick(&FAULTS).copied()).collect();
+        let kinds = (0..count).filter_map(|_| cluster.rng.pick(faults).copied()).collect();
         Self { kinds, active: Vec::new(), leaving: None, spare: Vec::new() }
     }
 
     /// Repairs the faults that are due, and injects another one. Half of the faults hit the leader.
     pub(super) fn strike(&mut self, cluster: &mut Cluster<'_>) {
+        self.repair_due(cluster);
+        self.continue_removal(cluster);
+        self.strike_shard(cluster.members(), cluster);
+    }
+
+    /// Returns whether all faults have been repaired.
+    pub(super) fn repair_due(&mut self, cluster: &mut Cluster<'_>) -> bool {
         let now = cluster.sim.now();
         self.active
             .extract_if(.., |(until, ..)| *until <= now)
             .for_each(|(_, fault, host)| repair(fault, host, cluster));
-        self.continue_removal(cluster);
-        let members = cluster.members();
+        self.active.is_empty()
+    }
+
+    /// Injects a fault into the shard with these members, and returns its kind.
+    pub(super) fn strike_shard(&mut self, members: Vec<NodeId>, cluster: &mut Cluster<'_>) -> Fault {
+        let now = cluster.sim.now();
         let [any, other] = [(); 2].map(|()| *cluster.rng.pick(&members).expect("the cluster has members"));
-        let host = cluster.leader().filter(|_| cluster.rng.below(2) == 0).unwrap_or(any);
+        let host = cluster.leader_among(&members).filter(|_| cluster.rng.below(2) == 0).unwrap_or(any);
         let fault = *cluster.rng.pick(&self.kinds).expect("there are faults");
         let span = MS * cluster.rng.below(1500) as u32;
         cluster.note(format!("{fault:?} on host {} (other host {}, {span:?})", host.0, other.0));
-        self.active.push((now + span.saturating_sub(500 * MS), fault, host));
+        match fault {
+            // A link between shards survives two seconds of silence, so this fault lasts longer.
+            Fault::IsolateShard => {
+                self.active.extend(members.iter().map(|host| (now + 2 * span, fault, *host)))
+            }
+            _ => self.active.push((now + span.saturating_sub(500 * MS), fault, host)),
+        }
         let may_change_members = self.leaving.is_none() && cluster.has_stable_members();
         match fault {
             Fault::Kill => cluster.sim.kill(host),
@@ -90,6 +133,17 @@ impl Nemesis {
             Fault::Terminate => cluster.terminate(host),
             Fault::Pause => cluster.sim.pause(host, span),
             Fault::Isolate => cluster.isolate(host),
+            Fault::IsolateShard => {
+                for outsider in cluster.all_hosts().filter(|host| !members.contains(host)) {
+                    members.iter().for_each(|host| cluster.sim.cut_link(*host, outsider, true));
+                }
+            }
+            Fault::IsolateWithinShard => {
+                members
+                    .iter()
+                    .filter(|other| **other != host)
+                    .for_each(|other| cluster.sim.cut_link(host, *other, true));
+            }
             Fault::IsolateOneWay => {
                 let is_deaf = cluster.rng.below(2) == 0;
                 for other in members.into_iter().filter(|other| *other != host) {
@@ -111,7 +165,7 @@ impl Nemesis {
             }
             Fault::Transfer => {
                 let request = format!("REPLICATION TRANSFER {}", cluster.view(other).node);
-                cluster.submit(cluster.leader().unwrap_or(host), &request);
+                cluster.submit(cluster.leader_among(&members).unwrap_or(host), &request);
             }
             // A cluster with one voter does not survive the loss of a disk.
             Fault::Wipe if may_change_members && members.len() >= 3 => cluster.add(host, true),
@@ -128,6 +182,7 @@ impl Nemesis {
             }
             Fault::CutOneLink | Fault::Wipe | Fault::Remove => {}
         }
+        fault
     }
 
     /// Repeats `REPLICATION REMOVE` until a leader reports that the node is gone.
@@ -174,7 +229,11 @@ fn serve_without_one_node(cluster: &mut Cluster<'_>) {
 
 fn repair(fault: Fault, host: NodeId, cluster: &mut Cluster<'_>) {
     match fault {
-        Fault::Isolate | Fault::IsolateOneWay | Fault::CutOneLink => cluster.reconnect(host),
+        Fault::Isolate
+        | Fault::IsolateShard
+        | Fault::IsolateWithinShard
+        | Fault::IsolateOneWay
+        | Fault::CutOneLink => cluster.reconnect(host),
         Fault::SlowDisk => cluster.sim.set_disk_delay(host, Duration::ZERO),
         Fault::FullDisk => cluster.sim.free_disk(host),
         Fault::Kill | Fault::PowerCut | Fault::PowerCutOfAll | Fault::Terminate => cluster.start(host),

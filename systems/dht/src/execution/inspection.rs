@@ -1,0 +1,44 @@
+//! Shows simulations the slots of a core, so that they can aim their faults at a move and check that no slot has two owners.
+
+use super::Engine;
+use crate::shard_map::slot_ranges::SlotRanges;
+use machine::Instant;
+
+/// The stages through which a batch of slots passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum MoveStage {
+    /// The target receives the keys.
+    Copying,
+    /// The target waits for the release.
+    Prepared,
+    /// The source admits no requests.
+    Closed,
+    /// The source has logged the release, and the target has not confirmed it.
+    Released,
+}
+
+impl Engine {
+    pub(crate) fn admitted_slots(&self, now: Instant) -> SlotRanges {
+        if !self.replicated.as_ref().is_some_and(|state| state.leads_under_lease(now)) {
+            return SlotRanges::default();
+        }
+        self.absent_slots(&self.ownership.stored).union(&self.ownership.closed).complement()
+    }
+
+    pub(crate) fn move_stage(&self) -> Option<MoveStage> {
+        self.migration.as_ref()?;
+        if self.ownership.stored.release.is_some() {
+            Some(MoveStage::Released)
+        } else if !self.ownership.closed.is_empty() {
+            Some(MoveStage::Closed)
+        } else {
+            let import = self.ownership.stored.import.as_ref()?;
+            Some(if import.is_prepared { MoveStage::Prepared } else { MoveStage::Copying })
+        }
+    }
+
+    pub(crate) fn is_importing(&self, key: &[u8]) -> bool {
+        self.ownership.stored.import.as_ref().is_some_and(|import| import.slots.contains_key(key))
+    }
+}

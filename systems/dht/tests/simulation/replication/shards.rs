@@ -1,0 +1,73 @@
+//! One shard of three nodes grows to three shards and shrinks to one, while faults and cancellations hit the moves.
+//!
+//! Each seed checks the history of its lists, the replies and the final values of all other types, that no two nodes ever admit writes to
+//! the same slot, and that every operation ends. CONTRIBUTING.md has the command for a long campaign.
+
+mod campaign;
+mod model_client;
+mod operator;
+mod traffic;
+
+use super::cluster::{Cluster, Coverage, for_clusters_of};
+use super::delays;
+use campaign::Campaign;
+use operator::{Operator, SHARD_SIZE, add_shard, name_of};
+use sim::Faults;
+
+const SHARDS: u16 = 3;
+
+fn grow_and_shrink(cluster: &mut Cluster<'_>) {
+    cluster.has_cluster_clients = true;
+    add_shard(cluster, 0);
+    cluster.settle();
+    let mut campaign = Campaign::new(cluster);
+    for shard in 1..SHARDS {
+        add_shard(campaign.cluster, shard);
+        if shard + 1 == SHARDS || campaign.cluster.rng.below(4) == 0 {
+            campaign.await_shards(shard + 1);
+            campaign.operate("REBALANCE");
+        }
+    }
+    let mut shards: Vec<u16> = (0..SHARDS).collect();
+    while shards.len() > 1 {
+        let shard = shards.swap_remove(campaign.cluster.rng.below(shards.len() as u64) as usize);
+        campaign.operate(&format!("DRAIN {}", name_of(shard)));
+        campaign.remove(shard);
+    }
+    campaign.cluster.count(format!("seeds: ended with shard {}", name_of(shards[0])));
+    campaign.finish();
+}
+
+fn run(seeds: u64, faults: Faults) -> Coverage {
+    let coverage = for_clusters_of(SHARDS * SHARD_SIZE, seeds, faults, grow_and_shrink);
+    coverage.totals.iter().for_each(|(name, count)| println!("{count:>10} {name}"));
+    coverage
+}
+
+#[test]
+fn growing_and_shrinking_loses_nothing_under_faults() {
+    run(20, delays()).assert_all(&[
+        "faults by kind: Kill",
+        "faults by kind: PowerCut",
+        "faults by kind: Isolate",
+        "faults by stage: Copying",
+        "faults by stage: Prepared",
+        "faults by stage: Released",
+        "faults by victim: source",
+        "faults by victim: target",
+        "operations: cancelled with slots left",
+        "requests: redirected",
+        "requests: acknowledged on a cluster client port",
+        "requests: acknowledged through a follower",
+        "requests: blocking pop",
+        "requests: compared with the model",
+        "requests: unknown outcome",
+        "seeds: ended with shard main",
+        "seeds: ended with shard s",
+    ]);
+}
+
+#[test]
+fn growing_and_shrinking_loses_nothing_when_connections_are_reset() {
+    run(4, Faults { reset: 1, refuse: 100, lose_dial: 50, ..delays() }).assert_all(&["fault: reset"]);
+}

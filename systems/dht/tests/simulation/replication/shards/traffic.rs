@@ -1,0 +1,99 @@
+//! Measures the traffic between the nodes of clusters of several sizes, and prints it as a table.
+//!
+//! The clusters have no keys and no clients, so all traffic is overhead. The messages that a node writes to one link in one turn count as
+//! one, and the bytes exclude the headers of TCP and TLS.
+
+use super::operator::{Operator, SHARD_SIZE, add_shard, hosts_of, shards_in};
+use crate::replication::cluster::{Cluster, MS, for_clusters_of};
+use machine::CoreId;
+use sim::Faults;
+use std::time::Duration;
+
+const IDLE_PERIOD: Duration = Duration::from_secs(4);
+
+/// Messages and bytes per second.
+type Rate = (f64, f64);
+
+/// Runs `action`, prints a row, and returns the mean rates of the leaders and of the followers.
+fn measure(
+    cluster: &mut Cluster<'_>,
+    shards: u16,
+    phase: &str,
+    action: impl FnOnce(&mut Cluster<'_>),
+) -> [Rate; 2] {
+    let began = cluster.sim.now();
+    let before: Vec<_> = cluster.all_hosts().map(|host| cluster.sim.sent_by(host)).collect();
+    action(cluster);
+    let seconds = cluster.sim.now().since(began).as_secs_f64();
+    let leaders: Vec<_> = (0..shards)
+        .map(|shard| cluster.leader_among(&hosts_of(shard)).expect("the shard has a leader"))
+        .collect();
+    let followers: Vec<_> = cluster.all_hosts().filter(|host| !leaders.contains(host)).collect();
+    let rates = [&leaders[..1], &leaders[1..], &followers].map(|hosts| {
+        let divisor = seconds * hosts.len() as f64;
+        hosts.iter().fold((0.0, 0.0), |sum: Rate, host| {
+            let (messages, bytes) = cluster.sim.sent_by(*host);
+            let (old_messages, old_bytes) = before[usize::from(host.0)];
+            (sum.0 + (messages - old_messages) as f64 / divisor, sum.1 + (bytes - old_bytes) as f64 / divisor)
+        })
+    });
+    let cells = rates.map(|(messages, bytes)| format!("{messages:.0} / {:.1}", bytes / 1000.0)).join(" | ");
+    let map_bytes = &cluster.await_shards(shards)["map_bytes"];
+    println!("| {shards} | {map_bytes} | {phase} | {seconds:.1} | {cells} |");
+    [rates[1], rates[2]]
+}
+
+/// Waits for the end without requests, because their replies would count as traffic.
+fn rebalance(cluster: &mut Cluster<'_>) {
+    let id = cluster.retry(|cluster| cluster.sharding("REBALANCE CONFIRM"))["id"].as_u64();
+    assert!(id.is_some(), "the new shards need slots");
+    let has_ended = |cluster: &mut Cluster<'_>| {
+        let is_informed = |host| cluster.sim.shard(host, CoreId(0)).last_operation() == id;
+        cluster.members().into_iter().all(is_informed).then_some(())
+    };
+    cluster.poll_for(Duration::from_secs(600), has_ended).expect("the rebalance ends");
+}
+
+fn measure_sizes(sizes: &[u16]) {
+    println!("\nThe last three columns are the messages / kB that one node sends per second.");
+    println!("| shards | map bytes | phase | seconds | coordinator's leader | other leader | follower |");
+    for &shards in sizes {
+        for_clusters_of(shards * SHARD_SIZE, 1, Faults::none(), |cluster| {
+            cluster.use_realistic_settings();
+            (0..shards - 1).for_each(|shard| add_shard(cluster, shard));
+            cluster.await_shards(shards - 1);
+            rebalance(cluster);
+            measure(cluster, shards, "adding the last shard", |cluster| {
+                add_shard(cluster, shards - 1);
+                cluster.run_for(1000 * MS);
+                cluster.await_shards(shards);
+                rebalance(cluster);
+            });
+            for shard in shards_in(&cluster.await_shards(shards)) {
+                assert!(
+                    [16_384 / shards, 16_384 / shards + 1].iter().any(|share| shard["slots"] == *share),
+                    "{shard}"
+                );
+            }
+            cluster.run_for(1000 * MS);
+            let [leader, follower] = measure(cluster, shards, "idle", |cluster| cluster.run_for(IDLE_PERIOD));
+            assert!(follower.0 < 60.0 && follower.1 < 5000.0, "an idle follower sends {follower:?}");
+            let links = f64::from(shards - 1);
+            assert!(
+                leader.0 < 120.0 + 3.0 * links && leader.1 < 10_000.0 + 100.0 * links,
+                "an idle leader sends {leader:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn idle_traffic_of_six_shards_is_small() {
+    measure_sizes(&[6]);
+}
+
+#[test]
+#[ignore = "it simulates 300 nodes, and needs an optimized build"]
+fn traffic_of_up_to_100_shards() {
+    measure_sizes(&[3, 10, 30, 100]);
+}
