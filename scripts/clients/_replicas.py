@@ -110,7 +110,7 @@ class Cluster(Processes):
             self.add(node, through=None if node == 1 else 1)
         self.settle()
 
-    def add(self, node: int, through: int | None) -> None:
+    def add(self, node: int, through: int | None, *options: object) -> None:
         """Starts a new node, which joins the cluster of the node `through`."""
         if self.has_namespaces:
             self.addresses[node] = (host(node), 6379)
@@ -118,7 +118,7 @@ class Cluster(Processes):
         else:
             self.addresses[node] = (own_host(), PORT)
             command = [self.program, "serve", "--listen", self.addresses[node][0], "--port", PORT]
-        command += ["--data", self.data(node), "--key-file", self.key, *self.options]
+        command += ["--data", self.data(node), "--key-file", self.key, *self.options, *options]
         self.commands[node] = command + (["--join", self.endpoint(through)] if through else [])
         self.start(node)
         until(lambda: self.check_running() or ask(self.addresses[node], "PING"), f"the start of node {node}")

@@ -1,0 +1,134 @@
+#!/usr/bin/env python3
+"""Grows a dht from one shard of three nodes to three shards and shrinks it to one, with faults while slots move.
+
+    replicated_resharding.py target/release/dht [--full] [--seed N] [--rounds N] [--faults N]
+
+Each node has its own network namespace, so the script needs root, iproute2 and iptables. The cluster clients of
+redis-py and ioredis send transactions throughout. The script fails if an acknowledged write is lost, the history is not
+strictly serializable, an operation does not end, a client does not recover, or the last nodes have different data.
+"""
+
+import argparse
+import itertools
+import random
+import time
+
+from _cluster_history import History
+from _namespaces import drop_packets, host, network
+from _replicas import FIRST_THREE, ask, default_loadgen, until
+from _server import unshared
+from _shards import ShardedCluster
+from replicated_faults import OPTIONS, Campaign, check_nodes
+
+MACHINES = range(1, 10)
+# These keys never change. At the slow rate, which applies until the last fault, a third of them moves in 17 s.
+BALLAST = {f"ballast:{number}": b"%01000d" % number for number in range(300)}
+SLOW_RATE = 6000
+
+
+class Resharding(Campaign):
+    """The inherited faults hit the source or the target of the current move, or the coordinator."""
+
+    def __init__(self, cluster: ShardedCluster, history: History, seed: int, faults: int):
+        super().__init__(cluster, seed, joins=0)
+        self.history = history
+        self.faults = faults
+        self.victim: list[int] = []
+        self.names = (f"s{number}" for number in itertools.count(1))
+        self.schedule = itertools.cycle(
+            [self.kill, self.isolate, self.kill, self.partition, self.cancel, self.kill, self.pause]
+        )
+
+    def leader_and_followers(self) -> list[int]:
+        leader = self.cluster.leader(self.victim)
+        return [leader, *(node for node in self.victim if node != leader)]
+
+    def isolate(self) -> None:
+        """Cuts nodes off from all other nodes. The clients still reach them."""
+        leader = self.cluster.leader(self.victim)
+        who, inside = self.random.choice([("a leader", [leader]), ("a shard", self.victim)])
+        self.note(f"isolation of {who}", inside)
+        outside = [machine for machine in MACHINES if machine not in inside]
+        for machine in MACHINES:
+            drop_packets(machine, outside if machine in inside else inside)
+        time.sleep(self.random.uniform(0.5, 3))
+        for machine in MACHINES:
+            drop_packets(machine, [])
+
+    def cancel(self) -> None:
+        self.note("cancellation", [])
+        self.cluster.await_end(self.cluster.sharding("CANCEL"))
+
+    def aim(self, plan: dict) -> bool:
+        """Chooses the victim once the operation has moved some slots. Returns false if it has no slots left."""
+
+        def has_begun() -> dict | None:
+            status = self.cluster.sharding("STATUS")
+            latest = status["operation"] or status["last_operation"]
+            return status if latest and latest["id"] >= plan["id"] and latest["slots_done"] else None
+
+        if not plan["moves"]:
+            return False
+        status = until(has_begun, "the first slots to move")
+        move = status["operation"] and status["operation"]["move"]
+        if move:
+            name = self.random.choice([*2 * [move["source"], move["target"]], status["coordinator"]])
+            self.victim = self.cluster.shards[name]
+        return bool(move)
+
+    def operate(self, *words: str) -> None:
+        for _ in range(self.faults):
+            # The request restarts a cancelled operation, and leaves a running one alone.
+            if self.aim(self.cluster.sharding(*words, "CONFIRM", "RATE", SLOW_RATE)):
+                time.sleep(self.random.uniform(0, 0.5))
+                next(self.schedule)()
+                self.history.await_progress()
+        self.cluster.await_end(self.cluster.sharding(*words, "CONFIRM", "RATE", 0))
+        self.history.await_progress()
+
+    def grow_and_shrink(self) -> None:
+        cluster = self.cluster
+        for _ in range(2):
+            cluster.add_shard(next(self.names), [node for node in MACHINES if node not in cluster.members][:3])
+        cluster.await_shards()
+        self.operate("REBALANCE")
+        until(lambda: all(shard["slots"] >= 5461 for shard in cluster.sharding("STATUS")["shards"]), "equal shares")
+        for name in self.random.sample(list(cluster.shards), 2):
+            self.operate("DRAIN", name)
+            cluster.remove_shard(name)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("dht")
+    parser.add_argument("--loadgen", help="the default is the loadgen in the directory of dht")
+    parser.add_argument("--full", action="store_true", help="use the second default of each count")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    parser.add_argument("--rounds", type=int, help="how often the cluster grows and shrinks; default: 1 or 5")
+    parser.add_argument("--faults", type=int, help="the faults in each rebalance and drain; default: 1 or 6")
+    arguments = parser.parse_args()
+    rounds, faults = (5, 6) if arguments.full else (1, 1)
+    unshared("--mount")
+    print(f"  --seed {arguments.seed}", flush=True)
+    with network(MACHINES), ShardedCluster(arguments.dht, *OPTIONS, has_namespaces=True) as cluster:
+        cluster.add_shard("s0", FIRST_THREE)
+        cluster.await_shards()
+        until(lambda: ask(cluster.any_address(), "MSET", *itertools.chain(*BALLAST.items())) == b"OK", "the ballast")
+        history = History([(host(machine), 6379) for machine in MACHINES])
+        campaign = Resharding(cluster, history, arguments.seed, arguments.faults or faults)
+        with history.recording():
+            history.await_progress()
+            for _ in range(arguments.rounds or rounds):
+                campaign.grow_and_shrink()
+        for fault, count in sorted(campaign.done.items()):
+            print(f"  {count:4} {fault}")
+        for client, outcomes in history.outcomes.items():
+            print(f"  {client}: {dict(outcomes)}", flush=True)
+        assert campaign.done, "no fault has hit a move"
+        history.check(arguments.loadgen or default_loadgen(arguments.dht), cluster.folder / "history.txt")
+        until(lambda: ask(cluster.any_address(), "MGET", *BALLAST) == list(BALLAST.values()), "the unchanged ballast")
+        check_nodes(cluster)
+
+
+if __name__ == "__main__":
+    main()
