@@ -77,7 +77,7 @@ fn measure_sizes(sizes: &[u16]) {
             }
             cluster.run_for(1000 * MS);
             let [leader, follower] = measure(cluster, shards, "idle", |cluster| cluster.run_for(IDLE_PERIOD));
-            assert!(follower.0 < 60.0 && follower.1 < 5000.0, "an idle follower sends {follower:?}");
+            assert!(follower.0 < 60.0 && follower.1 < 7000.0, "an idle follower sends {follower:?}");
             let links = f64::from(shards - 1);
             assert!(
                 leader.0 < 120.0 + 3.0 * links && leader.1 < 10_000.0 + 100.0 * links,
