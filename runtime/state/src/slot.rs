@@ -14,6 +14,7 @@ impl Slot {
 
     /// Returns the slot with this number, or `None` if the number is not below [`Slot::COUNT`].
     #[must_use]
+    #[inline]
     pub const fn new(number: u16) -> Option<Self> {
         if (number as usize) < Self::COUNT { Some(Self(number)) } else { None }
     }
@@ -32,6 +33,7 @@ impl Slot {
 
     /// Returns the slot number as an index.
     #[must_use]
+    #[inline]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
@@ -47,6 +49,23 @@ impl Slot {
 pub struct SlotSet(Box<[u64; Slot::COUNT / 64]>);
 
 impl SlotSet {
+    /// Returns the set of the slots whose numbers are in `ranges`. For long ranges, this is much faster than collecting the slots.
+    ///
+    /// # Panics
+    /// If a number is not below [`Slot::COUNT`].
+    #[must_use]
+    pub fn from_ranges(ranges: impl IntoIterator<Item = core::ops::RangeInclusive<u16>>) -> Self {
+        let mut bits = Box::new([0; Slot::COUNT / 64]);
+        for range in ranges {
+            for word in range.start() / 64..=range.end() / 64 {
+                let skipped_low = range.start().saturating_sub(word * 64);
+                let skipped_high = (word * 64 + 63).saturating_sub(*range.end());
+                bits[usize::from(word)] |= (u64::MAX << skipped_low) & (u64::MAX >> skipped_high);
+            }
+        }
+        Self(bits)
+    }
+
     /// Returns whether the set contains `slot`.
     #[must_use]
     #[inline]
@@ -143,6 +162,15 @@ mod tests {
         let is_in = |slot: &Slot| slot.number() % 7 == 3 || slot.number() > 16_380;
         let set: SlotSet = Slot::all().filter(is_in).collect();
         assert!(Slot::all().all(|slot| set.contains(slot) == is_in(&slot)));
+    }
+
+    #[test]
+    fn slot_set_contains_exactly_the_slots_of_its_ranges() {
+        let ranges = [0..=0, 5..=9, 63..=64, 128..=191, 200..=1000, 16_000..=16_383];
+        let set = SlotSet::from_ranges(ranges.clone());
+        for slot in Slot::all() {
+            assert_eq!(set.contains(slot), ranges.iter().any(|range| range.contains(&slot.number())));
+        }
     }
 
     #[test]

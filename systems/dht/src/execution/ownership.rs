@@ -103,7 +103,8 @@ impl Engine {
     /// Recomputes the states of the slots, and lets waiting clients try again.
     pub(super) fn update_slot_states(&mut self) {
         let unavailable = self.absent_slots(&self.ownership.stored).union(&self.ownership.closed);
-        self.ownership.unavailable = (!unavailable.is_empty()).then(|| unavailable.slots().collect());
+        self.ownership.unavailable =
+            (!unavailable.is_empty()).then(|| SlotSet::from_ranges(unavailable.ranges()));
         self.ownership.version += 1;
         self.replicated.iter_mut().for_each(|state| state.has_changed = true);
     }

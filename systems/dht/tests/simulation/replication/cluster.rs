@@ -106,7 +106,7 @@ pub(super) struct Cluster<'a> {
     pub(super) rng: Rng,
     hosts: Vec<Host>,
     pub(super) has_cluster_clients: bool,
-    cores_max: u64,
+    pub(super) cores_max: u64,
     check_interval: Duration,
     pub(super) tail_bytes: usize,
     pub(super) job_queues: Vec<String>,

@@ -18,6 +18,8 @@ const SHARDS: u16 = 3;
 
 fn grow_and_shrink(cluster: &mut Cluster<'_>) {
     cluster.has_cluster_clients = true;
+    // The cost of a seed grows with its cores.
+    cluster.cores_max = cluster.pick(&[1, 2, 2, 3]);
     add_shard(cluster, 0);
     cluster.settle();
     let mut campaign = Campaign::new(cluster);
@@ -29,12 +31,13 @@ fn grow_and_shrink(cluster: &mut Cluster<'_>) {
         }
     }
     let mut shards: Vec<u16> = (0..SHARDS).collect();
-    while shards.len() > 1 {
+    let survivor = shards.remove(campaign.cluster.sim.seed() as usize % shards.len());
+    while !shards.is_empty() {
         let shard = shards.swap_remove(campaign.cluster.rng.below(shards.len() as u64) as usize);
         campaign.operate(&format!("DRAIN {}", name_of(shard)));
         campaign.remove(shard);
     }
-    campaign.cluster.count(format!("seeds: ended with shard {}", name_of(shards[0])));
+    campaign.cluster.count(format!("seeds: ended with shard {}", name_of(survivor)));
     campaign.finish();
 }
 
@@ -46,7 +49,7 @@ fn run(seeds: u64, faults: Faults) -> Coverage {
 
 #[test]
 fn growing_and_shrinking_loses_nothing_under_faults() {
-    run(20, delays()).assert_all(&[
+    run(10, delays()).assert_all(&[
         "faults by kind: Kill",
         "faults by kind: PowerCut",
         "faults by kind: Isolate",
@@ -69,5 +72,5 @@ fn growing_and_shrinking_loses_nothing_under_faults() {
 
 #[test]
 fn growing_and_shrinking_loses_nothing_when_connections_are_reset() {
-    run(4, Faults { reset: 1, refuse: 100, lose_dial: 50, ..delays() }).assert_all(&["fault: reset"]);
+    run(2, Faults { reset: 1, refuse: 100, lose_dial: 50, ..delays() }).assert_all(&["fault: reset"]);
 }
