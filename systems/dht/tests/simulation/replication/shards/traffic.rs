@@ -54,10 +54,19 @@ fn rebalance(cluster: &mut Cluster<'_>) {
     cluster.poll_for(Duration::from_secs(600), has_ended).expect("the rebalance ends");
 }
 
-fn measure_sizes(sizes: &[u16]) {
+/// Returns the numbers of shards in `RINGWISE_SHARDS`, which are separated by commas.
+#[allow(clippy::disallowed_methods, reason = "the user selects the sizes; services never see this variable")]
+fn sizes() -> Vec<u16> {
+    let text = std::env::var("RINGWISE_SHARDS").unwrap_or_else(|_| "6".to_owned());
+    let parse = |size: &str| size.parse().ok().filter(|size| *size >= 3);
+    text.split(',').map(|size| parse(size).expect("RINGWISE_SHARDS lists numbers of at least 3")).collect()
+}
+
+#[test]
+fn idle_traffic_grows_only_with_the_links_of_a_leader() {
     println!("\nThe last three columns are the messages / kB that one node sends per second.");
     println!("| shards | map bytes | phase | seconds | coordinator's leader | other leader | follower |");
-    for &shards in sizes {
+    for shards in sizes() {
         for_clusters_of(shards * SHARD_SIZE, 1, Faults::none(), |cluster| {
             cluster.use_realistic_settings();
             (0..shards - 1).for_each(|shard| add_shard(cluster, shard));
@@ -85,15 +94,4 @@ fn measure_sizes(sizes: &[u16]) {
             );
         });
     }
-}
-
-#[test]
-fn idle_traffic_of_six_shards_is_small() {
-    measure_sizes(&[6]);
-}
-
-#[test]
-#[ignore = "it simulates 300 nodes, and needs an optimized build"]
-fn traffic_of_up_to_100_shards() {
-    measure_sizes(&[3, 10, 30, 100]);
 }
