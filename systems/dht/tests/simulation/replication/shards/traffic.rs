@@ -84,7 +84,8 @@ fn idle_traffic_grows_only_with_the_links_of_a_leader() {
                     "{shard}"
                 );
             }
-            cluster.run_for(1000 * MS);
+            // The coordinator records the new members in a later map, and a larger cluster does so less often.
+            cluster.run_for(1000 * MS + 50 * MS * u32::from(shards));
             let [leader, follower] = measure(cluster, shards, "idle", |cluster| cluster.run_for(IDLE_PERIOD));
             assert!(follower.0 < 60.0 && follower.1 < 7000.0, "an idle follower sends {follower:?}");
             let links = f64::from(shards - 1);
