@@ -22,6 +22,7 @@ use crate::execution::transaction::{Queued, WatchedKeys};
 use crate::keyspace::directory::TopicKind;
 use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::Error;
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Context, CoreId, Instant, ReplyQueue, Ticket};
 use std::sync::Arc;
@@ -121,6 +122,9 @@ pub(crate) struct Multi {
     pub(crate) tracks_all_reads: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
+    /// The reply to the EXEC of a failed transaction that another node has forwarded. It names the first refusal, because the client
+    /// receives no other reply from this node.
+    pub(crate) forwarded_abort: Option<Error>,
 }
 
 /// A blocking command that has no reply yet.

@@ -86,6 +86,9 @@ impl Dht {
         }
         if let Some(multi) = &mut session.multi {
             multi.has_failed = true;
+            if session.routing.entry_node.is_some() {
+                multi.forwarded_abort.get_or_insert_with(|| error.aborts_exec());
+            }
         }
         self.refuse(session, error);
     }
@@ -116,11 +119,12 @@ impl Dht {
             self.end_multi(session);
             return Err(error.aborts_exec());
         }
-        let Multi { queued, deferred, needs_transaction, has_failed, .. } =
+        let Multi { queued, deferred, needs_transaction, has_failed, forwarded_abort, .. } =
             *session.multi.take().ok_or("ERR EXEC without MULTI")?;
         if has_failed {
             self.unwatch(session);
-            return Err("EXECABORT Transaction discarded because of previous errors.".into());
+            return Err(forwarded_abort
+                .unwrap_or_else(|| "EXECABORT Transaction discarded because of previous errors.".into()));
         }
         if self.is_routed(session) {
             let is_handled = self.route_transaction(session, &queued.requests, cx);
