@@ -41,7 +41,12 @@ app.conf.broker_transport_options = {
     "unacked_mutex_expire": 1,
     "unacked_restore_interval": 1,
     "unacked_restore_throttle": 1,
+    # The pause can begin after a worker has popped a job and before it has recorded the job as unacknowledged. The job
+    # is then lost unless the worker repeats that write. This option also makes redis-py retry on a closed connection.
+    "retry_on_timeout": True,
 }
+# Redis may also stop while a result is being read or written.
+app.conf.result_backend_always_retry = True
 
 
 @app.task(name="square", acks_late=True)
