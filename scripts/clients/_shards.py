@@ -5,9 +5,20 @@ import random
 import shutil
 from collections.abc import Iterable
 
-from _replicas import WAIT_SECONDS_MAX, Cluster, ask, until
+from _replicas import PORT, WAIT_SECONDS_MAX, Cluster, ask, until
+from _resp import Wire, decoded, encoded
 
 REMOVED_STATUS = 2
+CLUSTER_PORT = PORT + 1
+
+
+def stream(*lines: str) -> bytes:
+    return b"".join(encoded(line.encode().split()) for line in lines)
+
+
+def pipeline(wire: Wire, *lines: str) -> list:
+    wire.send(stream(*lines))
+    return [decoded(wire.reply()) for _ in lines]
 
 
 class ShardedCluster(Cluster):
@@ -19,6 +30,13 @@ class ShardedCluster(Cluster):
         self.shards[name] = list(nodes)
         for node in self.shards[name]:
             self.add(node, next(iter(self.addresses), None), "--shard", name)
+
+    def launch(self, node: int, shard: str, *options: object) -> None:
+        """Starts a node, and waits until it serves keys and all nodes know it. The first node joins itself."""
+        self.shards.setdefault(shard, []).append(node)
+        self.add(node, next(iter(self.addresses), node), "--shard", shard, *options)
+        until(lambda: self.check_running() or self.ask(node, "GET", "absent") is None, f"node {node}")
+        self.await_agreement()
 
     def remove_shard(self, name: str) -> None:
         """Removes a drained shard, waits for its nodes to exit, and deletes their data."""
@@ -37,12 +55,25 @@ class ShardedCluster(Cluster):
     def any_address(self) -> tuple[str, int]:
         return self.addresses[random.choice([node for nodes in self.shards.values() for node in nodes])]
 
-    def sharding(self, *words: object) -> dict:
-        """Repeats a subcommand on random nodes until it succeeds, and returns the reply."""
+    def at(self, node: int, port: int = CLUSTER_PORT) -> tuple[str, int]:
+        return self.addresses[node][0], port
+
+    def connect(self, node: int, port: int | None = None) -> Wire:
+        """Opens a connection whose timeout exceeds the time for which a node may delay a request."""
+        wire = Wire(self.at(node, port) if port else self.addresses[node])
+        wire.socket.settimeout(WAIT_SECONDS_MAX)
+        return wire
+
+    def ask(self, node: int, *words: object):
+        with self.connect(node) as wire:
+            return decoded(wire.ask(*words))
+
+    def sharding(self, *words: object, node: int | None = None) -> dict:
+        """Repeats a subcommand on `node`, or on random nodes, until it succeeds, and returns the reply."""
 
         def attempt() -> dict | None:
             self.check_running()
-            reply = ask(self.any_address(), "SHARDING", *words)
+            reply = ask(self.addresses[node] if node else self.any_address(), "SHARDING", *words)
             assert reply.startswith((b"{", b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING")), (words, reply)
             return json.loads(reply) if reply.startswith(b"{") else None
 
@@ -66,3 +97,25 @@ class ShardedCluster(Cluster):
             return last if last and last["id"] >= (plan["id"] or 0) else None
 
         return until(ended, f"the end of {plan}", seconds_max)
+
+    def await_agreement(self) -> None:
+        """Waits until the running nodes have the same map, and each of them sees all leaders and all other nodes."""
+
+        def is_complete(status: dict) -> bool:
+            members = [member for shard in status["shards"] if shard["leader"] for member in shard["members"]]
+            return sum(member["reachable"] for member in members) == len(self.processes)
+
+        def agree() -> bool:
+            statuses = [self.sharding("STATUS", node=node) for node in self.processes]
+            return len({status["epoch"] for status in statuses}) == 1 and all(map(is_complete, statuses))
+
+        until(agree, "all nodes to agree on the map")
+
+    def move(self, node: int, *words: object) -> None:
+        """Requests a rebalance or a drain through a node, and waits until all nodes know that it has ended."""
+        plan = self.sharding(*words, "CONFIRM", node=node)
+        assert self.await_end(plan)["id"] == plan["id"], plan
+        self.await_agreement()
+
+    def await_blocked(self, node: int, count: int) -> None:
+        until(lambda: b"blocked_clients:%d\r" % count in self.ask(node, "INFO", "clients"), f"{count} blocked clients")

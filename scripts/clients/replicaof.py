@@ -12,8 +12,9 @@ from _ports import claim
 from _redis_server import Redis
 from _replicaof import Address, await_error, catch_up, check_equal, follow, info
 from _replicas import WAIT_SECONDS_MAX, Cluster, Processes, ask, until
-from _resp import Wire, decoded, encoded
+from _resp import Wire, decoded
 from _server import Server, run
+from _shards import stream
 from redis_files import ask_all
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
@@ -30,10 +31,6 @@ def promote(address: Address) -> bytes:
     return ask(address, "REPLICAOF", "NO", "ONE")
 
 
-def stream(*lines: str) -> bytes:
-    return b"".join(encoded(line.encode().split()) for line in lines)
-
-
 @contextlib.contextmanager
 def scripted_primary(replica: Address) -> Iterator[socket.socket]:
     """Lets dht follow a socket, which has sent all of a snapshot except for RDB_END."""
@@ -42,6 +39,7 @@ def scripted_primary(replica: Address) -> Iterator[socket.socket]:
         assert ask(replica, "REPLICAOF", *listener.getsockname()) == b"OK"
         with listener.accept()[0] as link:
             link.settimeout(WAIT_SECONDS_MAX)
+            link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             link.sendall(b"+OK\r\n" * 4 + b"+FULLRESYNC %b 0\r\n" % (b"a" * 40))
             link.sendall(b"$%d\r\n%b" % (len(RDB_START + RDB_END), RDB_START))
             until(lambda: info(replica)["replicaof_copy"] == "partial", "the first key")
@@ -95,9 +93,11 @@ def test_only_the_primary_expires_keys_and_promotion_applies_whole_transactions(
         for _ in range(50):
             link.sendall(stream("MULTI", "INCR a", "INCR b", "EXEC") * 200)
             assert len(set(decoded(client.ask("MGET", "a", "b")))) == 1
-        link.sendall(stream("MULTI", "INCR a"))
+        # A promotion applies only the bytes that have arrived, so none may queue behind a full TCP window.
+        until(lambda: ask(dht.resp, "GET", "b") == b"10000", "the transactions")
+        link.sendall(stream("MULTI", "INCR a", "INCR b", "EXEC") * 200 + stream("MULTI", "INCR a"))
         assert promote(dht.resp) == b"OK"
-        assert ask(dht.resp, "MGET", "late", "a", "b") == [b"2", b"10000", b"10000"]
+        assert ask(dht.resp, "MGET", "late", "a", "b") == [b"2", b"10200", b"10200"]
         until(lambda: ask(dht.resp, "DBSIZE") == 4, "the expiry")
 
 
@@ -238,8 +238,10 @@ def test_new_leader_carries_on() -> None:
         until(lambda: through_any("REPLICAOF", "NO", "ONE") == b"OK", "the promotion")
         until(lambda: through_any("MGET", *(f"n{number}" for number in range(7))) == [b"500"] * 7, "the counters")
         until(lambda: through_any("SET", "a", 1) == b"OK", "a write")
-        cluster.options = ("--shard", "second")
-        cluster.add(4, through=cluster.leader())
+        # A leader creates the second shard only after it has seen the version of every member.
+        [killed] = set(cluster.members) - set(cluster.processes)
+        cluster.start(killed)
+        cluster.add(4, cluster.leader(), "--shard", "second")
         leader = cluster.addresses[cluster.leader(set(cluster.processes) - {4})]
         until(lambda: b"second" in ask(leader, "SHARDING", "STATUS"), "the second shard")
         until(lambda: b"several shards" in ask(leader, "REPLICAOF", *redis.resp), "the refusal")

@@ -102,12 +102,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("dht")
     parser.add_argument("--loadgen", help="the default is the loadgen in the directory of dht")
-    parser.add_argument("--full", action="store_true", help="use the second default of each count")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    parser.add_argument("--full", action="store_true", help="use the second default of each option")
+    parser.add_argument("--seed", type=int, help="default: 2 or a random seed")
     parser.add_argument("--rounds", type=int, help="how often the cluster grows and shrinks; default: 1 or 5")
     parser.add_argument("--faults", type=int, help="the faults in each rebalance and drain; default: 1 or 6")
     arguments = parser.parse_args()
     rounds, faults = (5, 6) if arguments.full else (1, 1)
+    if arguments.seed is None:
+        # With the fixed seed, the first fault kills the leader of the source.
+        arguments.seed = random.randrange(1 << 32) if arguments.full else 2
     unshared("--mount")
     print(f"  --seed {arguments.seed}", flush=True)
     with network(MACHINES), ShardedCluster(arguments.dht, *OPTIONS, has_namespaces=True) as cluster:

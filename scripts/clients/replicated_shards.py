@@ -73,9 +73,11 @@ def count_keys(machine: Machine, name: str) -> int:
 
 
 def a_second_shard_replaces_the_first(machine: Machine) -> None:
-    machine.start("a1", "--key-file key --shard a")
+    # An election in shard b could lose the reply to DRAIN or REMOVE, and a repeated request gets a different reply.
+    timeout = "--election-timeout 1s"
+    machine.start("a1", f"--key-file key --shard a {timeout}")
     for name in ("b1", "b2", "b3"):
-        join(machine, name, "a1")
+        join(machine, name, "a1", timeout)
     expect_shards(machine, "a1", "b1", "b2", "b3")
     write_keys(machine, "b2")
     assert operate(machine, "b3", "DRAIN a")["moves"] == [{"source": "a", "target": "b", "slots": 16384, "keys": KEYS}]

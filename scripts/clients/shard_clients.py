@@ -5,7 +5,6 @@ Each shard has one voter and one learner, so the leaders never change, however s
 
 import contextlib
 import itertools
-import json
 import os
 import struct
 import subprocess
@@ -17,46 +16,25 @@ from pathlib import Path
 
 import redis
 from _certificates import Authority
-from _ports import own_host
-from _replicas import PORT, WAIT_SECONDS_MAX, Cluster, ask, until
-from _resp import Error, Wire, decoded, encoded
+from _replicas import PORT, WAIT_SECONDS_MAX, ask, until
+from _resp import Error, Wire, decoded
 from _server import run
+from _shards import CLUSTER_PORT, ShardedCluster, pipeline, stream
 from redis.crc import key_slot
 
 HERE = Path(__file__).resolve().parent
 NODE_MODULES = Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
-CLUSTER_PORT, FRAME_PORT, TLS_PORT = PORT + 1, PORT + 2, PORT + 3
+FRAME_PORT, TLS_PORT = PORT + 2, PORT + 3
 A, A_REPLICA, B, B_REPLICA = NODES = (1, 2, 3, 4)
 KEYS = [f"key:{number}" for number in range(200)]
 
 
-class Shards(Cluster):
-    def launch(self, node: int, *options: object) -> None:
-        host, _ = self.addresses.setdefault(node, (own_host(), PORT))
-        command = [self.program, "serve", "--listen", host, "--port", PORT, "--frame-port", FRAME_PORT, *options]
-        command += ["--data", self.data(node), "--key-file", self.key, "--shard", "a" if node < B else "b"]
-        self.spawn(node, [*command, "--join", self.endpoint(A), "--election-timeout", "500ms"])
-        until(lambda: self.check_running() or self.ask(node, "GET", "absent") is None, f"node {node}")
-
-    def ask(self, node: int, *words: object):
-        return ask(self.addresses[node], *words)
-
-    def at(self, node: int, port: int = CLUSTER_PORT) -> tuple[str, int]:
-        return self.addresses[node][0], port
-
-    def move(self, *words: str) -> None:
-        def begin() -> bytes | None:
-            reply = self.ask(B, "SHARDING", *words, "CONFIRM")
-            return None if reply.startswith((b"TRYAGAIN", b"CLUSTERDOWN")) else reply
-
-        plan = until(begin, "the coordinator to reach all shards")
-        assert not isinstance(plan, Error), plan
-        number = json.loads(plan)["id"]
-
-        def has_ended(node: int) -> bool:
-            return (json.loads(self.ask(node, "SHARDING", "STATUS"))["last_operation"] or {}).get("id") == number
-
-        until(lambda: all(map(has_ended, self.processes)), "the end of the moves")
+class Shards(ShardedCluster):
+    def launch_all(self, nodes: tuple[int, ...], *options: object) -> None:
+        for node in nodes:
+            self.launch(
+                node, "a" if node < B else "b", "--frame-port", FRAME_PORT, "--election-timeout", "500ms", *options
+            )
 
     def key_of(self, leader: int) -> str:
         slots = self.ask(A, "CLUSTER", "SLOTS")
@@ -67,22 +45,9 @@ class Shards(Cluster):
         return f"MOVED {key_slot(key.encode())} {self.at(node)[0]}:{port}".encode()
 
 
-def send(wire: Wire, *lines: str) -> None:
-    wire.send(b"".join(encoded(line.encode().split()) for line in lines))
-
-
-def pipeline(wire: Wire, *lines: str) -> list:
-    send(wire, *lines)
-    return [decoded(wire.reply()) for _ in lines]
-
-
 def output(*command: object) -> str:
     environment = {**os.environ, "NODE_PATH": str(NODE_MODULES)}
     return subprocess.check_output(list(map(str, command)), text=True, timeout=WAIT_SECONDS_MAX, env=environment)
-
-
-def await_blocked(shards: Shards, node: int, count: int) -> None:
-    until(lambda: b"blocked_clients:%d\r" % count in shards.ask(node, "INFO", "clients"), f"{count} blocked clients")
 
 
 @contextlib.contextmanager
@@ -91,7 +56,7 @@ def counting(shards: Shards) -> Iterator[None]:
     stop = threading.Event()
 
     def count(node: int) -> None:
-        with Wire(shards.addresses[node]) as wire:
+        with shards.connect(node) as wire:
             _, first = pipeline(wire, f"SELECT {node}", f"GET {KEYS[0]}")
             for base in itertools.count(int(first or 0), 3):
                 lines = [line for key in KEYS for line in (f"INCR {key}", "MULTI", f"INCR {key}", "EXEC")]
@@ -146,7 +111,7 @@ def check_redirects(shards: Shards) -> None:
 
 def check_forwarding(shards: Shards, node: int) -> None:
     own, other = shards.key_of(A), shards.key_of(B)
-    with Wire(shards.addresses[node]) as wire, redis.Redis(*shards.addresses[node], db=9) as client:
+    with shards.connect(node) as wire, redis.Redis(*shards.addresses[node], db=9) as client:
         assert pipeline(wire, "SELECT 9", "FLUSHDB", "RANDOMKEY", f"GET {other}") == [b"OK", b"OK", None, None]
         assert pipeline(wire, *(f"SET {key} 5" for key in KEYS), "DBSIZE", "WAIT 1 0")[-2:] == [len(KEYS), 1]
         assert sorted(client.keys()) == sorted(client.scan_iter()) == sorted(key.encode() for key in KEYS)
@@ -164,23 +129,23 @@ def check_forwarding(shards: Shards, node: int) -> None:
         large = os.urandom(1 << 20)
         assert client.set(other, large)
         assert pipeline(wire, *[f"GET {own}", f"GET {other}"] * 10) == [b"3", large] * 10
-        send(wire, "CLIENT REPLY SKIP", f"DEL {other}")
+        wire.send(stream("CLIENT REPLY SKIP", f"DEL {other}"))
         assert wire.ask("HELLO", 3) and wire.ask("GET", other) == b"_\r\n"
-    with Wire(shards.addresses[node]) as wire:
-        send(wire, f"BLPOP {{{other}}}:abandoned 0", "PING")
-        await_blocked(shards, B, 1)
-    await_blocked(shards, B, 0)
+    with shards.connect(node) as wire:
+        wire.send(stream(f"BLPOP {{{other}}}:abandoned 0", "PING"))
+        shards.await_blocked(B, 1)
+    shards.await_blocked(B, 0)
     with Wire(shards.at(node, FRAME_PORT)) as wire:
         wire.send(struct.pack(">I", 4 + len(other)) + f"get {other}".encode())
         assert wire.socket.makefile("rb").read(5) == b"\0\0\0\x011"
 
 
 def check_a_message_follows_earlier_writes(shards: Shards) -> None:
-    with Wire(shards.addresses[A]) as subscriber, Wire(shards.addresses[A]) as writer:
+    with shards.connect(A) as subscriber, shards.connect(A) as writer:
         subscriber.ask("SUBSCRIBE", "news")
         assert shards.ask(B, "CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
-        send(writer, f"SET {shards.key_of(B)} 1", "PUBLISH news written")
-        await_blocked(shards, B, 1)
+        writer.send(stream(f"SET {shards.key_of(B)} 1", "PUBLISH news written"))
+        shards.await_blocked(B, 1)
         shards.ask(A, "PUBLISH", "news", "paused")
         shards.ask(B, "CLIENT", "UNPAUSE")
         assert [decoded(subscriber.reply())[2] for _ in range(2)] == [b"paused", b"written"]
@@ -198,23 +163,23 @@ def check_sentinel_discovery(shards: Shards) -> None:
 def check_clients_follow_a_drain(shards: Shards) -> None:
     tag = "{" + shards.key_of(B) + "}"
     with contextlib.ExitStack() as stack:
-        plain = [stack.enter_context(Wire(shards.addresses[node])) for node in NODES]
+        plain = [stack.enter_context(shards.connect(node)) for node in NODES]
         redirected, subscriber, watcher = (
             stack.enter_context(Wire(at)) for at in (shards.at(B), shards.at(B), shards.addresses[A])
         )
         for wire in (*plain, redirected):
-            send(wire, f"BLPOP {tag}:list 600", "PING")
-        reader = stack.enter_context(Wire(shards.addresses[A]))
-        send(reader, f"XREAD BLOCK 600000 STREAMS {tag}:stream $")
-        await_blocked(shards, B, len(plain) + 2)
+            wire.send(stream(f"BLPOP {tag}:list 600", "PING"))
+        reader = stack.enter_context(shards.connect(A))
+        reader.send(stream(f"XREAD BLOCK 600000 STREAMS {tag}:stream $"))
+        shards.await_blocked(B, len(plain) + 2)
         subscriber.ask("SSUBSCRIBE", tag)
-        plain_subscriber = stack.enter_context(Wire(shards.addresses[B_REPLICA]))
+        plain_subscriber = stack.enter_context(shards.connect(B_REPLICA))
         plain_subscriber.ask("SSUBSCRIBE", tag)
         watcher.ask("WATCH", tag)
         scan = stack.enter_context(redis.Redis(*shards.addresses[B])).scan_iter()
         scanned = set(itertools.islice(scan, len(KEYS) * 3 // 4))
         with counting(shards):
-            shards.move("DRAIN", "b")
+            shards.move(B, "DRAIN", "b")
         assert scanned | set(scan) == set(shards.ask(A, "KEYS", "*"))
         assert decoded(redirected.reply()) == shards.moved(tag, A)
         assert decoded(subscriber.reply()) == [b"sunsubscribe", tag.encode(), 0]
@@ -233,20 +198,19 @@ def check_a_lost_shard_fails_only_its_keys(shards: Shards) -> None:
     shards.kill(B)
     until(lambda: b"master,fail" in shards.ask(A_REPLICA, "CLUSTER", "NODES"), "the failure flag")
     for node in (A, B_REPLICA):
-        with Wire(shards.addresses[node]) as wire:
+        with shards.connect(node) as wire:
             refused, value, size = pipeline(wire, f"INCR {lost}", f"GET {kept}", "DBSIZE")
             assert refused.startswith(b"CLUSTERDOWN") and value == b"1" and isinstance(size, Error), (refused, value)
 
 
 def test_clients_of_two_shards() -> None:
     with Shards(sys.argv[1]) as shards:
-        for node in NODES:
-            shards.launch(node, "--cluster-client-port", CLUSTER_PORT)
+        shards.launch_all(NODES, "--cluster-client-port", CLUSTER_PORT)
         assert shards.ask(B_REPLICA, "MSET", *(word for key in KEYS for word in (key, 1))) == b"OK"
-        with Wire(shards.addresses[A_REPLICA]) as wire:
+        with shards.connect(A_REPLICA) as wire:
             assert pipeline(wire, "MULTI", "SELECT 1", "MGET a b", "EXEC")[-1] == [b"OK", [None, None]]
         with counting(shards):
-            shards.move("REBALANCE")
+            shards.move(B, "REBALANCE")
         check_cluster_tools(shards)
         check_redirects(shards)
         for node in (A, A_REPLICA):
@@ -254,7 +218,7 @@ def test_clients_of_two_shards() -> None:
         check_a_message_follows_earlier_writes(shards)
         check_sentinel_discovery(shards)
         check_clients_follow_a_drain(shards)
-        shards.move("REBALANCE", "INCLUDE", "b")
+        shards.move(B, "REBALANCE", "INCLUDE", "b")
         check_a_lost_shard_fails_only_its_keys(shards)
 
 
@@ -263,8 +227,7 @@ def test_the_cluster_client_port_accepts_tls() -> None:
     options = ["--cluster-client-port", CLUSTER_PORT, "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
     tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
     with Shards(sys.argv[1]) as shards:
-        for node in (A, B):
-            shards.launch(node, *options)
+        shards.launch_all((A, B), *options)
         for port, expected in ((TLS_PORT, 1), (CLUSTER_PORT, 2)):
             with redis.RedisCluster(*shards.at(B, port), **tls) as client:
                 assert client.incr("key") == expected and client.get_node_from_key("key").port == CLUSTER_PORT
@@ -278,14 +241,13 @@ def test_the_ordinary_ports_can_be_announced() -> None:
     with Shards(sys.argv[1]) as shards:
         users = shards.folder / "users.acl"
         users.write_text("user default on nopass ~* &* +@all\nuser reader on >secret ~* +get +eval\n")
-        for node in (A, B):
-            shards.launch(node, *options, "--tls-links", "off", "--aclfile", users)
-        with Wire(shards.addresses[B]) as wire:
+        shards.launch_all((A, B), *options, "--tls-links", "off", "--aclfile", users)
+        with shards.connect(B) as wire:
             before, _, after = pipeline(wire, "INCR key", "CLUSTER SLOTS", "INCR key")
             assert (before, after) == (1, shards.moved("key", A, PORT))
         with redis.RedisCluster(*shards.at(B, TLS_PORT), **tls) as client:
             assert client.incr("key") == 2 and client.get_node_from_key("key").port == TLS_PORT
-        with Wire(shards.addresses[B]) as wire:
+        with shards.connect(B) as wire:
             assert pipeline(wire, "INCR key", "AUTH reader secret", "GET key") == [3, b"OK", b"3"]
             assert b"'del'" in wire.ask("EVAL", "return redis.call('del', KEYS[1])", 1, "key")
 

@@ -3,6 +3,7 @@
 Usage: shard_operations.py DHT
 """
 
+import hashlib
 import json
 import os
 import pty
@@ -12,7 +13,8 @@ import sys
 import urllib.request
 
 import redis
-from _replicas import WAIT_SECONDS_MAX, Cluster, ask, until
+from _replicas import WAIT_SECONDS_MAX, until
+from _shards import ShardedCluster
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -29,11 +31,7 @@ def library(name: str) -> str:
     return f"#!lua name={name}\nredis.register_function('{name}', function() return '{name}' end)"
 
 
-class Shards(Cluster):
-    def join(self, node: int, shard: str, through: int | None = MAIN) -> None:
-        self.options = ("--shard", shard)
-        self.add(node, through)
-
+class Shards(ShardedCluster):
     def client(self, node: int, **options) -> redis.Redis:
         options |= {"decode_responses": True, "socket_timeout": WAIT_SECONDS_MAX, "retry": Retry(NoBackoff(), 0)}
         return redis.Redis(*self.addresses[node], **options)
@@ -51,31 +49,25 @@ class Shards(Cluster):
     def begin(self, line: str, **streams) -> subprocess.Popen:
         return subprocess.Popen([self.program, "cluster", *line.split(), "--server", self.endpoint(B)], **streams)
 
-    def map(self, node: int) -> dict:
-        reply = ask(self.addresses[node], "SHARDING", "STATUS")
-        if not reply.startswith(b"{"):
-            raise ConnectionError(reply)
-        return json.loads(reply)
-
     def await_links(self) -> None:
+        self.await_agreement()
         for node in self.processes:
-            until(lambda at=node: sum(bool(shard["leader"]) for shard in self.map(at)["shards"]) == 3, "all leaders")
-            until(lambda at=node: isinstance(ask(self.addresses[at], "DBSIZE"), int), "all shards")
+            until(lambda at=node: isinstance(self.ask(at, "DBSIZE"), int), "all shards")
 
     def ready_address(self, node: int, name: str) -> str:
         return self.log(node).read_text().rpartition(f" {name}=")[2].split()[0]
 
 
 def new_shards_get_earlier_definitions(shards: Shards) -> None:
-    shards.join(MAIN, "main", through=None)
-    until(lambda: ask(shards.addresses[MAIN], "DBSIZE") == 0, "the first shard")
+    shards.add_shard("main", [MAIN])
+    until(lambda: shards.ask(MAIN, "DBSIZE") == 0, "the first shard")
     first = shards.client(MAIN)
     first.mset(dict.fromkeys(KEYS, VALUE))
     first.function_load(library("early"))
     first.execute_command("ACL SETUSER early on >secret ~* +@all -@admin")
     sha = first.script_load("return 1")
     for node, name in [(B, "b"), (C, "c"), (C_LEARNER, "c")]:
-        shards.join(node, name)
+        shards.add(node, MAIN, "--shard", name)
         shards.leader([min(node, C)])
     shards.await_links()
     for node in (B, C_LEARNER):
@@ -101,7 +93,7 @@ def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
     assert "add --yes" in shards.manage("rebalance", status=1)
     assert "no shard" in shards.manage("drain typo", status=1)
     for answer, status in [(b"\n", 1), (b"y\n", 0)]:
-        assert shards.map(MAIN)["operation"] is None
+        assert shards.sharding("STATUS", node=MAIN)["operation"] is None
         keyboard, terminal = pty.openpty()
         os.write(keyboard, answer)
         process = shards.begin("rebalance --rate 50 --detach", stdin=terminal, stdout=terminal, stderr=terminal)
@@ -128,6 +120,7 @@ def an_operation_outlives_its_watchers_and_nodes(shards: Shards) -> None:
     assert watchers[1].wait(WAIT_SECONDS_MAX) == 1
     assert "No rebalance" in shards.manage("cancel")
     assert "is complete" in shards.manage("rebalance --yes --rate 0")
+    shards.await_agreement()
     assert "No slots need to move" in shards.manage("rebalance")
     status = json.loads(shards.manage("status --json"))
     assert sorted(shard["slots"] for shard in status["shards"]) == [5461, 5461, 5462]
@@ -168,13 +161,33 @@ def acknowledged_definitions_are_on_all_shards(shards: Shards) -> None:
         assert all(client.evalsha(sha, 1, key) == name for key in SPREAD)
         client.acl_setuser(name)
         assert all(name in shards.client(other).acl_users() for other in (MAIN, B, C))
-    assert b"already exists" in ask(shards.addresses[B], "FUNCTION", "LOAD", library("early"))
+    assert b"already exists" in shards.ask(B, "FUNCTION", "LOAD", library("early"))
+
+
+def the_slowlog_of_another_shard_has_no_password_hash(shards: Shards) -> None:
+    client = shards.client(B)
+    digest = hashlib.sha256(b"hidden").hexdigest()
+    client.config_set("slowlog-log-slower-than", 0, "slowlog-max-len", 10_000)
+
+    def logged_updates() -> list:
+        # SLOWLOG records only one request of each event, so it may omit an update.
+        assert shards.ask(MAIN, "ACL", "DELUSER", "audited") in (0, 1)
+        assert shards.ask(MAIN, "ACL", "SETUSER", "audited", ">hidden") == b"OK"
+        until(lambda: digest in str(client.acl_list()), "the user")
+        requests = [entry[3] for entry in shards.ask(B, "SLOWLOG", "GET", -1)]
+        assert digest not in str(requests)
+        return [words[1:] for words in requests if words[:1] == [b"install-defs"]]
+
+    # SLOWLOG truncates long arguments, so the absence of one hash does not prove that updates are redacted.
+    updates = until(logged_updates, "an update of the users in SLOWLOG")
+    assert all(arguments == [b"(redacted)"] for arguments in updates), updates
+    client.config_set("slowlog-log-slower-than", -1)
 
 
 def cluster_clients_may_repeat_changes(shards: Shards) -> None:
     client = redis.RedisCluster(*shards.addresses[B])
     client.function_load(library("repeated"))
-    dump = ask(shards.addresses[B], "FUNCTION", "DUMP")
+    dump = shards.ask(B, "FUNCTION", "DUMP")
     client.function_delete("repeated")
     client.function_flush()
     client.function_restore(dump)
@@ -218,10 +231,15 @@ def one_shard_can_be_restored(shards: Shards) -> None:
     client.flushall()
     for target in ([shards.ready_address(B, "cluster")], [shards.endpoint(B), "--shard", "typo"]):
         shards.run("import", "-", "--to", *target, stdin=backup, status=2)
+    with redis.RedisCluster(*shards.addresses[B]) as router:
+        healthy = [key for key in SPREAD if router.get_node_from_key(key).host != shards.addresses[B][0]]
+    assert 0 < len(healthy) < len(SPREAD) and all(client.set(key, "newer") for key in healthy)
     shards.run("import", "-", "--to", shards.endpoint(MAIN), "--shard", "b", stdin=backup)
-    restored = client.dbsize()
+    assert [client.get(key) for key in SPREAD] == ["newer" if key in healthy else VALUE for key in SPREAD]
+    restored = client.dbsize() - len(healthy)
     shards.run("import", "-", "--to", shards.endpoint(MAIN), stdin=backup)
     assert restored == client.info("keyspace")["db0"]["keys"]
+    assert all(client.get(key) == VALUE for key in healthy)
 
 
 def an_absent_shard_catches_up(shards: Shards) -> None:
@@ -237,7 +255,7 @@ def an_absent_shard_catches_up(shards: Shards) -> None:
         shards.run("export", *options, shards.endpoint(C), status=5)
     assert b"only one shard" in shards.run("export", shards.data(B)).stderr
     shards.start(B)
-    until(lambda: ask(shards.addresses[B], "SCRIPT", "EXISTS", flushed, loaded) == [0, 1], "the scripts")
+    until(lambda: shards.ask(B, "SCRIPT", "EXISTS", flushed, loaded) == [0, 1], "the scripts")
     assert shards.client(B).acl_list() == client.acl_list()
     assert shards.client(B).function_list() == client.function_list()
     shards.await_links()
@@ -250,10 +268,10 @@ def scripts_need_no_coordinator(shards: Shards) -> None:
     assert shards.client(C).evalsha(sha, 0) == "meanwhile"
     shards.kill(B)
     shards.start(B)
-    until(lambda: ask(shards.addresses[B], "EVAL", "return 3", 0) == 3, "a restart without the coordinator")
-    assert ask(shards.addresses[C], "ACL", "SETUSER", "refused").startswith(b"CLUSTERDOWN")
+    until(lambda: shards.ask(B, "EVAL", "return 3", 0) == 3, "a restart without the coordinator")
+    assert shards.ask(C, "ACL", "SETUSER", "refused").startswith(b"CLUSTERDOWN")
     shards.start(MAIN)
-    until(lambda: ask(shards.addresses[MAIN], "SCRIPT", "EXISTS", sha) == [1], "the coordinator to catch up")
+    until(lambda: shards.ask(MAIN, "SCRIPT", "EXISTS", sha) == [1], "the coordinator to catch up")
     shards.await_links()
 
 
@@ -269,6 +287,7 @@ def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
     for node in (MAIN, C_LEARNER):
         assert shards.processes[node].wait(WAIT_SECONDS_MAX) == 2
         shards.kill(node)
+    shards.await_links()
     client = shards.client(B)
     client.function_load(library("late"))
     assert all(client.fcall(name, 1, key) == name for key in SPREAD for name in ("late", "repeated"))
@@ -276,10 +295,10 @@ def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
 
 def a_new_shard_is_never_open(shards: Shards) -> None:
     shards.client(B).config_set("requirepass", "secret")
-    shards.join(LATE, "late", through=B)
+    shards.add(LATE, B, "--shard", "late")
 
     def requires_password() -> bool:
-        reply = ask(shards.addresses[LATE], "ACL", "WHOAMI")
+        reply = shards.ask(LATE, "ACL", "WHOAMI")
         assert reply.startswith((b"NOAUTH", b"CLUSTERDOWN", b"LOADING")), reply
         return reply.startswith(b"NOAUTH")
 
@@ -296,6 +315,7 @@ STEPS = [
     an_operation_outlives_its_watchers_and_nodes,
     messages_arrive_once_and_in_order,
     acknowledged_definitions_are_on_all_shards,
+    the_slowlog_of_another_shard_has_no_password_hash,
     cluster_clients_may_repeat_changes,
     backups_cover_all_shards,
     one_shard_can_be_restored,
