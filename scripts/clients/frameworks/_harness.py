@@ -35,12 +35,12 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 
 @contextlib.contextmanager
-def worker(*command: str) -> Iterator[None]:
+def worker(*command: str) -> Iterator[subprocess.Popen]:
     """Runs a worker during the block, and then kills it and its children with SIGKILL. Prints its log on failure."""
     with tempfile.TemporaryFile("w+") as log:
         process = subprocess.Popen(command, cwd=pathlib.Path(__file__).parent, stdout=log, stderr=log)
         try:
-            yield
+            yield process
         except Exception:
             log.seek(0)
             print("".join(log.readlines()[-LOG_LINES_MAX:]))

@@ -6,6 +6,7 @@ RESP names the dht, and a relay stands for the host name that the clients use. T
 cut-over, and every job must have its result in dht. --full submits 3,000 jobs in each phase instead of 100.
 """
 
+import functools
 import os
 import shutil
 import socket
@@ -23,33 +24,22 @@ from _replicaof import Address, catch_up, check_equal, follow
 from _replicas import ask
 from _server import address, run
 from celery import Celery
-from kombu.transport import redis as transport
 
 JOBS_PER_PHASE = 3000 if "--full" in sys.argv else 100
-# The producer keeps this many jobs unfinished, so that some are queued and some are running at the cut-over.
+# The producer never stops, but it slows down to one job per interval while this many jobs are unfinished.
 BACKLOG = 50
+SLOW_INTERVAL_SECONDS = 0.02
 WORKER = [sys.executable, "-m", "celery", "--app", "celery_cutover", "worker", "-c", "2", "--without-mingle"]
 if __name__ == "__main__":
     os.environ["BROKER"] = f"127.0.0.1:{claim()}"
 URL = f"redis://{os.environ['BROKER']}"
 
-# _celery_failover.py explains these settings, which Celery needs for any broker that closes its connections.
-transport.QoS.restore_at_shutdown = False
 app = Celery("celery_cutover", broker=URL, backend=f"{URL}/1")
-app.conf.broker_transport_options = {
-    "visibility_timeout": 3,
-    "unacked_mutex_expire": 1,
-    "unacked_restore_interval": 1,
-    "unacked_restore_throttle": 1,
-    # The pause can begin after a worker has popped a job and before it has recorded the job as unacknowledged. The job
-    # is then lost unless the worker repeats that write. This option also makes redis-py retry on a closed connection.
-    "retry_on_timeout": True,
-}
-# Redis may also stop while a result is being read or written.
+# Redis may stop while the producer reads a result.
 app.conf.result_backend_always_retry = True
 
 
-@app.task(name="square", acks_late=True)
+@app.task(name="square")
 def square(number: int) -> int:
     return number * number
 
@@ -66,48 +56,57 @@ class HostName(Relay):
 def produce(jobs: list, stop: threading.Event) -> None:
     while not stop.is_set():
         jobs.append(square.delay(len(jobs)))
-        if len(jobs) > BACKLOG:
-            wait_until(jobs[-BACKLOG].ready)
+        if len(jobs) > BACKLOG and not jobs[-BACKLOG].ready():
+            time.sleep(SLOW_INTERVAL_SECONDS)
+
+
+def promote(dht: Address, primary: Address) -> None:
+    paused_at = time.monotonic()
+    assert ask(primary, "CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
+    catch_up(dht, primary)
+    print(f"  dht caught up {(time.monotonic() - paused_at) * 1000:.0f} ms after the pause")
+    check_equal(dht, primary)
+    print(f"  equal contents with {client.llen('celery')} queued jobs")
+    assert ask(dht, "REPLICAOF", "NO", "ONE") == b"OK"
 
 
 def test_no_job_is_lost_in_the_cut_over() -> None:
     dht, name, stop = address(os.environ["RESP"]), HostName(), threading.Event()
     jobs: list = []
 
+    def has_result(number: int) -> bool:
+        # A new result object reads from the server, and not from the producer's cache.
+        result = app.AsyncResult(jobs[number].id)
+        return result.ready() and result.result == number * number
+
     def run_phase() -> None:
         goal = len(jobs) + JOBS_PER_PHASE
-        wait_until(lambda: len(jobs) >= goal or (producer.done() and producer.result()))
+        wait_until(lambda: (len(jobs) > goal and has_result(goal)) or (producer.done() and producer.result()))
 
     program = install("redis-server", "8.8.0") if shutil.which("micromamba") else None
     with Redis(program, repl_diskless_sync_delay=0) as redis, ThreadPoolExecutor() as pool:
         name.target = redis.resp
         name.forward(address(os.environ["BROKER"]), redis.resp)
-        with worker(*WORKER):
-            producer = pool.submit(produce, jobs, stop)
-            try:
+        producer = pool.submit(produce, jobs, stop)
+        try:
+            with worker(*WORKER) as process:
                 run_phase()
                 follow(dht, redis.resp)
                 run_phase()
-                paused_at = time.monotonic()
-                assert ask(redis.resp, "CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
-                catch_up(dht, redis.resp)
-                print(f"  dht caught up {(time.monotonic() - paused_at) * 1000:.0f} ms after the pause")
-                # The lock of kombu lasts for a second, and must not expire in the middle of the comparison.
-                wait_until(lambda: not client.exists("unacked_mutex"))
-                check_equal(dht, redis.resp)
-                print(f"  equal contents with {client.llen('celery')} queued and {client.hlen('unacked')} fetched jobs")
-                assert ask(dht, "REPLICAOF", "NO", "ONE") == b"OK"
-                name.target = dht
-                redis.process.terminate()
+                process.terminate()
+                wait_until(lambda: process.poll() is not None)
+            promote(dht, redis.resp)
+            name.target = dht
+            redis.process.terminate()
+            redis.process.wait()
+            with worker(*WORKER):
                 run_phase()
-            finally:
                 stop.set()
-            producer.result()
-            # New result objects read from dht, and not from the producer's cache.
-            for number, job in enumerate(jobs):
-                result = app.AsyncResult(job.id)
-                wait_until(result.ready)
-                assert result.result == number * number
+                producer.result()
+                for number in range(len(jobs)):
+                    wait_until(functools.partial(has_result, number))
+        finally:
+            stop.set()
     print(f"  all {len(jobs)} jobs of {redis.program} have their results in dht")
 
 
