@@ -1,15 +1,13 @@
 #!/usr/bin/env python3
 """Measures the scripts, queues and pub/sub of dht beside Redis and Valkey.
 
-    _dht_messaging_measure.py speed|jobs|idle|all target/release/dht PEER [PEER ...]
+    _dht_messaging_measure.py speed|idle|all target/release/dht PEER [PEER ...]
 
 speed  Operations per CPU-second with 50 connections. Each server has one CPU, and the clients have another.
-jobs   Jobs per second of BullMQ and Celery. The servers use all CPUs, and share them with the clients and the workers.
 idle   The CPU time of a server on all CPUs that has 10,000 blocked clients or 10,000 subscribers, and no requests.
 
-A cell of `speed` or `jobs` shows the ratio of dht's median to the best peer's median, followed by both medians. Each
-PEER is the path of a redis-server or valkey-server. `jobs` needs the packages that `scripts/test all --only frameworks`
-installs. The machine must be otherwise idle.
+A cell of `speed` shows the ratio of dht's median to the best peer's median, followed by both medians. Each PEER is the
+path of a redis-server or valkey-server. The machine must be otherwise idle.
 """
 
 import argparse
@@ -25,12 +23,10 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from _dht_measure import CPUS, cpu_seconds, pinned, server
+from _measure import CPUS, cpu_seconds, pinned, server
 from _reference_servers import install
 from _resp import Wire, encoded
 
-CLIENTS = Path(__file__).resolve().parent
-INSTALLED = CLIENTS.parents[1] / "target/frameworks"
 CONNECTIONS = 50
 SUBSCRIBERS = 1000
 IDLE_CLIENTS = 10_000
@@ -57,11 +53,6 @@ ROWS = {
     ),
     QUEUE: (f"LPUSH queue {MESSAGE}", 32_000, 32_000),
     FAN_OUT: (f"PUBLISH news {MESSAGE}", 1600, 4800),
-}
-# For each framework: the program that prints its jobs per second, and the number of jobs.
-JOBS = {
-    "BullMQ": (["node", CLIENTS / "frameworks/_bullmq_rate.js"], 10_000),
-    "Celery": ([INSTALLED / "python/bin/python3", CLIENTS / "frameworks/_celery_rate.py"], 2000),
 }
 # For each kind of idle client: its request, and the field of INFO that counts such clients.
 IDLE = {
@@ -138,17 +129,8 @@ def operation_rate(row: str, depth: int, scale: float, pid: int, port: int) -> f
         return count / (cpu_seconds(pid) - before)
 
 
-def job_rate(framework: str, scale: float, _pid: int, port: int) -> float:
-    command, count = JOBS[framework]
-    ask(port, "FLUSHALL")
-    variables = {"RESP": f"127.0.0.1:{port}", "CORES": "", "PYTHONPATH": str(CLIENTS)}
-    environment = {**os.environ, **variables, "NODE_PATH": str(INSTALLED / "node/node_modules")}
-    words = [*command, str(max(1, round(count * scale)))]
-    return float(subprocess.check_output(words, env=environment, timeout=RUN_SECONDS_MAX))
-
-
 @contextlib.contextmanager
-def comparison(programs: list[str], has_one_core: bool, rounds: int) -> Iterator[Callable[..., str]]:
+def comparison(programs: list[str], rounds: int) -> Iterator[Callable[..., str]]:
     """Starts the servers, and yields a function that measures a rate on each of them in turn and formats the cell."""
 
     def cell(rate: Callable[[int, int], float]) -> str:
@@ -157,25 +139,18 @@ def comparison(programs: list[str], has_one_core: bool, rounds: int) -> Iterator
         return f"{ours / max(theirs):.2f} ({ours:,.0f} / {max(theirs):,.0f})"
 
     with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(server(each, each == programs[0], has_one_core, False)) for each in programs]
+        servers = [stack.enter_context(server(each, each == programs[0], True, False)) for each in programs]
         yield cell
 
 
 def speed(programs: list[str], rounds: int, scale: float, rows: list[str]) -> None:
     print("| operations per CPU-second | depth 1 | depth 16 |\n|---|--:|--:|")
-    with comparison(programs, True, rounds) as cell:
+    with comparison(programs, rounds) as cell:
         os.sched_setaffinity(0, {CPUS[-1]})
         for row in rows:
             cells = [cell(functools.partial(operation_rate, row, depth, scale)) for depth in (1, 16)]
             print(f"| {row} | " + " | ".join(cells) + " |", flush=True)
         os.sched_setaffinity(0, CPUS)
-
-
-def jobs(programs: list[str], rounds: int, scale: float) -> None:
-    print("| framework | jobs per second |\n|---|--:|")
-    with comparison(programs, False, rounds) as cell:
-        for framework in JOBS:
-            print(f"| {framework} | {cell(functools.partial(job_rate, framework, scale))} |", flush=True)
 
 
 def idle_milliseconds(program: str, is_dht: bool, kind: str, count: int) -> float:
@@ -207,11 +182,11 @@ def idle(programs: list[str], scale: float) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("figure", choices=["speed", "jobs", "idle", "all"])
+    parser.add_argument("figure", choices=["speed", "idle", "all"])
     parser.add_argument("dht")
     parser.add_argument("peers", nargs="+")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--scale", type=float, default=1, help="multiply the operations, jobs and idle clients by this")
+    parser.add_argument("--scale", type=float, default=1, help="multiply the operations and idle clients by this")
     parser.add_argument("--row", choices=ROWS, action="append", help="measure the speed of only this row")
     arguments = parser.parse_args()
     programs = [arguments.dht, *arguments.peers]
@@ -219,8 +194,6 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     if arguments.figure in ("speed", "all"):
         speed(programs, arguments.rounds, arguments.scale, arguments.row or list(ROWS))
-    if arguments.figure in ("jobs", "all"):
-        jobs(programs, arguments.rounds, arguments.scale)
     if arguments.figure in ("idle", "all"):
         idle(programs, arguments.scale)
 

@@ -1,13 +1,12 @@
 #!/usr/bin/env python3
 """Measures the cost of replication in dht.
 
-    _dht_replication_measure.py speed target/release/dht [--baseline OLDER_DHT]
+    _dht_replication_measure.py speed target/release/dht
     _dht_replication_measure.py join target/release/dht [--keys N]
 
-speed  Compares three nodes with Valkey and with a single node, and a single node with an older build. All servers share
-       one CPU, and 50 connections use another. The servers are measured in turn, and each cell shows the ratio of two
-       medians, followed by both. The CPU time of a cluster is the sum over its three processes. Valkey has two replicas
-       and `appendfsync always`. Its clients send `WAITAOF 1 1 0` after each batch, so both wait for two of three disks.
+speed  Compares reads on three nodes with reads on a single node, and measures idle nodes. All servers share one CPU,
+       and 50 connections use another. The servers are measured in turn, and each cell shows the ratio of two medians,
+       followed by both. The CPU time of a cluster is the sum over its three processes.
 join   Fills three nodes, and then adds a fourth while clients overwrite random keys. Fails if there is an election.
 
 The machine must be otherwise idle. The data are in TMPDIR, which should be on a real disk.
@@ -15,7 +14,6 @@ The machine must be otherwise idle. The data are in TMPDIR, which should be on a
 
 import argparse
 import contextlib
-import functools
 import os
 import re
 import statistics
@@ -25,9 +23,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from _dht_measure import CPUS, cpu_seconds, server
 from _dht_messaging_measure import CONNECTIONS, benchmark
-from _redis_server import Redis
+from _measure import CPUS, cpu_seconds, server
 from _reference_servers import install
 from _replicas import Cluster, appending, ask, default_loadgen, until
 from _server import resident
@@ -35,8 +32,8 @@ from _server import resident
 SET = "SET key:__rand_int__ xxx"
 GET = "GET key:__rand_int__"
 # The number of requests in one run, by depth.
-DURABLE_REQUESTS = {1: 20_000, 16: 160_000}
 REQUESTS = {1: 50_000, 16: 600_000}
+FILL_REQUESTS = 160_000
 IDLE_SECONDS = 5
 JOIN_SECONDS_MAX = 600
 MEGABYTE = 1e6
@@ -45,8 +42,6 @@ MEGABYTE = 1e6
 class Target(NamedTuple):
     pids: list[int]
     address: tuple[str, int]
-    # A request that follows each batch of writes.
-    barrier: str | None = None
 
 
 class Rates(NamedTuple):
@@ -73,27 +68,14 @@ def three_nodes(dht: str) -> Iterator[Target]:
 
 
 @contextlib.contextmanager
-def three_valkeys() -> Iterator[Target]:
-    # A rewrite of the append-only file would run in another process, whose CPU time is not counted.
-    options = {"appendonly": "yes", "appendfsync": "always", "auto_aof_rewrite_percentage": 0}
-    valkey = functools.partial(Redis, install("valkey-server", "9.1.0"), repl_diskless_sync_delay=0, **options)
-    with contextlib.ExitStack() as stack:
-        with on_first_cpu():
-            primary = stack.enter_context(valkey())
-            replicas = [stack.enter_context(valkey(replicaof="{} {}".format(*primary.resp))) for _ in range(2)]
-        until(lambda: ask(primary.resp, "INFO", "replication").count(b"state=online") == 2, "the replicas")
-        yield Target([each.process.pid for each in [primary, *replicas]], primary.resp, "WAITAOF 1 1 0")
-
-
-@contextlib.contextmanager
-def single_node(dht: str, has_log: bool) -> Iterator[Target]:
-    with server(dht, True, True, has_log) as (pid, port):
+def single_node(dht: str) -> Iterator[Target]:
+    with server(dht, True, True, True) as (pid, port):
         yield Target([pid], ("127.0.0.1", port))
 
 
 def rates(target: Target, request: str, depth: int, count: int) -> Rates:
     batches = max(1, round(count / depth / CONNECTIONS)) * CONNECTIONS
-    batch = " ; ".join([request] * depth + ([target.barrier] if target.barrier else []))
+    batch = " ; ".join([request] * depth)
     cpu_before, start = sum(map(cpu_seconds, target.pids)), time.perf_counter()
     host, port = target.address
     with benchmark(port, batch, batches, 1, host=host):
@@ -108,9 +90,6 @@ def compare(title: str, targets: list[Target], request: str, counts: dict, argum
         rounds = [[rates(target, request, depth, count) for target in targets] for _ in range(arguments.rounds)]
         ours, theirs = (map(statistics.median, zip(*runs, strict=True)) for runs in zip(*rounds, strict=True))
         cells = [f"{a / b:.2f} ({a:,.0f} / {b:,.0f})" for a, b in zip(ours, theirs, strict=True)]
-        if targets[1].barrier:
-            # When all clients wait in WAITAOF, as at the end of a run, Valkey can stall for a second without using the CPU.
-            cells[1] = ""
         print(f"| {title} | {depth} | " + " | ".join(cells) + " |", flush=True)
 
 
@@ -130,19 +109,10 @@ def idle(dht: str) -> None:
 
 def speed(arguments: argparse.Namespace) -> None:
     print("| comparison | depth | requests per CPU-second | requests per second |\n|---|--:|--:|--:|")
-    with three_nodes(arguments.dht) as cluster:
-        with three_valkeys() as valkey:
-            compare("SET, three nodes / Valkey", [cluster, valkey], SET, DURABLE_REQUESTS, arguments)
-        with single_node(arguments.dht, True) as single:
-            for target in (cluster, single):
-                rates(target, SET, 16, DURABLE_REQUESTS[16])
-            compare("GET, three nodes / single node", [cluster, single], GET, REQUESTS, arguments)
-    if arguments.baseline:
-        for name, request, has_log in [("SET", SET, False), ("GET", GET, False), ("SET with a log", SET, True)]:
-            with single_node(arguments.dht, has_log) as new, single_node(arguments.baseline, has_log) as old:
-                for target in (new, old):
-                    rates(target, SET, 16, DURABLE_REQUESTS[16])
-                compare(f"{name}, single node / baseline", [new, old], request, REQUESTS, arguments)
+    with three_nodes(arguments.dht) as cluster, single_node(arguments.dht) as single:
+        for target in (cluster, single):
+            rates(target, SET, 16, FILL_REQUESTS)
+        compare("GET, three nodes / single node", [cluster, single], GET, REQUESTS, arguments)
     idle(arguments.dht)
 
 
@@ -209,7 +179,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("figure", choices=["speed", "join"])
     parser.add_argument("dht")
-    parser.add_argument("--baseline", help="speed: an older dht to compare a single node with")
     parser.add_argument("--rounds", type=int, default=5, help="speed: the runs of each server")
     parser.add_argument("--scale", type=float, default=1, help="speed: multiply the requests of a run by this")
     parser.add_argument("--keys", type=int, default=10_000_000, help="join: the number of keys")

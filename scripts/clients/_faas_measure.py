@@ -1,10 +1,9 @@
 """What faas can bear: tasks a second and how long one takes, in each mode, with so many slots, kept or in memory; the
-classic experiments; and the same tasks by Celery with Redis. Prints a line for each measurement, JSON at the end.
+classic experiments. Prints a line for each measurement, JSON at the end.
 
     python _faas_measure.py PROGRAM rates [--modes local,pull,push] [--slots 1,2,4] [--stores memory,log]
     python _faas_measure.py PROGRAM weak          N one-second sleeps over k slots
     python _faas_measure.py PROGRAM load          latency against load in each mode
-    python _faas_measure.py PROGRAM celery        the same no-op tasks by Celery with Redis and by faas, by turns
     python _faas_measure.py PROGRAM idle          processor time of everything while nothing is asked
     python _faas_measure.py PROGRAM queued        memory of 100,000 queued tasks, and a restart that keeps them
 
@@ -17,9 +16,7 @@ import os
 import pathlib
 import select
 import socket
-import statistics
 import subprocess
-import sys
 import tempfile
 import time
 import types
@@ -240,98 +237,6 @@ def paced(faas, function, rate, seconds, clients=64):
     return sorted(spans)
 
 
-CELERY = """
-import celery
-app = celery.Celery("tasks", broker="redis://127.0.0.1:{port}/0", backend="redis://127.0.0.1:{port}/1")
-app.conf.worker_prefetch_multiplier = 64
-app.conf.task_acks_late = False
-@app.task
-def no_op():
-    return None
-"""
-
-
-def celery(program, options):
-    rows = []
-    for turn in range(options.rounds):
-        for slots in map(int, options.slots.split(",")):
-            rows.append(dict(who="celery", turn=turn, slots=slots, **by_celery(slots, options)))
-            print(rows[-1], flush=True)
-            with Service(program, "local", slots, "log") as faas:
-                function = warm(faas, slots)
-                p50, p99 = lone(faas, function, options.lone)
-                many, _ = batch(faas, function, options.count)
-                one_by_one, _ = singly(faas, function, options.count)
-            rows.append(
-                dict(who="faas", turn=turn, slots=slots, lone_p50_us=p50, lone_p99_us=p99, batch=many, singly=one_by_one)
-            )
-            print(rows[-1], flush=True)
-    for slots in map(int, options.slots.split(",")):
-        of = lambda who, what: statistics.median(row[what] for row in rows if row["who"] == who and row["slots"] == slots)
-        print(
-            f"{slots} slots: batch {of('faas', 'batch') / of('celery', 'batch'):.1f} times, one by one "
-            f"{of('faas', 'singly') / of('celery', 'batch'):.1f} times Celery's tasks a second; a lone task "
-            f"{of('celery', 'lone_p50_us') / of('faas', 'lone_p50_us'):.1f} times as fast",
-            flush=True,
-        )
-    return rows
-
-
-def by_celery(slots, options):
-    """No-op tasks by Celery with a Redis of its own: pooled connections, its fastest plain submitting."""
-    with scratch() as folder:
-        with socket.socket() as found:
-            found.bind(("127.0.0.1", 0))
-            port = found.getsockname()[1]
-        redis = subprocess.Popen(
-            ["redis-server", "--port", str(port), "--save", "", "--appendonly", "no", "--dir", folder],
-            stdout=subprocess.DEVNULL,
-        )
-        pathlib.Path(folder, "tasks.py").write_text(CELERY.format(port=port))
-        worker = None
-        try:
-            sys.path.insert(0, folder)
-            sys.modules.pop("tasks", None)
-            import tasks
-
-            eventually(lambda: answers(port), 10)
-            worker = subprocess.Popen(
-                [sys.executable, "-m", "celery", "-A", "tasks", "worker", "-c", str(slots), "-l", "ERROR",
-                 "--without-gossip", "--without-mingle", "--without-heartbeat"],
-                cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                env={**os.environ, "C_FORCE_ROOT": "1"},
-            )
-            for _ in range(50):
-                tasks.no_op.delay().get(timeout=60)
-            spans = []
-            for _ in range(min(options.lone, 500)):
-                began = time.perf_counter_ns()
-                tasks.no_op.delay().get(timeout=60, interval=0.0005)
-                spans.append((time.perf_counter_ns() - began) / 1000)
-            spans.sort()
-            count = min(options.count, 3000)
-            began = time.perf_counter()
-            for asked in [tasks.no_op.delay() for _ in range(count)]:
-                asked.get(timeout=60)
-            rate = count / (time.perf_counter() - began)
-            return dict(lone_p50_us=spans[len(spans) // 2], lone_p99_us=spans[len(spans) * 99 // 100], batch=rate)
-        finally:
-            sys.path.remove(folder)
-            if worker:
-                worker.terminate()
-                worker.wait()
-            redis.terminate()
-            redis.wait()
-
-
-def answers(port):
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=1):
-            return True
-    except OSError:
-        return False
-
-
 def processor_seconds(pids):
     ticks = 0
     for pid in pids:
@@ -398,13 +303,12 @@ def queued(program, options):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("program")
-    parser.add_argument("what", choices=["rates", "weak", "load", "celery", "idle", "queued"])
+    parser.add_argument("what", choices=["rates", "weak", "load", "idle", "queued"])
     parser.add_argument("--modes", default="local,pull,push")
     parser.add_argument("--slots", default="1,2,4")
     parser.add_argument("--stores", default="memory,log")
     parser.add_argument("--count", type=int, default=20000)
     parser.add_argument("--lone", type=int, default=2000)
-    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--save", help="a folder for a page, all numbers, and a chart")
     options = parser.parse_args()
     before = load_averages()

@@ -14,9 +14,6 @@ TITLES = {
     "rates": "No-op tasks: how many a second, and how long a lone one takes",
     "weak": "One-second sleeps, two for each slot, over 1 to 8 slots",
     "load": "From submitting to the result, while so many no-op tasks a second are asked for",
-    "celery": "No-op tasks by faas and by Celery with Redis, by turns",
-    "beside-celery": "faas and Celery on the same Redis, through their Python clients, with two slots: medians of alternating rounds",
-    "beside-build": "Two builds of faas with the embedded log and two slots: medians of alternating rounds",
     "idle": "Seconds of processor time while nothing is asked",
     "queued": "100,000 tasks that nobody runs, and a restart",
 }

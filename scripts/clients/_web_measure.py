@@ -15,8 +15,9 @@ import subprocess
 from pathlib import Path
 
 import requests
-from _dht_measure import CPUS, cpu_seconds
-from _tls_measure import running
+from _measure import CPUS, cpu_seconds
+from _ports import claim
+from _replicas import Processes, until
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ROOT / "scripts/web_bench"
@@ -37,8 +38,11 @@ def load(arguments, port, *options):
 
 def measure(arguments, server, options):
     """Returns the requests per CPU-second, the requests per second and the p99 in milliseconds of a new server."""
-    with running(lambda port: f"{TARGET}/release/{server} 127.0.0.1:{port}") as (pid, port):
-        assert requests.put(f"http://127.0.0.1:{port}/items/a", json=ITEM, timeout=10).json() == ITEM
+    with Processes() as running:
+        port = claim()
+        running.spawn(server, ["taskset", "-c", CPUS[0], TARGET / "release" / server, f"127.0.0.1:{port}"])
+        pid = running.processes[server].pid
+        until(lambda: requests.put(f"http://127.0.0.1:{port}/items/a", json=ITEM, timeout=10).json() == ITEM, server)
         load(arguments, port, *PUT, "--key-choice", "sequential", "--requests", "1000", "-c", "1")
         before = cpu_seconds(pid)
         report = load(arguments, port, *options, "--duration", f"{arguments.seconds}s")

@@ -30,7 +30,7 @@ enum Task {
     Peers(Box<peers::Options>),
     /// Measure how the balancer distributes requests and recovers from failed replicas (scripts/balancer)
     Balancer(Box<balancer::Options>),
-    /// Run the loadgen scenarios against dht and redis-server (scripts/bench)
+    /// Run the stall experiment of loadgen (scripts/bench --only stall)
     Bench(bench::Options),
     /// Profile a server under load and draw a flame graph (scripts/flamegraph)
     Flamegraph(Box<flamegraph::Options>),

@@ -1,7 +1,7 @@
 //! `scripts/peers`: compares our programs with other servers, and with other configurations of themselves, on one
 //! machine in one run.
 //!
-//! The benchmarks cover requests per CPU-second, memory per key, behaviour at a memory limit, and the cost of a request
+//! The benchmarks cover what `scripts/bench` does not, such as behaviour at a memory limit, and the cost of a request
 //! that crosses cores. To be fair on a machine with few cores, the server gets one core and the load generator gets
 //! another, and all servers get the same requests. Where the load generator must share the server's cores, the report
 //! says so and compares the server's CPU time instead of wall-clock time.
@@ -11,17 +11,14 @@ pub(crate) mod comparison;
 mod core_channels;
 mod cores;
 mod driver;
-mod durable;
 mod eviction;
-mod functions;
 mod hops;
 mod jobs;
 mod low_rate;
-mod memory;
+mod nginx;
 mod owners;
 mod pages;
 pub(crate) mod process;
-mod proxies;
 pub(crate) mod record;
 mod resp;
 mod rng;
@@ -47,14 +44,8 @@ pub(crate) struct Options {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
-    /// Requests per CPU-second: dht on one core against redis-server, memcached and minimal servers
-    Dht(Box<comparison::Options>),
     /// 1 kB responses per CPU-second: our HTTP server on one core against nginx
     Http(pages::Options),
-    /// Proxied requests per CPU-second: balancer on one core against haproxy, nginx and minimal relays
-    Balancer(proxies::Options),
-    /// No-op functions: faas against Celery with Redis
-    Faas(functions::Options),
     /// Jobs: scheduler against beanstalkd and etcd, and its recovery from killed processes
     Jobs(jobs::Options),
     /// Messages between cores: the reactor's channels against other channel libraries
@@ -63,10 +54,6 @@ enum Benchmark {
     Driver(driver::Options),
     /// Latency and CPU cost at low request rates and when idle: all programs against their peers
     LowRate(low_rate::Options),
-    /// Resident bytes per key: dht on one core against redis-server
-    DhtMemory(memory::Options),
-    /// Write rate and latency at each durability level: dht on one core against redis-server
-    DhtDurable(durable::Options),
     /// Hit ratio and resident memory with allkeys-lru: dht on one core against redis-server
     DhtEviction(eviction::Options),
     /// The same offered rate for dht on one core and on all cores
@@ -83,15 +70,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
     let dht = options.program.clone().unwrap_or_else(|| root.join("target/release/dht"));
     let (load_before, busy) = (record::load(), options.output.busy()?);
     let mut results = match &options.benchmark {
-        Benchmark::Dht(args) => {
-            return comparison::run(root, &dht, &options.output, args, &load_before, busy);
-        }
         Benchmark::Http(args) => pages::measure(root, args)?,
-        Benchmark::Balancer(args) => {
-            options.output.check_partial_run(&args.only)?;
-            proxies::measure(root, options.program.as_deref(), args)?
-        }
-        Benchmark::Faas(args) => functions::measure(root, args)?,
         Benchmark::Jobs(args) => jobs::measure(root, args)?,
         Benchmark::Hops(args) => core_channels::measure(root, args)?,
         Benchmark::Driver(args) => driver::measure(root, args)?,
@@ -99,8 +78,6 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
             options.output.check_partial_run(&args.only)?;
             low_rate::measure(root, args)?
         }
-        Benchmark::DhtMemory(args) => memory::measure(&dht, args)?,
-        Benchmark::DhtDurable(args) => durable::measure(root, &dht, args)?,
         Benchmark::DhtEviction(args) => eviction::measure(&dht, args)?,
         Benchmark::DhtCores(args) => cores::measure(root, &dht, args)?,
         Benchmark::DhtHops(args) => hops::measure(&dht, args)?,

@@ -1,8 +1,8 @@
 //! Compares our HTTP server with nginx on a 1 kB response. nginx is measured twice: serving the response from memory,
 //! and serving it from a file. Each server runs on one core, and wrk on another.
 
+use super::nginx::nginx;
 use super::process::{Process, free_port, pinned, require, split_cores};
-use super::proxies::nginx;
 use super::record::{Columns, Results, Table, write_all};
 use super::rounds::{figure, median, spread};
 use super::wrk::{self, BYTES, Runs, Sample, Samples, answers, cost, version};

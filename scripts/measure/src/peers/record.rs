@@ -87,19 +87,6 @@ impl OutputOptions {
         Ok(())
     }
 
-    /// Returns the run saved in `folder` if this run can extend it, which requires the same commit and CPU model.
-    pub(super) fn run_to_extend(
-        &self,
-        folder: &Path,
-        environment: &Environment,
-        only: &[String],
-    ) -> Result<Option<Value>, String> {
-        match saved(folder) {
-            Some(kept) if !environment.matches_saved(&kept) => self.check_partial_run(only).map(|()| None),
-            kept => Ok(kept),
-        }
-    }
-
     /// Prints the results and, if requested, saves them together with `files`.
     pub(crate) fn publish(
         &self,
@@ -162,14 +149,6 @@ impl Environment {
         self
     }
 
-    /// If this run extends the saved run `kept`, prepends the saved run's command to this run's command.
-    pub(super) fn after(mut self, kept: Option<&Value>) -> Self {
-        if let Some(before) = kept.and_then(|kept| kept["environment"]["command"].as_str()) {
-            self.0["command"] = format!("{before}; {}", self.text("command")).into();
-        }
-        self
-    }
-
     fn text(&self, name: &str) -> &str {
         self.0[name].as_str().unwrap_or_default()
     }
@@ -189,11 +168,6 @@ impl Environment {
             self.text("load_before"),
             self.text("load_after")
         )
-    }
-
-    /// Returns whether a saved run has the same commit and CPU model.
-    fn matches_saved(&self, kept: &Value) -> bool {
-        ["commit", "processor"].iter().all(|name| self.0[name] == kept["environment"][name])
     }
 }
 
@@ -256,11 +230,6 @@ pub(crate) fn markdown(results: &Results, environment: &Environment) -> String {
     )
 }
 
-/// Reads the result previously saved in `folder`.
-fn saved(folder: &Path) -> Option<Value> {
-    serde_json::from_str(&fs::read_to_string(folder.join("result.json")).ok()?).ok()
-}
-
 /// Writes the table and the JSON.
 pub(crate) fn save(folder: &Path, results: &Results, environment: &Environment) -> Result<(), String> {
     let whole = json!({"measurement": results.name, "environment": environment.0, "result": results.json});
@@ -299,27 +268,6 @@ mod tests {
     }
 
     #[test]
-    fn partial_run_is_recorded_only_into_a_run_of_the_same_commit() {
-        let folder = std::env::temp_dir().join(format!("measure-record-{}", std::process::id()));
-        let environment = |commit: &str| Environment(json!({"commit": commit, "processor": "any"}));
-        let kept = json!({"environment": environment("a").0}).to_string();
-        write_all(&folder, &[("result.json", kept)]).expect("failed to write the saved result");
-        let extends = |record, commit, only: &[&str]| {
-            let only: Vec<String> = only.iter().map(|cell| (*cell).to_owned()).collect();
-            let output = OutputOptions { save: None, record };
-            output.run_to_extend(&folder, &environment(commit), &only).map(|kept| kept.is_some())
-        };
-        let results = [
-            extends(true, "a", &["get"]),
-            extends(true, "b", &[]),
-            extends(false, "b", &["get"]),
-            extends(true, "b", &["get"]).map_err(|_| String::new()),
-        ];
-        fs::remove_dir_all(&folder).expect("failed to remove the directory");
-        assert_eq!(results, [Ok(true), Ok(false), Ok(false), Err(String::new())]);
-    }
-
-    #[test]
     fn idle_and_iowait_ticks_are_not_busy() {
         assert_eq!(busy_and_all("cpu  10 0 5 80 3 0 1 1 9 9\ncpu0 1"), Some((17, 100)));
         assert_eq!(busy_and_all(""), None);
@@ -328,7 +276,7 @@ mod tests {
     #[test]
     fn the_table_has_as_many_cells_as_columns() {
         let results = Results {
-            name: "dht-memory".into(),
+            name: "dht-eviction".into(),
             title: "Title".into(),
             method: "How.".into(),
             table: Table::of(&[9], &[("server", &|_| "dht".into()), ("bytes", &i32::to_string)]),

@@ -20,6 +20,7 @@ const DHT: &str = "dht";
 /// Name prefixes of the scripts that run only in `scripts/test all`, each with the program under test.
 const LONG: &[(&str, &str)] = &[
     ("balancer_", "balancer"),
+    ("bench_", DHT),
     ("documents", DHT),
     ("durable_", DHT),
     ("faas_", "faas"),

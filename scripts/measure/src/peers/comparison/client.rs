@@ -7,11 +7,11 @@
 //! period.
 
 use super::cell::{Cell, Operation};
-use super::plain::{self, Protocol};
+use super::plain;
 use crate::named::named;
 use crate::peers::process::{Process, last_core, pinned, require};
 use crate::peers::rounds::quantile;
-use crate::peers::server::{Kind, Server};
+use crate::peers::server::Server;
 use clap::ValueEnum;
 use serde_json::Value;
 use std::fs;
@@ -48,16 +48,8 @@ named! {
         Lg = "lg",
         /// redis-benchmark, as a cross-check
         RedisBenchmark = "redis-benchmark",
-        /// A simple client that also supports memcached
+        /// A simple client without io_uring
         Plain = "plain client",
-    }
-}
-
-impl ClientKind {
-    /// Returns whether this client supports the server's protocol and the cell's operation.
-    pub(crate) fn can(self, kind: Kind, cell: &Cell) -> bool {
-        let speaks = self == Self::Plain || kind != Kind::Memcached;
-        speaks && (matches!(self, Self::Loadgen | Self::Plain) || cell.operation != Operation::Mix)
     }
 }
 
@@ -92,9 +84,7 @@ pub(crate) struct Clients {
     pub(crate) duration: Duration,
     /// The directory for the clients' output.
     pub(crate) scratch: PathBuf,
-    /// Whether loadgen may poll instead of sleeping. Disable this for disk benchmarks: disk interrupts may arrive on
-    /// the core that runs loadgen. If loadgen polls, the kernel then waits up to 4 ms for that core before it can
-    /// complete a disk write.
+    /// Whether loadgen may poll instead of sleeping.
     pub(crate) spins: bool,
     /// The rate at which loadgen sends, with Poisson arrivals, or `None` for a closed loop. With a rate, latency is
     /// measured from when a request was due.
@@ -190,7 +180,7 @@ impl Clients {
     /// redis-benchmark has no fill or warm-up phase, so the server's CPU time is taken over its whole run.
     fn redis_benchmark(&self, server: &Server, cell: &Cell) -> Result<Sample, String> {
         self.require(ClientKind::RedisBenchmark)?;
-        plain::fill(server.at, Protocol::Resp, cell)?;
+        plain::fill(server.at, cell)?;
         let rate = if cell.pipeline > 1 { BENCHMARK_RATE_PIPELINED } else { BENCHMARK_RATE };
         let requests = (rate * self.duration.as_secs_f64()).round();
         let mut command = pinned(&self.core);
@@ -203,10 +193,9 @@ impl Clients {
     }
 
     fn plain(&self, server: &Server, cell: &Cell) -> Result<Sample, String> {
-        let protocol = if server.kind == Kind::Memcached { Protocol::Memcached } else { Protocol::Resp };
-        plain::fill(server.at, protocol, cell)?;
+        plain::fill(server.at, cell)?;
         let mut readings = Vec::new();
-        let done = plain::run(server.at, protocol, cell, WARM_UP, self.duration, || {
+        let done = plain::run(server.at, cell, WARM_UP, self.duration, || {
             readings.push(server.process.cpu_seconds()?);
             Ok(())
         })?;

@@ -1,6 +1,5 @@
 //! A simple client that visits its connections in turn, reading the replies on each connection and sending the next
-//! requests. It is the only client here that supports both RESP and memcached's text protocol, so it is used for the
-//! comparison with memcached.
+//! requests.
 //!
 //! While the client blocks on one connection, the server still has work from the other connections, so the server's CPU
 //! time per request is accurate. With several connections, a reply may wait until the client visits its connection, so
@@ -26,13 +25,6 @@ const THETA: f64 = 0.99;
 /// In the mixed workload, one in this many requests is a write.
 const MIX_ONE_WRITE_IN: usize = 10;
 
-/// The wire protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Protocol {
-    Resp,
-    Memcached,
-}
-
 /// The result of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Totals {
@@ -50,44 +42,28 @@ struct Batch {
 }
 
 impl Batch {
-    fn set(&mut self, protocol: Protocol, key: usize, value: &str) {
+    fn set(&mut self, key: usize, value: &str) {
         let length = value.len();
-        let _ = match protocol {
-            Protocol::Resp => {
-                let head = "*3\r\n$3\r\nSET\r\n$16\r\n";
-                write!(self.requests, "{head}key:{key:012}\r\n${length}\r\n{value}\r\n")
-            }
-            Protocol::Memcached => write!(self.requests, "set key:{key:012} 0 0 {length}\r\n{value}\r\n"),
-        };
-        self.replies.extend_from_slice(match protocol {
-            Protocol::Resp => b"+OK\r\n",
-            Protocol::Memcached => b"STORED\r\n",
-        });
+        let head = "*3\r\n$3\r\nSET\r\n$16\r\n";
+        let _ = write!(self.requests, "{head}key:{key:012}\r\n${length}\r\n{value}\r\n");
+        self.replies.extend_from_slice(b"+OK\r\n");
     }
 
-    fn get(&mut self, protocol: Protocol, key: usize, value: &str) {
+    fn get(&mut self, key: usize, value: &str) {
         let length = value.len();
-        let _ = match protocol {
-            Protocol::Resp => {
-                let _ = write!(self.replies, "${length}\r\n{value}\r\n");
-                write!(self.requests, "*2\r\n$3\r\nGET\r\n$16\r\nkey:{key:012}\r\n")
-            }
-            Protocol::Memcached => {
-                let _ = write!(self.replies, "VALUE key:{key:012} 0 {length}\r\n{value}\r\nEND\r\n");
-                write!(self.requests, "get key:{key:012}\r\n")
-            }
-        };
+        let _ = write!(self.requests, "*2\r\n$3\r\nGET\r\n$16\r\nkey:{key:012}\r\n");
+        let _ = write!(self.replies, "${length}\r\n{value}\r\n");
     }
 }
 
 /// Writes every key.
-pub(super) fn fill(at: SocketAddr, protocol: Protocol, cell: &Cell) -> Result<(), String> {
+pub(super) fn fill(at: SocketAddr, cell: &Cell) -> Result<(), String> {
     let mut stream = connected(at)?;
     let value = "x".repeat(cell.size.bytes());
     let mut buffer = Vec::new();
     for first in (0..KEYS).step_by(FILL_BATCH) {
         let mut batch = Batch::default();
-        (first..KEYS.min(first + FILL_BATCH)).for_each(|key| batch.set(protocol, key, &value));
+        (first..KEYS.min(first + FILL_BATCH)).for_each(|key| batch.set(key, &value));
         send(&mut stream, &batch)?;
         expect_replies(&mut stream, &batch, &mut buffer)?;
     }
@@ -98,13 +74,13 @@ pub(super) fn fill(at: SocketAddr, protocol: Protocol, cell: &Cell) -> Result<()
 /// end of the measurement.
 pub(super) fn run(
     at: SocketAddr,
-    protocol: Protocol,
+
     cell: &Cell,
     warm_up: Duration,
     duration: Duration,
     mut counting: impl FnMut() -> Result<(), String>,
 ) -> Result<Totals, String> {
-    let batches = prepare(protocol, cell);
+    let batches = prepare(cell);
     let mut streams = Vec::new();
     for number in 0..cell.connections {
         let mut stream = connected(at)?;
@@ -142,7 +118,7 @@ pub(super) fn run(
     Ok(Totals { requests: done as u64, seconds, latencies_us })
 }
 
-fn prepare(protocol: Protocol, cell: &Cell) -> Vec<Batch> {
+fn prepare(cell: &Cell) -> Vec<Batch> {
     let mut rng = Rng::new(1);
     let value = "x".repeat(cell.size.bytes());
     let zipf = Zipf::new(KEYS as u64, THETA);
@@ -150,13 +126,13 @@ fn prepare(protocol: Protocol, cell: &Cell) -> Vec<Batch> {
         let mut batch = Batch::default();
         for _ in 0..cell.pipeline {
             match cell.operation {
-                Operation::Get => batch.get(protocol, rng.below(KEYS), &value),
-                Operation::Set => batch.set(protocol, rng.below(KEYS), &value),
+                Operation::Get => batch.get(rng.below(KEYS), &value),
+                Operation::Set => batch.set(rng.below(KEYS), &value),
                 Operation::Mix => {
                     let key = zipf.draw(&mut rng) as usize;
                     match rng.below(MIX_ONE_WRITE_IN) {
-                        0 => batch.set(protocol, key, &value),
-                        _other => batch.get(protocol, key, &value),
+                        0 => batch.set(key, &value),
+                        _other => batch.get(key, &value),
                     }
                 }
             }
@@ -189,21 +165,18 @@ mod tests {
     use std::net::TcpListener;
 
     #[track_caller]
-    fn check(protocol: Protocol, operation: Operation, requests: &str, replies: &str) {
+    fn check(operation: Operation, requests: &str, replies: &str) {
         let cell = Cell { operation, size: Size::Small, connections: 1, pipeline: 1 };
-        let batch = &prepare(protocol, &cell)[0];
+        let batch = &prepare(&cell)[0];
         let key = format!("{:012}", Rng::new(1).below(KEYS));
         assert_eq!(String::from_utf8_lossy(&batch.requests), requests.replace("KEY", &key));
         assert_eq!(String::from_utf8_lossy(&batch.replies), replies.replace("KEY", &key));
     }
 
     #[test]
-    fn requests_are_encoded_for_each_protocol() {
-        let (resp, memcached) = (Protocol::Resp, Protocol::Memcached);
-        check(resp, Operation::Get, "*2\r\n$3\r\nGET\r\n$16\r\nkey:KEY\r\n", "$3\r\nxxx\r\n");
-        check(resp, Operation::Set, "*3\r\n$3\r\nSET\r\n$16\r\nkey:KEY\r\n$3\r\nxxx\r\n", "+OK\r\n");
-        check(memcached, Operation::Get, "get key:KEY\r\n", "VALUE key:KEY 0 3\r\nxxx\r\nEND\r\n");
-        check(memcached, Operation::Set, "set key:KEY 0 0 3\r\nxxx\r\n", "STORED\r\n");
+    fn requests_are_encoded_as_resp() {
+        check(Operation::Get, "*2\r\n$3\r\nGET\r\n$16\r\nkey:KEY\r\n", "$3\r\nxxx\r\n");
+        check(Operation::Set, "*3\r\n$3\r\nSET\r\n$16\r\nkey:KEY\r\n$3\r\nxxx\r\n", "+OK\r\n");
     }
 
     #[test]
@@ -217,8 +190,8 @@ mod tests {
         });
         let cell = Cell { operation: Operation::Get, size: Size::Small, connections: 1, pipeline: 1 };
         let short = Duration::from_millis(1);
-        let error = run(at, Protocol::Resp, &cell, short, short, || Ok(()))
-            .expect_err("the wrong reply should have failed the run");
+        let error =
+            run(at, &cell, short, short, || Ok(())).expect_err("the wrong reply should have failed the run");
         assert!(error.contains("yyy"), "{error}");
         server.join().expect("the server thread panicked");
     }

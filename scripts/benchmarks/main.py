@@ -1,0 +1,219 @@
+"""Measures dht, balancer and faas beside their peers, and prints each ratio with its 95 % confidence interval.
+
+  scripts/bench                                  build, install the peers under target/, and measure the headline rows
+  scripts/bench --only dht-core,http2            measure some rows
+  scripts/bench --only skew -- --duration 3s     pass options to loadgen
+  scripts/bench --compare OLD.json NEW.json      check whether two saved runs agree
+  scripts/bench --record RUN.json                publish a saved run
+
+The headline rows take about eight minutes after the build. They need an idle machine, but not root.
+Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an argument is wrong, 3 the runs differ.
+"""
+
+import argparse
+import os
+import platform
+import re
+import shlex
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import results
+import rows
+import tools
+from _measure import CPUS
+from _resp import Closed
+from testbed import Testbed
+from tools import ROOT, Unusable
+
+ROUNDS = 6
+SECONDS = 0.3
+RECORDED_ROUNDS_MIN = 3
+BUSY_SAMPLE_SECONDS = 0.5
+BUSY_SHARE_MAX = 0.1
+FAILURES = (AssertionError, OSError, Closed, subprocess.SubprocessError)
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        "scripts/bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
+    add("--only", **names, help="rows by name or part of a name; `stall` runs the stall experiment of loadgen instead")
+    add("--all", action="store_true", help="also measure the extra rows")
+    add("--peers", **names, help=f"measure only these of {', '.join(rows.PEERS)}")
+    add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
+    add("--seconds", type=float, default=SECONDS, help="the length of a typical measurement (default: %(default)s)")
+    add("--programs", type=lambda text: Path(text).resolve(), metavar="DIR", help="use these programs; build nothing")
+    add("--commit", help="the commit from which --programs were built")
+    add("--no-install", action="store_true", help="use only the peers that are already installed")
+    add("--save", type=Path, metavar="FILE", help="where to save the run (default: report/bench/TIME.json)")
+    add("loadgen_options", nargs="*", metavar="-- OPTION", help="further options for `loadgen run`")
+    add = parser.add_mutually_exclusive_group().add_argument
+    add("--list", action="store_true", help="list the rows")
+    add("--compare", type=Path, nargs=2, metavar="FILE", help="compare two saved runs")
+    add("--record", type=Path, nargs="?", const=True, metavar="FILE", help="publish this run, or the saved run FILE")
+    add("--renew", action="store_true", help="only regenerate the tables and charts from bench-results")
+    arguments = parser.parse_args()
+    if arguments.rounds < 1 or not 0.1 <= arguments.seconds <= 30:
+        parser.error("--rounds must be at least 1, and --seconds between 0.1 and 30")
+    if arguments.loadgen_options and "--" not in sys.argv:
+        parser.error(f"unexpected argument {arguments.loadgen_options[0]}; choose rows with --only")
+    return arguments
+
+
+def busy_share() -> float:
+    """Returns the share of all CPUs that is in use while this script sleeps."""
+
+    def ticks() -> list[int]:
+        return [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+
+    before = ticks()
+    time.sleep(BUSY_SAMPLE_SECONDS)
+    used = [new - old for old, new in zip(before, ticks(), strict=True)]
+    idle, iowait = used[3:5]
+    return 1 - (idle + iowait) / sum(used)
+
+
+def objections(arguments: argparse.Namespace, rounds: int, busy: float) -> list[str]:
+    conditions = {
+        f"other processes used {busy:.0%} of the CPUs": busy > BUSY_SHARE_MAX,
+        f"it has fewer than {RECORDED_ROUNDS_MIN} rounds": rounds < RECORDED_ROUNDS_MIN,
+        "--peers may have left out the best peer": arguments.peers,
+    }
+    return [objection for objection, applies in conditions.items() if applies]
+
+
+def current_commit() -> str:
+    git = f"git -C {shlex.quote(str(ROOT))}"
+    status, commit = subprocess.getstatusoutput(f"{git} rev-parse --short=12 HEAD")
+    changes = subprocess.getoutput(f"{git} status --porcelain --untracked-files=no -- . ':!bench-results' ':!*.md'")
+    return "unknown" if status else f"{commit} (modified)" if changes else commit
+
+
+def provenance(arguments: argparse.Namespace) -> dict[str, str]:
+    """The command has only the options that affect the figures, because paths mean nothing on another machine."""
+    words = ["scripts/bench"] + ["--all"] * arguments.all
+    for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS}.items():
+        if (value := getattr(arguments, option)) != default:
+            words += [f"--{option}", ",".join(value) if isinstance(value, list) else str(value)]
+    if arguments.loadgen_options:
+        words += ["--", *arguments.loadgen_options]
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return {
+        "date": time.strftime("%Y-%m-%d", time.gmtime()),
+        "commit": arguments.commit or ("unknown" if arguments.programs else current_commit()),
+        "machine": f"{model[1] if model else platform.machine()}, {len(CPUS)} CPUs, Linux {platform.release()}",
+        "command": shlex.join(words),
+    }
+
+
+def measure_setup(setup: rows.Setup, bed: Testbed, turn: int, run: results.Run) -> None:
+    """Starts fresh servers, and adds one round to each row. Each round begins with another contestant."""
+    first = turn % len(setup.contestants)
+    servers = {name: setup.start(bed, name) for name in setup.contestants[first:] + setup.contestants[:first]}
+    for row in setup.rows:
+        for name, server in servers.items():
+            try:
+                run[row.name].samples[name].append(row.load(bed, server))
+            except FAILURES as error:
+                raise AssertionError(f"{row.name} on {name}: {error}") from error
+
+
+def prepare(setups: list[rows.Setup], arguments: argparse.Namespace) -> tuple[dict[str, str], results.Run]:
+    """Returns the paths of the tools, and a run without samples."""
+    chosen = [(setup, row) for setup in setups for row in setup.rows]
+    needed = {tool for setup, row in chosen for tool in setup.tools_of(row)}
+    paths = tools.find_all(needed, arguments.programs, not arguments.no_install)
+    versions = {name: tools.version(name, paths[name]) for name in sorted(needed - tools.OURS - {"openssl"})}
+    facts = provenance(arguments)
+    run = {}
+    for setup, row in chosen:
+        used = {name: version for name, version in versions.items() if name in setup.tools_of(row)}
+        samples = {name: [] for name in setup.contestants}
+        run[row.name] = results.Result(f"{setup.title}: {row.title}", samples, used, objections=[], **facts)
+    # These variables would change the default configuration of our programs.
+    for name in [name for name in os.environ if name.startswith("RINGWISE_")]:
+        del os.environ[name]
+    # The logs belong on a disk, and /tmp is often in memory.
+    tempfile.tempdir = os.environ.get("TMPDIR") or str(tools.WORK)
+    os.makedirs(tempfile.tempdir, exist_ok=True)
+    return paths, run
+
+
+def measure(arguments: argparse.Namespace) -> int:
+    """Each round visits all set-ups, so the rounds of a row are spread over the run and include the machine's drift."""
+    setups = rows.select(arguments.only, arguments.peers, arguments.all)
+    paths, run = prepare(setups, arguments)
+    path = arguments.save or ROOT / time.strftime("report/bench/%Y%m%d-%H%M%S.json", time.gmtime())
+    if arguments.record:
+        results.refuse(objections(arguments, arguments.rounds, busy_share()))
+    start, shares, failures = time.monotonic(), [], []
+    for turn in range(arguments.rounds):
+        shares.append(busy_share())
+        for setup in list(setups):
+            names = ", ".join(row.name for row in setup.rows)
+            print(
+                f"{time.monotonic() - start:4.0f} s, round {turn + 1} of {arguments.rounds}: {names}", file=sys.stderr
+            )
+            cpus = CPUS[:1] if setup.has_one_core else CPUS
+            try:
+                with Testbed(paths, cpus, arguments.seconds, arguments.loadgen_options) as bed:
+                    measure_setup(setup, bed, turn, run)
+            except FAILURES as error:
+                # Keeping only the rounds that succeeded would bias the result.
+                failures.append(f"FAILED: {error}\nThe run therefore lacks {names}.")
+                print(failures[-1], file=sys.stderr)
+                setups.remove(setup)
+                for row in setup.rows:
+                    del run[row.name]
+        if not run:
+            return 1
+        warnings = objections(arguments, turn + 1, statistics.median(shares))
+        for result in run.values():
+            result.objections = warnings
+        results.save(run, path)
+    print(f"{results.table(run)}\n{results.provenance(run)}\nSaved in {path} after {time.monotonic() - start:.0f} s.")
+    for message in [*(f"Do not quote this run: {warning}." for warning in warnings), *failures]:
+        print(message)
+    if arguments.record and not failures:
+        results.record(run, ROOT)
+    return 1 if failures else 0
+
+
+def main(arguments: argparse.Namespace) -> int:
+    if arguments.list:
+        for setup in rows.select(arguments.only, arguments.peers, has_extras=True):
+            for row in setup.rows:
+                print(f"{row.name:27}{setup.title}: {row.title}{' (extra)' * row.is_extra}")
+    elif arguments.compare:
+        return 0 if results.compare(*map(results.load, arguments.compare)) else 3
+    elif arguments.renew:
+        tools.cargo("measure", "bench", "--renew")
+        results.renew(ROOT)
+    elif isinstance(arguments.record, Path):
+        results.record(results.load(arguments.record), ROOT)
+    elif arguments.only == ["stall"]:
+        options = ["--programs", arguments.programs or tools.build({"loadgen"})] + ["--record"] * bool(arguments.record)
+        tools.cargo("--config", "profile.dev.package.measure.opt-level=1", "measure", "bench", *options)
+    else:
+        return measure(arguments)
+    return 0
+
+
+if __name__ == "__main__":
+    # Without a handler, SIGTERM would end the script at once and leave the servers running.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        sys.exit(main(parse_arguments()))
+    except (Unusable, *FAILURES) as problem:
+        print(problem, file=sys.stderr)
+        sys.exit(2 if isinstance(problem, Unusable) else 1)
+    except KeyboardInterrupt:
+        sys.exit("Interrupted. The completed rounds have been saved.")

@@ -1,0 +1,157 @@
+"""Saves, prints and compares runs, and generates the documentation from the recorded run."""
+
+import dataclasses
+import json
+import math
+from pathlib import Path
+
+import chart
+from ratios import Figure, Sample, figures
+from rows import NAMES
+from tools import Unusable
+
+FOLDER = "bench-results/headline"
+BEGIN = "<!-- written by scripts/bench: begin -->\n"
+END = "<!-- written by scripts/bench: end -->"
+README_ROWS = [
+    *("dht-default-get", "dht-default-get16", "dht-core-get", "dht-core-get16", "dht-failover", "dht-memory"),
+    *("dht-bullmq", "balancer-default-http1", "balancer-default-http2", "faas-batch"),
+]
+
+
+@dataclasses.dataclass
+class Result:
+    """The rounds of one row. Each row has its own provenance, because rows can be recorded separately."""
+
+    title: str
+    samples: dict[str, list[Sample]]
+    versions: dict[str, str]
+    date: str
+    commit: str
+    machine: str
+    command: str
+    # The reasons why this result must not be recorded.
+    objections: list[str]
+
+    @property
+    def program(self) -> str:
+        return next(iter(self.samples))
+
+    @property
+    def figures(self) -> dict[str, Figure]:
+        return figures(self.samples)
+
+
+Run = dict[str, Result]
+
+
+def save(run: Run, path: Path) -> None:
+    lines = [f"{json.dumps(name)}: {json.dumps(vars(result))}" for name, result in run.items()]
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+def load(path: Path) -> Run:
+    try:
+        run = {name: Result(**fields) for name, fields in json.loads(path.read_bytes()).items()}
+        if not run or not all(result.figures for result in run.values()):
+            raise ValueError("it has no figures")
+    except (OSError, ValueError, TypeError, AttributeError, LookupError, ArithmeticError) as error:
+        raise Unusable(f"{path} is not a saved run of scripts/bench: {error}") from error
+    return run
+
+
+def number(value: float) -> str:
+    """Formats a value with three significant digits."""
+    return f"{float(f'{value:.3g}'):,.0f}" if value >= 99.95 else f"{value:#.3g}"
+
+
+def line(*cells: object) -> str:
+    return "| " + " | ".join(map(str, cells)) + " |\n"
+
+
+def table(run: Run) -> str:
+    text = "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n"
+    for name, result in run.items():
+        label = f"{result.title} (`{name}`)"
+        for unit, figure in result.figures.items():
+            invalid = f"{figure.invalid} of {2 * len(result.samples[figure.peer])}" if figure.invalid else ""
+            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
+            label = ""
+    return text
+
+
+def provenance(run: Run) -> str:
+    """Describes when, where and how the rows were measured."""
+    groups: dict[tuple[str, ...], list[str]] = {}
+    for name, result in run.items():
+        groups.setdefault((result.date, result.commit, result.command, result.machine), []).append(name)
+    text = ""
+    for (date, commit, command, machine), names in sorted(groups.items(), key=lambda group: -len(group[1])):
+        subject = "The figures of " + ", ".join(f"`{name}`" for name in names) if text else "The figures"
+        versions = sorted({f"{tool} {version}" for name in names for tool, version in run[name].versions.items()})
+        text += f"{subject} were measured on {date} at commit {commit} with `{command}`.\n"
+        text += f"Machine: {machine}. Versions: {', '.join(versions)}.\n"
+    return text
+
+
+def compare(before: Run, after: Run) -> bool:
+    """Prints the ratios of two runs side by side, and returns whether all their intervals overlap."""
+    text = "| row | unit | before | after | change | verdict |\n|---|---|--:|--:|--:|---|\n"
+    verdicts = []
+    for name in (name for name in before if name in after):
+        for unit, old in before[name].figures.items():
+            if new := after[name].figures.get(unit):
+                verdict = "agree" if old.overlaps(new) else "better" if new.ratio > old.ratio else "worse"
+                verdicts.append(verdict if math.isfinite(old.high + new.high) else "too few rounds")
+                text += line(name, unit, old, new, f"{new.ratio / old.ratio - 1:+.0%}", verdicts[-1])
+    if not verdicts:
+        raise Unusable("The two runs have no row in common.")
+    print(f"{text}\nBefore: {provenance(before)}After: {provenance(after)}")
+    if unpaired := sorted(before.keys() ^ after.keys()):
+        print(f"Only one of the runs has {', '.join(unpaired)}.")
+    print(f"{verdicts.count('agree')} of {len(verdicts)} ratios agree within their intervals.")
+    return set(verdicts) == {"agree"}
+
+
+def refuse(objections: list[str]) -> None:
+    if objections:
+        raise Unusable(f"This run cannot be recorded, because {' and '.join(sorted(set(objections)))}.")
+
+
+def record(run: Run, root: Path) -> None:
+    """Replaces the recorded rows that `run` has, keeps the others, and regenerates the documentation."""
+    refuse([objection for result in run.values() for objection in result.objections])
+    path = root / FOLDER / "result.json"
+    merged = (load(path) if path.exists() else {}) | run
+    save({name: merged[name] for name in NAMES if name in merged}, path)
+    renew(root)
+    print(f"Recorded in {FOLDER}, docs/benchmarks.md and README.md.")
+
+
+def replace_block(path: Path, block: str) -> None:
+    before, _, rest = path.read_text().partition(BEGIN)
+    if END not in rest:
+        raise Unusable(f"{path} lacks the markers for the figures: {BEGIN}{END}")
+    path.write_text(f"{before}{BEGIN}\n{block}\n{rest[rest.index(END) :]}")
+
+
+def renew(root: Path) -> None:
+    run = load(root / FOLDER / "result.json")
+    sections = []
+    for program in dict.fromkeys(result.program for result in run.values()):
+        part = {name: result for name, result in run.items() if result.program == program}
+        title = f"{program} relative to the best peer"
+        picture = chart.draw(title, {result.title: result.figures for result in part.values()})
+        (root / FOLDER / f"{program}.svg").write_text(picture)
+        sections.append(f"### {title}\n\n![{title}](../{FOLDER}/{program}.svg)\n\n{table(part)}\n{provenance(part)}")
+    replace_block(root / "docs/benchmarks.md", "\n".join(sections))
+    if summary := {name: run[name] for name in README_ROWS if name in run}:
+        title = "Ringwise relative to the best peer"
+        rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
+        (root / FOLDER / "summary.svg").write_text(chart.draw(title, rows))
+        text = f"![{title}]({FOLDER}/summary.svg)\n\n| | unit | ours | best peer |\n|---|---|--:|---|\n"
+        for label, row in rows.items():
+            unit, figure = next(iter(row.items()))
+            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}")
+        replace_block(root / "README.md", f"{text}\n{provenance(summary)}")

@@ -1,0 +1,110 @@
+"""Runs the processes of one set-up for one round, and reads their CPU time."""
+
+import contextlib
+import dataclasses
+import functools
+import os
+import signal
+import socket
+import subprocess
+import tempfile
+from pathlib import Path
+
+from _certificates import Authority, Pair
+from _faas_processes import children
+from _measure import CPUS, cpu_seconds
+from _ports import claim, release
+from _replicas import Processes, until
+
+# Load generators, and the web server behind the proxies, use the upper half of the CPUs.
+CLIENT_CPUS = CPUS[len(CPUS) // 2 :]
+LOG_BYTES_MAX = 2000
+
+
+@dataclasses.dataclass
+class Server:
+    """A running contestant. The CPU time of `processes` and their descendants counts as its cost."""
+
+    processes: list[subprocess.Popen]
+    port: int
+    scheme: str = "redis"
+    host: str = "127.0.0.1"
+    tls_port: int | None = None
+    cluster: Processes | None = None
+
+    @property
+    def address(self) -> tuple[str, int]:
+        return self.host, self.port
+
+    def url(self, has_tls: bool = False) -> str:
+        return (
+            f"{self.scheme}s://{self.host}:{self.tls_port}" if has_tls else f"{self.scheme}://{self.host}:{self.port}"
+        )
+
+
+def family(process: subprocess.Popen) -> list[int]:
+    return [process.pid, *(pid for pid, _ in children(process.pid))]
+
+
+class CpuTimer:
+    """Measures the CPU time that a server's current processes use from now on."""
+
+    def __init__(self, server: Server):
+        self.pids = [pid for process in server.processes for pid in family(process)]
+        self.start = sum(map(cpu_seconds, self.pids))
+
+    def seconds(self) -> float:
+        return sum(map(cpu_seconds, self.pids)) - self.start
+
+
+def kill(process: subprocess.Popen) -> None:
+    if process.poll() is None:
+        for pid in family(process):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        process.wait()
+
+
+class Testbed(contextlib.ExitStack):
+    """Owns processes, ports and directories, and releases all of them at the end of a `with` block."""
+
+    def __init__(self, tools: dict[str, str], cpus: list[int], seconds: float, loadgen_options: list[str]):
+        super().__init__()
+        self.tools = tools
+        self.cpus = cpus
+        self.seconds = seconds
+        self.loadgen_options = loadgen_options
+        self.origin: Server | None = None
+
+    def port(self) -> int:
+        port = claim()
+        self.callback(release, port)
+        return port
+
+    @functools.cached_property
+    def certificate(self) -> Pair:
+        self.authority = Authority()  # The files are deleted with this object.
+        return self.authority.self_signed("localhost")
+
+    def spawn(self, command: list, cpus: list[int], **options) -> subprocess.Popen:
+        words = ["taskset", "-c", ",".join(map(str, cpus)), *map(str, command)]
+        # Linux can schedule each session as a group, so servers and clients all stay in this session.
+        process = self.enter_context(subprocess.Popen(words, text=True, **options))
+        self.callback(kill, process)
+        return process
+
+    def serve(self, command: list, port: int, config: str = "", cpus: list[int] | None = None) -> subprocess.Popen:
+        """Starts a server in a new directory, which contains the file `config`, and waits until it listens."""
+        folder = Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
+        (folder / "config").write_text(config)
+        homes = {f"XDG_{kind}_HOME": str(folder) for kind in ("CONFIG", "DATA", "STATE")}
+        with (folder / "log").open("w") as log:
+            process = self.spawn(command, cpus or self.cpus, cwd=folder, env=os.environ | homes, stdout=log, stderr=log)
+
+        def is_listening() -> bool:
+            assert process.poll() is None, f"{command[0]} has exited: {(folder / 'log').read_text()[-LOG_BYTES_MAX:]}"
+            with socket.create_connection(("127.0.0.1", port)):
+                return True
+
+        until(is_listening, f"the start of {command[0]}")
+        return process

@@ -1,0 +1,109 @@
+"""Runs a few rows of scripts/bench, and checks its statistics, comparisons and generated pages."""
+
+import dataclasses
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from xml.etree import ElementTree
+
+from _server import run
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path.append(str(ROOT / "scripts/benchmarks"))
+
+import loads
+import ratios
+import results
+
+SCRATCH = tempfile.TemporaryDirectory()
+FOLDER = Path(SCRATCH.name)
+PAGES = ["README.md", "docs/benchmarks.md"]
+
+
+def bench(*words, status=0):
+    done = subprocess.run([ROOT / "scripts/bench", *words], capture_output=True, text=True, check=False)
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def result(ours, unit=ratios.PER_SECOND):
+    values = {"dht": ours, "Valkey": [100] * len(ours), "Redis": [50] * len(ours)}
+    samples = {name: [{unit: value} for value in rounds] for name, rounds in values.items()}
+    return results.Result("GET", samples, {}, "2026-01-02", "abc123", "a machine", "scripts/bench", [])
+
+
+def test_rows_are_measured_and_saved():
+    names, saved = ["dht-core-get", "balancer-core-tls"], FOLDER / "run.json"
+    options = f"--only {','.join(names)} --peers redis,nginx --rounds 1 --no-install"
+    # With a number of requests instead of a duration, the test also passes on a stalled machine.
+    amount = "-- --requests 5000 --duration 200s --timeout 100s"
+    bench("--programs", Path(sys.argv[1]).parent, "--save", saved, *options.split(), *amount.split())
+    units = {name: list(row.figures) for name, row in results.load(saved).items()}
+    assert units == {name: [ratios.PER_CPU_SECOND, ratios.PER_SECOND] for name in names}
+    assert "fewer than 3 rounds" in bench("--record", saved, status=2)
+
+
+def test_mistakes_are_explained():
+    assert "dht-core-get" in bench("--only", "nonsense", status=2)
+    assert "not a saved run" in bench("--record", ROOT / "README.md", status=2)
+    options = "--only dht-memory --peers redis --no-install --programs"
+    assert "has no program dht" in bench(*options.split(), FOLDER, status=2)
+
+
+def test_interval_covers_the_true_ratio_in_95_percent_of_runs():
+    rng = random.Random(1)
+    for rounds in 3, 6, 12:
+        intervals = [ratios.interval([20 * rng.lognormvariate(0, 0.2) for _ in range(rounds)]) for _ in range(2000)]
+        assert 1870 < sum(low <= 20 <= high for low, high in intervals) < 1930
+
+
+def test_ratio_is_relative_to_the_best_peer():
+    for unit, expected in {ratios.PER_SECOND: ("Valkey", 2), ratios.MILLISECONDS: ("Redis", 0.25)}.items():
+        figure = result([100, 400], unit).figures[unit]
+        assert (figure.peer, round(figure.ratio, 6)) == expected
+
+
+def test_utilization_excludes_the_warm_up():
+    assert round(loads.utilization([(0, 0), (1, 1), (2, 1.5), (3, 2), (4, 2)], 1, 2), 6) == 0.5
+
+
+def test_comparison_distinguishes_noise_from_change():
+    for name, ours in {"first": [120, 125, 130], "second": [124, 128, 135], "slow": [80, 82, 84]}.items():
+        results.save({"dht-core-get": result(ours)}, FOLDER / name)
+    assert "1 of 1 ratios agree" in bench("--compare", FOLDER / "first", FOLDER / "second")
+    assert "worse" in bench("--compare", FOLDER / "first", FOLDER / "slow", status=3)
+
+
+def copy_pages(name):
+    (FOLDER / name / "docs").mkdir(parents=True)
+    for page in PAGES:
+        shutil.copy(ROOT / page, FOLDER / name / page)
+    return FOLDER / name
+
+
+def test_recording_some_rows_keeps_the_others():
+    root, first = copy_pages("partial"), result([120, 125, 130])
+    results.record({"dht-core-get": first, "dht-memory": dataclasses.replace(first, title="memory")}, root)
+    results.record({"dht-core-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
+    for page in PAGES:
+        assert all(text in (root / page).read_text() for text in ["| 125 |", "| 777 |", "abc123", "def456"])
+    assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
+
+
+def test_pages_match_the_recorded_run():
+    root = copy_pages("renewed")
+    if (ROOT / results.FOLDER).exists():
+        shutil.copytree(ROOT / results.FOLDER, root / results.FOLDER)
+        results.renew(root)
+    else:
+        for page in PAGES:
+            results.replace_block(root / page, "")
+    for page in PAGES:
+        assert (root / page).read_text() == (ROOT / page).read_text(), "run scripts/bench --renew"
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
