@@ -58,7 +58,7 @@ impl Drop for Agent {
 fn run(name: &str, options: &str) -> (serde_json::Value, Vec<String>) {
     let (target, keys) = serve();
     let out = temporary_path(name);
-    let load = "--no-preload --mix get=1 --seed 1 -c 7 --rate 500 -d 2s -k 1000";
+    let load = "--no-preload --mix get=1 --seed 1 -c 7 --rate 500 -n 1000 -k 1000";
     let output = loadgen(&format!("run resp://{target} {load} {options} --out")).arg(&out).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let json = run_json(&out);
