@@ -3,6 +3,7 @@
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
   scripts/bench --only dht-core,http2            measure some rows
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
+  scripts/bench --profile --only dht-log         show where our program spends its CPU time, and draw flame graphs
   scripts/bench --compare OLD.json NEW.json      check whether two saved runs agree
   scripts/bench --record RUN.json                publish a saved run
 
@@ -11,6 +12,7 @@ Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an ar
 """
 
 import argparse
+import dataclasses
 import os
 import platform
 import re
@@ -23,6 +25,8 @@ import tempfile
 import time
 from pathlib import Path
 
+import flame
+import profiles
 import results
 import rows
 import tools
@@ -33,6 +37,8 @@ from tools import ROOT, Unusable
 
 ROUNDS = 6
 SECONDS = 0.3
+# A profile runs each load this many times longer, to collect enough samples.
+PROFILE_LENGTH = 4
 RECORDED_ROUNDS_MIN = 3
 BUSY_SAMPLE_SECONDS = 0.5
 BUSY_SHARE_MAX = 0.1
@@ -47,6 +53,7 @@ def parse_arguments() -> argparse.Namespace:
     names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
     add("--only", **names, help="rows by name or part of a name; `stall` runs the stall experiment of loadgen instead")
     add("--all", action="store_true", help="also measure the extra rows")
+    add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
     add("--peers", **names, help=f"measure only these of {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
     add("--seconds", type=float, default=SECONDS, help="the length of a typical measurement (default: %(default)s)")
@@ -65,6 +72,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--rounds must be at least 1, and --seconds between 0.1 and 30")
     if arguments.loadgen_options and "--" not in sys.argv:
         parser.error(f"unexpected argument {arguments.loadgen_options[0]}; choose rows with --only")
+    if arguments.profile and (arguments.save or arguments.compare or isinstance(arguments.record, Path)):
+        parser.error("--profile does not read or write a saved run")
     return arguments
 
 
@@ -99,7 +108,7 @@ def current_commit() -> str:
 
 def provenance(arguments: argparse.Namespace) -> dict[str, str]:
     """The command has only the options that affect the figures, because paths mean nothing on another machine."""
-    words = ["scripts/bench"] + ["--all"] * arguments.all
+    words = ["scripts/bench"] + ["--profile"] * arguments.profile + ["--all"] * arguments.all
     for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS}.items():
         if (value := getattr(arguments, option)) != default:
             words += [f"--{option}", ",".join(value) if isinstance(value, list) else str(value)]
@@ -162,9 +171,8 @@ def measure(arguments: argparse.Namespace) -> int:
             print(
                 f"{time.monotonic() - start:4.0f} s, round {turn + 1} of {arguments.rounds}: {names}", file=sys.stderr
             )
-            cpus = CPUS[:1] if setup.has_one_core else CPUS
             try:
-                with Testbed(paths, cpus, arguments.seconds, arguments.loadgen_options) as bed:
+                with Testbed(paths, setup.cpus, arguments.seconds, arguments.loadgen_options) as bed:
                     measure_setup(setup, bed, turn, run)
             except FAILURES as error:
                 # Keeping only the rounds that succeeded would bias the result.
@@ -187,6 +195,34 @@ def measure(arguments: argparse.Namespace) -> int:
     return 1 if failures else 0
 
 
+def profile(arguments: argparse.Namespace) -> int:
+    setups = [
+        dataclasses.replace(setup, rows=chosen, contestants=setup.contestants[:1], tools=f"{setup.tools} perf")
+        for setup in rows.select(arguments.only, [], arguments.all)
+        if (chosen := [row for row in setup.rows if row.has_profile])
+    ]
+    if not setups:
+        raise Unusable("The rows for memory and failover have no profile. Choose another row.")
+    paths, run = prepare(setups, arguments)
+    if arguments.record:
+        results.refuse(objections(arguments, arguments.rounds, busy_share()))
+    folder = ROOT / "report/bench"
+    folder.mkdir(parents=True, exist_ok=True)
+    found, facts = {}, provenance(arguments)
+    for setup in setups:
+        with Testbed(paths, setup.cpus, PROFILE_LENGTH * arguments.seconds, arguments.loadgen_options) as bed:
+            server = setup.start(bed, setup.contestants[0])
+            for row in setup.rows:
+                stacks, result = profiles.sample(bed, server, row), run[row.name]
+                (folder / f"flame-{row.name}.svg").write_text(flame.draw(f"{result.program}, {result.title}", stacks))
+                found[row.name] = results.Profile(**profiles.summarize(stacks), versions=result.versions, **facts)
+                print(f"{row.name}: {found[row.name]}", flush=True)
+    print(f"The flame graphs are in {folder}.")
+    if arguments.record:
+        results.record_profiles(found, folder, ROOT)
+    return 0
+
+
 def main(arguments: argparse.Namespace) -> int:
     if arguments.list:
         for setup in rows.select(arguments.only, arguments.peers, has_extras=True):
@@ -199,6 +235,8 @@ def main(arguments: argparse.Namespace) -> int:
         results.renew(ROOT)
     elif isinstance(arguments.record, Path):
         results.record(results.load(arguments.record), ROOT)
+    elif arguments.profile:
+        return profile(arguments)
     elif arguments.only == ["stall"]:
         options = ["--programs", arguments.programs or tools.build({"loadgen"})] + ["--record"] * bool(arguments.record)
         tools.cargo("--config", "profile.dev.package.measure.opt-level=1", "measure", "bench", *options)

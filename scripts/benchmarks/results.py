@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import math
+import shutil
 from pathlib import Path
 
 import chart
@@ -13,6 +14,8 @@ from tools import Unusable
 FOLDER = "bench-results/headline"
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"
+# Flame graphs are published only for rows that have a lower ratio.
+RATIO_GOAL = 1.2
 README_ROWS = [
     *("dht-default-get", "dht-default-get16", "dht-core-get", "dht-core-get16", "dht-failover", "dht-memory"),
     *("dht-bullmq", "balancer-default-http1", "balancer-default-http2", "faas-batch"),
@@ -42,10 +45,35 @@ class Result:
         return figures(self.samples)
 
 
+@dataclasses.dataclass
+class Profile:
+    """The shares of our program's CPU time under the load of one row."""
+
+    sample_count: int
+    kernel: float
+    # The share in the kernel's TCP send path, which is a part of `kernel`.
+    sending: float
+    # The functions with the largest shares, excluding the time of their callees.
+    kernel_functions: list[tuple[str, float]]
+    user_functions: list[tuple[str, float]]
+    versions: dict[str, str]
+    date: str
+    commit: str
+    machine: str
+    command: str
+
+    def __str__(self) -> str:
+        text = f"kernel {self.kernel:.0%}, TCP send path {self.sending:.0%}, {self.sample_count:,} samples\n"
+        for place, functions in {"kernel": self.kernel_functions, "user": self.user_functions}.items():
+            text += "".join(f"{share:8.1%}  {place:8}{name}\n" for name, share in functions)
+        return text
+
+
 Run = dict[str, Result]
+Profiles = dict[str, Profile]
 
 
-def save(run: Run, path: Path) -> None:
+def save(run: Run | Profiles, path: Path) -> None:
     lines = [f"{json.dumps(name)}: {json.dumps(vars(result))}" for name, result in run.items()]
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
@@ -81,7 +109,7 @@ def table(run: Run) -> str:
     return text
 
 
-def provenance(run: Run) -> str:
+def provenance(run: Run | Profiles) -> str:
     """Describes when, where and how the rows were measured."""
     groups: dict[tuple[str, ...], list[str]] = {}
     for name, result in run.items():
@@ -129,6 +157,37 @@ def record(run: Run, root: Path) -> None:
     print(f"Recorded in {FOLDER}, docs/benchmarks.md and README.md.")
 
 
+def recorded_profiles(root: Path) -> Profiles:
+    path = root / FOLDER / "profiles.json"
+    return {name: Profile(**fields) for name, fields in json.loads(path.read_bytes()).items()} if path.exists() else {}
+
+
+def record_profiles(profiles: Profiles, graphs: Path, root: Path) -> None:
+    """Like `record`. The directory `graphs` has the flame graphs."""
+    merged = recorded_profiles(root) | profiles
+    save({name: merged[name] for name in NAMES if name in merged}, root / FOLDER / "profiles.json")
+    for name in profiles:
+        shutil.copy(graphs / f"flame-{name}.svg", root / FOLDER)
+    renew(root)
+    print(f"Recorded in {FOLDER} and docs/benchmarks.md.")
+
+
+def profile_section(run: Run, profiles: Profiles, root: Path) -> str:
+    """Returns the table of the profiles, and deletes the flame graphs of rows that reach the goal."""
+    text = "### CPU profiles\n\n| row | lowest ratio | kernel | TCP send path | largest function in user space | samples |\n"
+    text += "|---|--:|--:|--:|---|--:|\n"
+    for name, profile in profiles.items():
+        ratio = min(figure.ratio for figure in run[name].figures.values()) if name in run else None
+        graph = f"{FOLDER}/flame-{name}.svg"
+        if ratio is None or ratio >= RATIO_GOAL:
+            (root / graph).unlink(missing_ok=True)
+        label = f"`{name}`" + f" ([flame graph](../{graph}))" * (root / graph).exists()
+        shares = (f"{100 * share:.0f} %" for share in (profile.kernel, profile.sending))
+        largest = "".join(f"`{function}`, {100 * share:.0f} %" for function, share in profile.user_functions[:1])
+        text += line(label, f"{ratio:.2f}" if ratio else "", *shares, largest, f"{profile.sample_count:,}")
+    return f"{text}\n{provenance(profiles)}"
+
+
 def replace_block(path: Path, block: str) -> None:
     before, _, rest = path.read_text().partition(BEGIN)
     if END not in rest:
@@ -145,6 +204,8 @@ def renew(root: Path) -> None:
         picture = chart.draw(title, {result.title: result.figures for result in part.values()})
         (root / FOLDER / f"{program}.svg").write_text(picture)
         sections.append(f"### {title}\n\n![{title}](../{FOLDER}/{program}.svg)\n\n{table(part)}\n{provenance(part)}")
+    if profiles := recorded_profiles(root):
+        sections.append(profile_section(run, profiles, root))
     replace_block(root / "docs/benchmarks.md", "\n".join(sections))
     if summary := {name: run[name] for name in README_ROWS if name in run}:
         title = "Ringwise relative to the best peer"

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from functools import partial
 
 import loads
+from _measure import CPUS
 from loads import h2load, p99, replicated_writes, tasks, throughput, valkey_benchmark
 from ratios import Sample
 from servers import IO_THREADS, proxy, store, task_service, three_nodes, tool_of
@@ -20,6 +21,8 @@ class Row:
     tools: str = "loadgen"
     # An extra row runs only with --all or --only.
     is_extra: bool = False
+    # False if the CPU time does not explain the figure.
+    has_profile: bool = True
 
 
 @dataclasses.dataclass
@@ -31,6 +34,10 @@ class Setup:
     rows: list[Row]
     has_one_core: bool = False
     tools: str = ""
+
+    @property
+    def cpus(self) -> list[int]:
+        return CPUS[:1] if self.has_one_core else CPUS
 
     def tools_of(self, row: Row) -> set[str]:
         return {*map(tool_of, self.contestants), *self.tools.split(), *row.tools.split()}
@@ -98,9 +105,9 @@ SETUPS = [
         Row("dht-replicated-set", "SET", partial(replicated_writes, depth=1), "valkey-benchmark"),
         Row("dht-replicated-set16", "SET, depth 16", partial(replicated_writes, depth=16), "valkey-benchmark"),
         # This row must be the last of its set-up, because it replaces the leader.
-        Row("dht-failover", "outage after kill -9 of the leader", loads.failover),
+        Row("dht-failover", "outage after kill -9 of the leader", loads.failover, has_profile=False),
     ]),
-    Setup("all cores", STORES, store, [Row("dht-memory", "memory per key", loads.memory)]),
+    Setup("all cores", STORES, store, [Row("dht-memory", "memory per key", loads.memory, has_profile=False)]),
     Setup("all cores", STORES, store, [
         Row("dht-bullmq", "BullMQ jobs", loads.bullmq, "Node BullMQ"),
         Row("dht-celery", "Celery tasks", loads.celery, "Celery"),

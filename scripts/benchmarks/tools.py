@@ -25,6 +25,7 @@ PROGRAMS = {
     "wrk": ("wrk", None, "wrk"),
     "h2load": ("h2load", None, "nghttp2-client"),
     "openssl": ("openssl", None, "openssl"),
+    "perf": ("perf", None, "linux-perf"),
     "Node": ("node", None, "nodejs"),
 }
 

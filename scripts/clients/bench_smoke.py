@@ -14,7 +14,9 @@ from _server import run
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "scripts/benchmarks"))
 
+import flame
 import loads
+import profiles
 import ratios
 import results
 
@@ -91,6 +93,22 @@ def test_recording_some_rows_keeps_the_others():
     for page in PAGES:
         assert all(text in (root / page).read_text() for text in ["| 125 |", "| 777 |", "abc123", "def456"])
     assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
+
+
+def test_profile_is_published_with_a_flame_graph_only_below_the_goal():
+    sending = "\n\tffffffff81000010 copy\n\tffffffff81000020 tcp_sendmsg\n\t   4a0 main\n\n"
+    stacks = profiles.parse(sending * 2 + "\tffffffff81000030 schedule\n\t 4a0 main\n\n\t ffff <A as B>::f\n\t 4a0 main\n")
+    profile = results.Profile(**profiles.summarize(stacks), versions={}, date="", commit="", machine="", command="")
+    root, measured = copy_pages("profiled"), {"dht-core-get": result([130] * 3), "dht-log-set": result([110] * 3)}
+    results.record(measured, root)
+    for name in measured:
+        (FOLDER / f"flame-{name}.svg").write_text(flame.draw(name, stacks))
+        results.record_profiles({name: profile}, FOLDER, root)
+    [graph] = (root / results.FOLDER).glob("flame-*")
+    assert {"dht-log-set", "main 100.0%", "copy 50.0%"} <= set(ElementTree.parse(graph).getroot().itertext())
+    page = (root / "docs/benchmarks.md").read_text()
+    assert "| `dht-core-get` | 1.30 | 75 % | 50 % | `<A as B>::f`, 25 % | 4 |" in page
+    assert graph.name in page
 
 
 def test_pages_match_the_recorded_run():

@@ -1,0 +1,71 @@
+"""Samples the call stacks of our program with perf while the load of a row runs."""
+
+import re
+import subprocess
+import tempfile
+from collections import Counter
+
+import loads
+from _measure import CPUS
+from flame import Frame, Stacks
+from rows import Row
+from testbed import Server, Testbed, family
+from tools import Unusable
+
+# A prime frequency does not coincide with periodic work.
+RECORD = "record -e cpu-clock -F 2999 -g --no-buildid --no-buildid-cache --no-bpf-event"
+KERNEL_ADDRESS_MIN = 1 << 63
+LARGEST_COUNT = 6
+PERMISSION_ADVICE = "Run this as root, or run `sudo sysctl kernel.perf_event_paranoid=1 kernel.kptr_restrict=0`."
+
+
+def parse(script: str) -> Stacks:
+    """Parses the output of `perf script -F ip,sym`, which has a paragraph for each sample."""
+    stacks: Stacks = Counter()
+    for paragraph in script.split("\n\n"):
+        if lines := re.findall(r"(?m)^\s*([0-9a-f]+) (.+)$", paragraph):
+            stacks[tuple(Frame(int(ip, 16) >= KERNEL_ADDRESS_MIN, name) for ip, name in reversed(lines))] += 1
+    return stacks
+
+
+def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
+    """The samples include connecting and warming up, but not the writes that create the keys."""
+    if "loadgen" in row.tools.split():
+        loads.fill(bed, server)
+    data = f"{bed.enter_context(tempfile.TemporaryDirectory())}/perf.data"
+    pids = ",".join(str(pid) for process in server.processes for pid in family(process))
+    # perf starts the shell when it has attached to the server, and stops when the shell's input is closed.
+    command = [bed.tools["perf"], *RECORD.split(), "-o", data, "-p", pids, "--", "sh", "-c", "echo; exec cat"]
+    perf = bed.spawn(command, CPUS, stdin=subprocess.PIPE, **loads.PIPES)
+    if not perf.stdout.readline():
+        raise Unusable(f"{perf.stderr.read()}perf cannot sample the server. {PERMISSION_ADVICE}")
+    row.load(bed, server)
+    _, errors = perf.communicate(timeout=loads.CLIENT_SECONDS_MAX)
+    assert perf.returncode == 0, f"perf has failed: {errors}"
+    stacks = parse(loads.run_client(bed, [bed.tools["perf"], "script", "-i", data, "-F", "ip,sym", "--no-inline"])[0])
+    # Without the permission, perf silently samples only user space.
+    if not any(stack[-1].is_kernel for stack in stacks):
+        raise Unusable(f"perf has recorded no samples in the kernel. {PERMISSION_ADVICE}")
+    return stacks
+
+
+def summarize(stacks: Stacks) -> dict:
+    """Returns the measured fields of `results.Profile`."""
+    total = stacks.total()
+    leaves: Counter[Frame] = Counter()
+    for stack, count in stacks.items():
+        leaves[stack[-1]] += count
+
+    def largest(is_kernel: bool) -> list[tuple[str, float]]:
+        ranked = [(frame.name, count) for frame, count in leaves.most_common() if frame.is_kernel == is_kernel]
+        return [(name, round(count / total, 3)) for name, count in ranked[:LARGEST_COUNT]]
+
+    kernel = sum(count for frame, count in leaves.items() if frame.is_kernel)
+    sending = sum(count for stack, count in stacks.items() if Frame(True, "tcp_sendmsg") in stack)
+    return {
+        "sample_count": total,
+        "kernel": round(kernel / total, 3),
+        "sending": round(sending / total, 3),
+        "kernel_functions": largest(True),
+        "user_functions": largest(False),
+    }
