@@ -58,7 +58,7 @@ def draw(title: str, rows: dict[str, dict[str, Figure]]) -> str:
             value = f"{figure.ratio:.2f}" + "*" * bool(figure.invalid)
             parts.append(text(x_of(max(figure.high, 1)) + 5, y + 10, value, 'font-size="11"'))
     if any(figure.invalid for figure in everything):
-        parts.append(text(12, bottom + 18, "* The client was saturated or delayed in some rounds.", 'font-size="11"'))
+        parts.append(text(12, bottom + 18, "* Some rounds were disturbed, or limited by the client.", 'font-size="11"'))
     size = f'width="{WIDTH}" viewBox="0 0 {WIDTH} {bottom + 30}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" font-family="sans-serif" font-size="13">'
     return "\n".join([head, f"<title>{escape(title)}</title>", *parts, "</svg>\n"])

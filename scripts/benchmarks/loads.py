@@ -68,10 +68,11 @@ def rates(count: float, seconds: float, cpu_seconds: float) -> Sample:
 
 def run_loadgen(bed: Testbed, url: str, options: list[str], timer: CpuTimer | None = None) -> tuple[dict, Readings]:
     # A client that spins would take CPU time from the servers that share its CPUs.
-    common = f"run {url} --json --seed 1 --no-preload --spin 0s --cores {','.join(map(str, CLIENT_CPUS))}"
+    common = f"run {url} --json --seed {bed.seed} --no-preload --spin 0s --cores {','.join(map(str, CLIENT_CPUS))}"
     output, readings = run_client(bed, [bed.tools["loadgen"], *common.split(), *options], timer)
     report = json.loads(output)
-    assert not report["errors"], f"requests to {url} have failed: {report['errors']}"
+    # A stall at the end of a run leaves requests unsent. The percentiles include the time that they have waited.
+    assert set(report["errors"]) <= {"unsent"}, f"requests to {url} have failed: {report['errors']}"
     return report, readings
 
 

@@ -23,6 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 import flame
@@ -32,17 +33,18 @@ import rows
 import tools
 from _measure import CPUS
 from _resp import Closed
-from testbed import Testbed
+from testbed import Testbed, undisturbed
 from tools import ROOT, Unusable
 
 ROUNDS = 6
 SECONDS = 0.3
 # A profile runs each load this many times longer, to collect enough samples.
 PROFILE_LENGTH = 4
-RECORDED_ROUNDS_MIN = 3
 BUSY_SAMPLE_SECONDS = 0.5
 BUSY_SHARE_MAX = 0.1
 FAILURES = (AssertionError, OSError, Closed, subprocess.SubprocessError)
+# Another version of a client may print an unexpected report, which must not end the other set-ups.
+PARSE_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -93,7 +95,8 @@ def busy_share() -> float:
 def objections(arguments: argparse.Namespace, rounds: int, busy: float) -> list[str]:
     conditions = {
         f"other processes used {busy:.0%} of the CPUs": busy > BUSY_SHARE_MAX,
-        f"it has fewer than {RECORDED_ROUNDS_MIN} rounds": rounds < RECORDED_ROUNDS_MIN,
+        f"it has fewer than {results.ROUNDS_MIN} rounds": rounds < results.ROUNDS_MIN,
+        f"it ended after {rounds} of {arguments.rounds} rounds": rounds < arguments.rounds,
         "--peers may have left out the best peer": arguments.peers,
     }
     return [objection for objection, applies in conditions.items() if applies]
@@ -129,9 +132,10 @@ def measure_setup(setup: rows.Setup, bed: Testbed, turn: int, run: results.Run) 
     servers = {name: setup.start(bed, name) for name in setup.contestants[first:] + setup.contestants[:first]}
     for row in setup.rows:
         for name, server in servers.items():
+            others = [other for other in servers.values() if other is not server]
             try:
-                run[row.name].samples[name].append(row.load(bed, server))
-            except FAILURES as error:
+                run[row.name].samples[name].append(undisturbed(partial(row.load, bed, server), others))
+            except (*FAILURES, *PARSE_ERRORS) as error:
                 raise AssertionError(f"{row.name} on {name}: {error}") from error
 
 
@@ -172,7 +176,7 @@ def measure(arguments: argparse.Namespace) -> int:
                 f"{time.monotonic() - start:4.0f} s, round {turn + 1} of {arguments.rounds}: {names}", file=sys.stderr
             )
             try:
-                with Testbed(paths, setup.cpus, arguments.seconds, arguments.loadgen_options) as bed:
+                with Testbed(paths, setup.cpus, arguments.seconds, arguments.loadgen_options, turn + 1) as bed:
                     measure_setup(setup, bed, turn, run)
             except FAILURES as error:
                 # Keeping only the rounds that succeeded would bias the result.

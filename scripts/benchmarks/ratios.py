@@ -4,8 +4,9 @@ The speed of a machine drifts, so a ratio is taken within each round. The result
 and its interval is Student's 95 % interval for the mean of their logarithms. No round is discarded.
 """
 
+import functools
 import math
-from statistics import fmean, geometric_mean, stdev
+from statistics import fmean, geometric_mean, stdev, variance
 from typing import NamedTuple
 
 PER_CPU_SECOND = "per CPU-second"
@@ -14,23 +15,11 @@ MILLISECONDS = "ms"
 BYTES = "bytes"
 LOWER_IS_BETTER = (MILLISECONDS, BYTES)
 INVALID = "invalid"
-# The 97.5 % quantile of Student's distribution, by degrees of freedom. Between two entries, the larger quantile applies.
-STUDENT = {
-    1: 12.71,
-    2: 4.31,
-    3: 3.19,
-    4: 2.78,
-    5: 2.58,
-    6: 2.45,
-    7: 2.37,
-    8: 2.31,
-    9: 2.27,
-    11: 2.21,
-    19: 2.1,
-    39: 2.03,
-}
+# The probability that an interval misses the true value.
+RISK = 0.05
+BISECTION_STEPS = 50
 
-# One measurement of one server: a value for each unit, and loadgen's reason under INVALID if it gave that verdict.
+# One measurement of one server: a value for each unit, and the reason under INVALID if it was disturbed.
 Sample = dict[str, float | str]
 
 
@@ -43,8 +32,10 @@ class Figure(NamedTuple):
     ratio: float
     low: float
     high: float
-    # The number of measurements of both servers that loadgen declared invalid.
+    # The number of measurements of both servers that are invalid.
     invalid: int
+    # The ratio within each round.
+    rounds: list[float]
 
     def __str__(self) -> str:
         spread = f"{self.low:.2f}–{self.high:.2f}" if math.isfinite(self.high) else "one round"
@@ -54,27 +45,65 @@ class Figure(NamedTuple):
         return self.low <= other.high and other.low <= self.high
 
 
+@functools.cache
+def student(degrees: int, risk: float) -> float:
+    """Returns the value that the magnitude of Student's t exceeds with the probability `risk`."""
+
+    # With t = sqrt(degrees) * tan(angle), the density is proportional to cos(angle) ** (degrees - 1).
+    def integral(angle: float) -> float:
+        area = angle if degrees % 2 else math.sin(angle)
+        for power in range(3 - degrees % 2, degrees, 2):
+            area = (math.cos(angle) ** (power - 1) * math.sin(angle) + (power - 1) * area) / power
+        return area
+
+    low, high = 0, math.pi / 2
+    target = (1 - risk) * integral(high)
+    for _ in range(BISECTION_STEPS):
+        middle = (low + high) / 2
+        low, high = (middle, high) if integral(middle) < target else (low, middle)
+    return math.sqrt(degrees) * math.tan(high)
+
+
+def bounds(log_mean: float, margin: float) -> tuple[float, float]:
+    """Returns an interval, rounded outwards to the two decimal places that are printed."""
+    return math.floor(100 * math.exp(log_mean - margin)) / 100, math.ceil(100 * math.exp(log_mean + margin)) / 100
+
+
 def interval(ratios: list[float]) -> tuple[float, float]:
-    """Returns the bounds, rounded outwards to the two decimal places that are printed."""
     if len(ratios) < 2:
         return 0, math.inf
     logs = [math.log(ratio) for ratio in ratios]
-    quantile = min(value for degrees, value in STUDENT.items() if degrees < len(logs))
-    margin = quantile * stdev(logs) / math.sqrt(len(logs))
-    return math.floor(100 * math.exp(fmean(logs) - margin)) / 100, math.ceil(100 * math.exp(fmean(logs) + margin)) / 100
+    return bounds(fmean(logs), student(len(logs) - 1, RISK) * stdev(logs) / math.sqrt(len(logs)))
+
+
+def change(before: list[float], after: list[float], comparisons: int) -> tuple[float, float]:
+    """Returns Welch's interval for the factor by which a ratio has changed, from the ratios of the rounds.
+
+    The risk is divided among the comparisons (Bonferroni's correction), so all their intervals hold together.
+    """
+    old, new = ([math.log(ratio) for ratio in ratios] for ratios in (before, after))
+    old_error, new_error = variance(old) / len(old), variance(new) / len(new)
+    squared_error = old_error + new_error
+    weight = old_error / squared_error if squared_error else 0.5
+    degrees = math.floor(1 / (weight**2 / (len(old) - 1) + (1 - weight) ** 2 / (len(new) - 1)))
+    return bounds(fmean(new) - fmean(old), student(degrees, RISK / comparisons) * math.sqrt(squared_error))
+
+
+def beside(samples: dict[str, list[Sample]], peer: str, unit: str) -> Figure:
+    """`samples` has the rounds of each contestant, and ours comes first."""
+    ours = next(iter(samples))
+    own, theirs = ([sample[unit] for sample in samples[name]] for name in (ours, peer))
+    ratios = [b / a if unit in LOWER_IS_BETTER else a / b for a, b in zip(own, theirs, strict=True)]
+    invalid = sum(INVALID in sample for sample in samples[ours] + samples[peer])
+    return Figure(
+        geometric_mean(own), peer, geometric_mean(theirs), geometric_mean(ratios), *interval(ratios), invalid, ratios
+    )
 
 
 def figures(samples: dict[str, list[Sample]]) -> dict[str, Figure]:
-    """Returns a figure for each unit. `samples` has the rounds of each contestant, and ours comes first."""
+    """Returns the figure beside the best peer for each unit."""
     ours, *peers = samples
-
-    def beside(peer: str, unit: str) -> Figure:
-        own, theirs = ([sample[unit] for sample in samples[name]] for name in (ours, peer))
-        ratios = [b / a if unit in LOWER_IS_BETTER else a / b for a, b in zip(own, theirs, strict=True)]
-        invalid = sum(INVALID in sample for sample in samples[ours] + samples[peer])
-        return Figure(
-            geometric_mean(own), peer, geometric_mean(theirs), geometric_mean(ratios), *interval(ratios), invalid
-        )
-
     units = [unit for unit in samples[ours][0] if unit != INVALID]
-    return {unit: min((beside(peer, unit) for peer in peers), key=lambda figure: figure.ratio) for unit in units}
+    return {
+        unit: min((beside(samples, peer, unit) for peer in peers), key=lambda figure: figure.ratio) for unit in units
+    }

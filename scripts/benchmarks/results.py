@@ -2,12 +2,12 @@
 
 import dataclasses
 import json
-import math
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 import chart
-from ratios import Figure, Sample, figures
+from ratios import Figure, Sample, beside, change, figures
 from rows import NAMES
 from tools import Unusable
 
@@ -16,9 +16,12 @@ BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"
 # Flame graphs are published only for rows that have a lower ratio.
 RATIO_GOAL = 1.2
+# Fewer rounds give intervals that are too wide to record or compare.
+ROUNDS_MIN = 3
 README_ROWS = [
-    *("dht-default-get", "dht-default-get16", "dht-core-get", "dht-core-get16", "dht-failover", "dht-memory"),
-    *("dht-bullmq", "balancer-default-http1", "balancer-default-http2", "faas-batch"),
+    *("dht-default-get", "dht-default-get16", "dht-p99-low", "dht-p99-medium", "dht-core-get", "dht-core-get16"),
+    *("dht-log-set", "dht-replicated-set", "dht-memory", "dht-bullmq", "dht-celery"),
+    *("balancer-default-http1", "balancer-default-http2", "faas-batch"),
 ]
 
 
@@ -123,23 +126,45 @@ def provenance(run: Run | Profiles) -> str:
     return text
 
 
-def compare(before: Run, after: Run) -> bool:
-    """Prints the ratios of two runs side by side, and returns whether all their intervals overlap."""
-    text = "| row | unit | before | after | change | verdict |\n|---|---|--:|--:|--:|---|\n"
-    verdicts = []
+def pairs(before: Run, after: Run) -> Iterator[tuple[str, str, Figure, Figure]]:
+    """Yields each common row and unit with its two figures. Both use the peer that is best over the two runs."""
     for name in (name for name in before if name in after):
-        for unit, old in before[name].figures.items():
-            if new := after[name].figures.get(unit):
-                verdict = "agree" if old.overlaps(new) else "better" if new.ratio > old.ratio else "worse"
-                verdicts.append(verdict if math.isfinite(old.high + new.high) else "too few rounds")
-                text += line(name, unit, old, new, f"{new.ratio / old.ratio - 1:+.0%}", verdicts[-1])
-    if not verdicts:
-        raise Unusable("The two runs have no row in common.")
+        old, new = before[name], after[name]
+        peers = [peer for peer in old.samples if peer in new.samples and peer != old.program]
+        for unit in (unit for unit in old.figures if peers and unit in new.figures):
+            candidates = [(beside(old.samples, peer, unit), beside(new.samples, peer, unit)) for peer in peers]
+            yield name, unit, *min(candidates, key=lambda pair: pair[0].ratio * pair[1].ratio)
+
+
+def compare(before: Run, after: Run) -> bool:
+    """Prints the ratios of two runs side by side, and returns whether the runs agree."""
+    common = list(pairs(before, after))
+    if not common:
+        raise Unusable("The two runs have no row with a common peer.")
+    text = "| row | unit | peer | before | after | after / before | verdict |\n|---|---|---|--:|--:|--:|---|\n"
+    verdicts = []
+    for name, unit, old, new in common:
+        factor, verdict = f"{new.ratio / old.ratio:.2f}", "too few rounds"
+        if min(len(old.rounds), len(new.rounds)) >= ROUNDS_MIN:
+            low, high = change(old.rounds, new.rounds, len(common))
+            factor += f" ({low:.2f}–{high:.2f})"
+            verdict = "better" if low > 1 else "worse" if high < 1 else "agree"
+        verdicts.append(verdict)
+        remark = ", but no overlap" * (verdict == "agree" and not old.overlaps(new))
+        text += line(name, unit, old.peer, old, new, factor, verdict + remark)
     print(f"{text}\nBefore: {provenance(before)}After: {provenance(after)}")
-    if unpaired := sorted(before.keys() ^ after.keys()):
-        print(f"Only one of the runs has {', '.join(unpaired)}.")
-    print(f"{verdicts.count('agree')} of {len(verdicts)} ratios agree within their intervals.")
-    return set(verdicts) == {"agree"}
+    if unpaired := sorted((before.keys() | after.keys()) - {name for name, *_ in common}):
+        print(f"Not compared, because one run lacks the row or its peers: {', '.join(unpaired)}.")
+    everything = [*before.values(), *after.values()]
+    for objection in sorted({objection for result in everything for objection in result.objections}):
+        print(f"One of the runs is in doubt: {objection}.")
+    overlapping = sum(old.overlaps(new) for _, _, old, new in common)
+    print(f"{verdicts.count('agree')} of {len(common)} ratios agree, and the 95 % intervals of {overlapping} overlap.")
+    print("The intervals of after / before have 95 % confidence for the whole table. A ratio agrees if its interval")
+    print("includes 1, so any change within that interval remains possible. More rounds or fewer rows narrow it.")
+    # The same command selects the same rows, so a missing row has failed.
+    has_failed_rows = unpaired and len({result.command for result in everything}) == 1
+    return set(verdicts) == {"agree"} and not has_failed_rows
 
 
 def refuse(objections: list[str]) -> None:
@@ -211,8 +236,4 @@ def renew(root: Path) -> None:
         title = "Ringwise relative to the best peer"
         rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
         (root / FOLDER / "summary.svg").write_text(chart.draw(title, rows))
-        text = f"![{title}]({FOLDER}/summary.svg)\n\n| | unit | ours | best peer |\n|---|---|--:|---|\n"
-        for label, row in rows.items():
-            unit, figure = next(iter(row.items()))
-            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}")
-        replace_block(root / "README.md", f"{text}\n{provenance(summary)}")
+        replace_block(root / "README.md", f"![{title}]({FOLDER}/summary.svg)\n\n{provenance(summary)}")

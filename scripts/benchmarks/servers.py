@@ -106,7 +106,8 @@ def store(bed: Testbed, name: str, durability: str | None = None, has_tls: bool 
             cert, key = bed.certificate
             options += ["--tls-port", tls_port, "--tls-cert-file", cert, "--tls-key-file", key]
             options += ["--tls-auth-clients", "no"]
-    server = Server([bed.serve([bed.tools[tool_of(name)], *options, "--port", port], port)], port, tls_port=tls_port)
+    process = bed.serve([bed.tools[tool_of(name)], *options, "--port", port], port)
+    server = Server([process], port, tls_port=tls_port, may_spin=name.endswith(IO_THREADS))
     until(lambda: ask(server.address, "DBSIZE") == 0, f"a reply from {name}")
     return server
 

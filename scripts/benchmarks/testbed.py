@@ -8,6 +8,8 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
+from collections.abc import Callable
 from pathlib import Path
 
 from _certificates import Authority, Pair
@@ -15,10 +17,13 @@ from _faas_processes import children
 from _measure import CPUS, cpu_seconds
 from _ports import claim, release
 from _replicas import Processes, until
+from ratios import INVALID, Sample
 
 # Load generators, and the web server behind the proxies, use the upper half of the CPUs.
 CLIENT_CPUS = CPUS[len(CPUS) // 2 :]
 LOG_BYTES_MAX = 2000
+# The share of one CPU that the other contestants may use during a measurement.
+IDLE_SHARE_MAX = 0.2
 
 
 @dataclasses.dataclass
@@ -31,6 +36,8 @@ class Server:
     host: str = "127.0.0.1"
     tls_port: int | None = None
     cluster: Processes | None = None
+    # After a load, the I/O threads of Valkey 9.1 keep a CPU busy even without clients.
+    may_spin: bool = False
 
     @property
     def address(self) -> tuple[str, int]:
@@ -57,6 +64,22 @@ class CpuTimer:
         return sum(map(cpu_seconds, self.pids)) - self.start
 
 
+def undisturbed(load: Callable[[], Sample], others: list[Server]) -> Sample:
+    """Runs a load while the other servers that may spin are suspended. The sample is invalid if the rest were busy.
+
+    The rest keep running, because a suspension would make their health checks and heartbeats fail.
+    """
+    pids = [process.pid for server in others for process in server.processes if process.poll() is None]
+    with contextlib.ExitStack() as suspended:
+        for process in (process for server in others if server.may_spin for process in server.processes):
+            process.send_signal(signal.SIGSTOP)
+            suspended.callback(process.send_signal, signal.SIGCONT)
+        start, used = time.monotonic(), sum(map(cpu_seconds, pids))
+        sample = load()
+        share = (sum(map(cpu_seconds, pids)) - used) / (time.monotonic() - start)
+    return sample | {INVALID: f"the other servers used {share:.0%} of a CPU"} if share > IDLE_SHARE_MAX else sample
+
+
 def kill(process: subprocess.Popen) -> None:
     if process.poll() is None:
         for pid in family(process):
@@ -68,12 +91,16 @@ def kill(process: subprocess.Popen) -> None:
 class Testbed(contextlib.ExitStack):
     """Owns processes, ports and directories, and releases all of them at the end of a `with` block."""
 
-    def __init__(self, tools: dict[str, str], cpus: list[int], seconds: float, loadgen_options: list[str]):
+    def __init__(
+        self, tools: dict[str, str], cpus: list[int], seconds: float, loadgen_options: list[str], seed: int = 1
+    ):
         super().__init__()
         self.tools = tools
         self.cpus = cpus
         self.seconds = seconds
         self.loadgen_options = loadgen_options
+        # Within a round, all servers receive the same keys and arrival times.
+        self.seed = seed
         self.origin: Server | None = None
 
     def port(self) -> int:

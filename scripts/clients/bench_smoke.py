@@ -1,14 +1,19 @@
 """Runs a few rows of scripts/bench, and checks its statistics, comparisons and generated pages."""
 
+import contextlib
 import dataclasses
+import io
+import os
 import random
 import shutil
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from unittest import mock
 from xml.etree import ElementTree
 
+from _replicas import until
 from _server import run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -19,6 +24,7 @@ import loads
 import profiles
 import ratios
 import results
+import testbed
 
 SCRATCH = tempfile.TemporaryDirectory()
 FOLDER = Path(SCRATCH.name)
@@ -46,6 +52,21 @@ def test_rows_are_measured_and_saved():
     units = {name: list(row.figures) for name, row in results.load(saved).items()}
     assert units == {name: [ratios.PER_CPU_SECOND, ratios.PER_SECOND] for name in names}
     assert "fewer than 3 rounds" in bench("--record", saved, status=2)
+
+
+def test_idle_server_is_suspended_or_reported():
+    with testbed.Testbed({}, testbed.CPUS, 1, []) as bed:
+        idle = bed.spawn(["cat"], bed.cpus, stdin=subprocess.PIPE)
+
+        def wait_for(state):
+            until(lambda: os.waitid(os.P_PID, idle.pid, state | os.WNOHANG), "the signal")
+            return {}
+
+        testbed.undisturbed(lambda: wait_for(os.WSTOPPED), [testbed.Server([idle], 0, may_spin=True)])
+        wait_for(os.WCONTINUED)
+        for seconds, keys in (0, []), (1e6, [ratios.INVALID]):
+            with mock.patch("testbed.cpu_seconds", side_effect=[0, seconds]):
+                assert list(testbed.undisturbed(dict, [testbed.Server([idle], 0)])) == keys
 
 
 def test_mistakes_are_explained():
@@ -79,6 +100,39 @@ def test_comparison_distinguishes_noise_from_change():
     assert "worse" in bench("--compare", FOLDER / "first", FOLDER / "slow", status=3)
 
 
+def agree(before, after):
+    with contextlib.redirect_stdout(io.StringIO()):
+        return results.compare(before, after)
+
+
+def test_quantiles_match_students_table():
+    for degrees, risk, expected in (1, 0.05, 12.706), (2, 0.05, 4.303), (5, 0.05, 2.571), (10, 0.001, 4.587):
+        assert round(ratios.student(degrees, risk), 3) == expected
+
+
+def test_comparison_of_fifty_ratios_has_few_false_alarms_and_detects_one_change():
+    rng = random.Random(1)
+
+    def row(mean):
+        return result([mean * rng.lognormvariate(0, 0.08) for _ in range(6)])
+
+    tables = [[{str(index): row(120) for index in range(50)} for _ in range(2)] for _ in range(100)]
+    assert sum(not agree(old, new) for old, new in tables) <= 5
+    assert sum(not agree(old, new | {"7": row(120 * 0.7)}) for old, new in tables[:20]) >= 18
+
+
+def test_comparison_uses_only_common_peers():
+    both, only_redis = result([120, 125, 130]), result([120, 125, 130])
+    del only_redis.samples["Valkey"]
+    assert agree({"get": both}, {"get": only_redis})
+
+
+def test_run_with_a_failed_row_does_not_agree():
+    row = result([120, 125, 130])
+    assert not agree({"get": row, "set": row}, {"get": row})
+    assert agree({"get": row, "set": row}, {"get": dataclasses.replace(row, command="scripts/bench --only get")})
+
+
 def copy_pages(name):
     (FOLDER / name / "docs").mkdir(parents=True)
     for page in PAGES:
@@ -91,13 +145,16 @@ def test_recording_some_rows_keeps_the_others():
     results.record({"dht-core-get": first, "dht-memory": dataclasses.replace(first, title="memory")}, root)
     results.record({"dht-core-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
     for page in PAGES:
-        assert all(text in (root / page).read_text() for text in ["| 125 |", "| 777 |", "abc123", "def456"])
+        assert all(text in (root / page).read_text() for text in ["abc123", "def456"])
+    assert all(text in (root / "docs/benchmarks.md").read_text() for text in ["| 125 |", "| 777 |"])
     assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
 
 
 def test_profile_is_published_with_a_flame_graph_only_below_the_goal():
     sending = "\n\tffffffff81000010 copy\n\tffffffff81000020 tcp_sendmsg\n\t   4a0 main\n\n"
-    stacks = profiles.parse(sending * 2 + "\tffffffff81000030 schedule\n\t 4a0 main\n\n\t ffff <A as B>::f\n\t 4a0 main\n")
+    stacks = profiles.parse(
+        sending * 2 + "\tffffffff81000030 schedule\n\t 4a0 main\n\n\t ffff <A as B>::f\n\t 4a0 main\n"
+    )
     profile = results.Profile(**profiles.summarize(stacks), versions={}, date="", commit="", machine="", command="")
     root, measured = copy_pages("profiled"), {"dht-core-get": result([130] * 3), "dht-log-set": result([110] * 3)}
     results.record(measured, root)
