@@ -60,7 +60,7 @@ fn renewed(root: &Path, page: &str) -> Result<String, String> {
             about = &run.about;
             let _ = write!(
                 tables,
-                "\n## {about}\n\n| question | ours | peers | machine | command |\n|---|--:|---|---|---|\n"
+                "\n## {about}\n\n| question | result | date | machine | command |\n|---|--:|---|---|---|\n"
             );
         }
         let file = format!("bench-results/{}/README.md", run.folder);
@@ -74,17 +74,19 @@ fn renewed(root: &Path, page: &str) -> Result<String, String> {
 fn rows(run: &Run, readme: &str) -> Result<String, String> {
     let machine = readme.split_once(" processors, Linux").and_then(|(before, _)| before.rsplit_once(". "));
     let machine = machine.map_or("any".to_owned(), |(_, machine)| format!("{machine} processors"));
+    let date = readme.split_once(". Commit ").and_then(|(_, rest)| rest.split_once(", ")?.1.split_once('T'));
+    let (date, _) = date.ok_or("has no date after its commit")?;
     let mut rows = String::new();
     for (question, column, ours, peers) in &run.figures {
         let own = figure(readme, column, ours)?;
         let peers = peers.iter().filter_map(|peer| {
             let name = peer.rsplit(" | ").next()?;
-            Some(figure(readme, column, peer).transpose()?.map(|figure| format!("{name} {figure}")))
+            Some(figure(readme, column, peer).transpose()?.map(|figure| format!("; {name} {figure}")))
         });
-        let peers = peers.collect::<Result<Vec<_>, _>>()?.join("; ");
+        let peers = peers.collect::<Result<Vec<_>, _>>()?.concat();
         let Some(own) = own else { continue };
         let command = format!("[`{}`](../bench-results/{}/README.md)", run.command, run.folder);
-        let _ = writeln!(rows, "| {question} | {own} | {peers} | {machine} | {command} |");
+        let _ = writeln!(rows, "| {question} | {own}{peers} | {date} | {machine} | {command} |");
     }
     Ok(rows)
 }
