@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import chart
-from ratios import Figure, Sample, beside, change, figures
+from ratios import Figure, Sample, change, figures
 from rows import NAMES
 from tools import Unusable
 
@@ -127,13 +127,12 @@ def provenance(run: Run | Profiles) -> str:
 
 
 def pairs(before: Run, after: Run) -> Iterator[tuple[str, str, Figure, Figure]]:
-    """Yields each common row and unit with its two figures. Both use the peer that is best over the two runs."""
+    """Yields each common row and unit with its two figures. Only the peers that both runs have are considered."""
     for name in (name for name in before if name in after):
-        old, new = before[name], after[name]
-        peers = [peer for peer in old.samples if peer in new.samples and peer != old.program]
-        for unit in (unit for unit in old.figures if peers and unit in new.figures):
-            candidates = [(beside(old.samples, peer, unit), beside(new.samples, peer, unit)) for peer in peers]
-            yield name, unit, *min(candidates, key=lambda pair: pair[0].ratio * pair[1].ratio)
+        contestants = [each for each in before[name].samples if each in after[name].samples]
+        if len(contestants) > 1:
+            old, new = (figures({each: run[name].samples[each] for each in contestants}) for run in (before, after))
+            yield from ((name, unit, old[unit], new[unit]) for unit in old if unit in new)
 
 
 def compare(before: Run, after: Run) -> bool:
@@ -141,7 +140,7 @@ def compare(before: Run, after: Run) -> bool:
     common = list(pairs(before, after))
     if not common:
         raise Unusable("The two runs have no row with a common peer.")
-    text = "| row | unit | peer | before | after | after / before | verdict |\n|---|---|---|--:|--:|--:|---|\n"
+    text = "| row | unit | before | after | after / before | verdict |\n|---|---|--:|--:|--:|---|\n"
     verdicts = []
     for name, unit, old, new in common:
         factor, verdict = f"{new.ratio / old.ratio:.2f}", "too few rounds"
@@ -151,7 +150,7 @@ def compare(before: Run, after: Run) -> bool:
             verdict = "better" if low > 1 else "worse" if high < 1 else "agree"
         verdicts.append(verdict)
         remark = ", but no overlap" * (verdict == "agree" and not old.overlaps(new))
-        text += line(name, unit, old.peer, old, new, factor, verdict + remark)
+        text += line(name, unit, old, new, factor, verdict + remark)
     print(f"{text}\nBefore: {provenance(before)}After: {provenance(after)}")
     if unpaired := sorted((before.keys() | after.keys()) - {name for name, *_ in common}):
         print(f"Not compared, because one run lacks the row or its peers: {', '.join(unpaired)}.")

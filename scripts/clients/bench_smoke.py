@@ -127,6 +127,13 @@ def test_comparison_uses_only_common_peers():
     assert agree({"get": both}, {"get": only_redis})
 
 
+def test_comparison_shows_each_runs_best_peer():
+    old, new = result([120] * 3), result([120] * 3)
+    new.samples["Redis"] = [{ratios.PER_SECOND: 110}] * 3
+    [(_, _, before, after)] = results.pairs({"get": old}, {"get": new})
+    assert (before.peer, after.peer) == ("Valkey", "Redis")
+
+
 def test_run_with_a_failed_row_does_not_agree():
     row = result([120, 125, 130])
     assert not agree({"get": row, "set": row}, {"get": row})
