@@ -35,6 +35,8 @@ fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
     let mut command = program(tool);
     command.args(["fuzz", action, "--sanitizer", "none", "--codegen-units", "16"]);
     command.env("CARGO_TARGET_DIR", root.join("target/fuzz")).current_dir(root);
+    // cargo-fuzz enables debug information regardless of the profile, and would link it into every target.
+    command.env("RUSTFLAGS", "-Cdebuginfo=0 -Cstrip=debuginfo").env("CXXFLAGS", "-g0");
     command
 }
 
