@@ -4,6 +4,7 @@ None may fail: a request that is lost with its replica is tried elsewhere, and w
 """
 
 import asyncio
+import gc
 import json
 import os
 import pathlib
@@ -236,4 +237,6 @@ def test_removing_under_load_cuts_nothing():
 
 
 if __name__ == "__main__":
+    # By default, scanning ten thousand waiting tasks for garbage takes much of the time.
+    gc.set_threshold(100_000)
     _server.run(sys.modules[__name__])
