@@ -6,6 +6,17 @@ const TOKEN: [bool; 256] = alphanumeric_and(b"!#$%&'*+-.^_`|~");
 /// The characters of a host name (RFC 3986 section 3.2.2), except for percent escapes and the comma.
 const HOST_NAME: [bool; 256] = alphanumeric_and(b"-._~!$&'()*+;=");
 
+/// The bytes that [`is_value`] accepts.
+const VALUE: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0;
+    while byte < 256 {
+        table[byte] = is_value(byte as u8);
+        byte += 1;
+    }
+    table
+};
+
 const fn alphanumeric_and(others: &[u8]) -> [bool; 256] {
     let mut table = [false; 256];
     let mut byte = 0;
@@ -35,7 +46,18 @@ pub(super) const fn is_token(byte: u8) -> bool {
 
 /// Returns whether `bytes` is a non-empty token.
 pub(super) fn is_all_token(bytes: &[u8]) -> bool {
-    !bytes.is_empty() && bytes.iter().all(|&byte| is_token(byte))
+    !bytes.is_empty() && is_all_in(&TOKEN, bytes)
+}
+
+/// Returns whether a header value or reason phrase may contain all of these bytes.
+pub(super) fn is_all_value(bytes: &[u8]) -> bool {
+    is_all_in(&VALUE, bytes)
+}
+
+/// Nearly all input is valid, so this loop has no early exit, which lets the compiler unroll it.
+#[inline]
+fn is_all_in(class: &[bool; 256], bytes: &[u8]) -> bool {
+    bytes.iter().fold(true, |all, &byte| all & class[usize::from(byte)])
 }
 
 /// Returns whether a header value or reason phrase may contain this byte (RFC 9110 section 5.5). Visible characters,

@@ -27,6 +27,25 @@ const HOP_BY_HOP: [&str; 10] = [
     "content-length",
 ];
 
+/// For each length of a name, the first letters of the [`HOP_BY_HOP`] headers of that length, as bits of
+/// [`letter_bit`]. One lookup rules out nearly all other headers.
+const HOP_BY_HOP_INITIALS: [u32; 20] = {
+    let mut initials = [0; _];
+    let mut at = 0;
+    while at < HOP_BY_HOP.len() {
+        let name = HOP_BY_HOP[at].as_bytes();
+        initials[name.len()] |= letter_bit(name[0]);
+        at += 1;
+    }
+    initials
+};
+
+/// Returns a bit that is the same for both cases of a letter.
+#[inline]
+const fn letter_bit(letter: u8) -> u32 {
+    1 << (letter % 32)
+}
+
 /// The position of a field within its head. The offsets fit into 16 bits because of the limit on a head's size.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
@@ -158,7 +177,9 @@ impl<'a> Fields<'a> {
     }
 
     fn is_hop_by_hop(&self, field: &Field<'a>) -> bool {
-        HOP_BY_HOP.iter().any(|hop| field.is(hop))
+        let initials = HOP_BY_HOP_INITIALS.get(field.name.len()).unwrap_or(&0);
+        let may_be_listed = field.name.first().is_some_and(|first| initials & letter_bit(*first) != 0);
+        (may_be_listed && HOP_BY_HOP.iter().any(|hop| field.is(hop)))
             || (self.connection.names_others
                 && !field.is("host")
                 && self.all("connection").any(|value| has_token(value, field.name)))

@@ -3,7 +3,7 @@
 //! Every name and value is validated before it is written, so that untrusted input cannot inject a header. The framing
 //! headers can be written only by [`HeadWriter::framing`], and only once per message.
 
-use super::byte::{is_all_token, is_value};
+use super::byte::{is_all_token, is_all_value};
 use super::fields::Field;
 use super::framing::Framing;
 use super::{Method, Version};
@@ -73,7 +73,7 @@ impl<'o> HeadWriter<'o> {
             [] => super::reason(status).as_bytes(),
             reason => reason,
         };
-        assert!(reason.iter().all(|&byte| is_value(byte)), "the reason contains a control byte");
+        assert!(is_all_value(reason), "the reason contains a control byte");
         out.extend_from_slice(version.as_str().as_bytes());
         let digits = [status / 100, status / 10 % 10, status % 10].map(|digit| b'0' + digit as u8);
         out.extend_from_slice(&[b' ', digits[0], digits[1], digits[2], b' ']);
@@ -169,7 +169,7 @@ pub fn check_field(name: &[u8], value: &[u8]) -> Result<(), Unsayable> {
         return Err(Unsayable::Name);
     }
     let padded = matches!(value, [b' ' | b'\t', ..] | [.., b' ' | b'\t']);
-    if padded || !value.iter().all(|&byte| is_value(byte)) {
+    if padded || !is_all_value(value) {
         return Err(Unsayable::Value);
     }
     if is_framing(name) {
