@@ -11,19 +11,49 @@ use bytes::Buf;
 use h2::SendStream;
 use machine::Progress;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use wire::http::{Body, Framing};
 
 /// The approximate memory in bytes that `h2` needs to queue a frame.
 const FRAME_OVERHEAD: usize = 256;
 
-/// The counters that a stream shares with its payloads.
+/// The initial size of the buffer for a message, which is enough for a head and a small body.
+const FIRST_CAPACITY: usize = 2048;
+
+/// The number of spare buffers that a core keeps. Further ones are freed.
+const SPARE_BUFFERS_MAX: usize = 128;
+
+/// A core's empty buffers of [`FIRST_CAPACITY`] bytes. Unlike a new allocation, the most recently used buffer is likely
+/// to be in the CPU's cache.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SpareBuffers(Arc<Mutex<Vec<Vec<u8>>>>);
+
+impl SpareBuffers {
+    fn lock(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self) -> Vec<u8> {
+        self.lock().pop().unwrap_or_else(|| Vec::with_capacity(FIRST_CAPACITY))
+    }
+
+    fn keep(&self, mut buffer: Vec<u8>) {
+        let mut buffers = self.lock();
+        if buffer.capacity() == FIRST_CAPACITY && buffers.len() < SPARE_BUFFERS_MAX {
+            buffer.clear();
+            buffers.push(buffer);
+        }
+    }
+}
+
+/// The state that a stream shares with its payloads.
 #[derive(Debug)]
 struct Meter {
     queued: AtomicUsize,
     sent: AtomicU64,
     task: Task,
+    spare_buffers: SpareBuffers,
 }
 
 /// Body bytes that are queued in `h2`.
@@ -59,6 +89,7 @@ impl Buf for Payload {
 impl Drop for Payload {
     fn drop(&mut self) {
         self.meter.queued.fetch_sub(self.buffer.len() + FRAME_OVERHEAD, Relaxed);
+        self.meter.spare_buffers.keep(std::mem::take(&mut self.buffer));
         self.meter.task.wake();
     }
 }
@@ -108,9 +139,16 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(super) fn new(task: Task) -> Self {
-        let meter = Meter { queued: 0.into(), sent: 0.into(), task };
+    pub(super) fn new(task: Task, spare_buffers: SpareBuffers) -> Self {
+        let meter = Meter { queued: 0.into(), sent: 0.into(), task, spare_buffers };
         Self { buffer: Vec::new(), body: None, meter: Arc::new(meter) }
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) {
+        if self.body.is_none() && self.buffer.capacity() == 0 {
+            self.buffer = self.meter.spare_buffers.take();
+        }
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Sends the buffer from offset `start` as part of the body, and discards anything after the body's end.

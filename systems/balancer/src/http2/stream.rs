@@ -1,7 +1,7 @@
 //! The virtual connections that the service sees, and their ids.
 
 use super::incoming::Incoming;
-use super::outgoing::{Outgoing, Payload};
+use super::outgoing::{Outgoing, Payload, SpareBuffers};
 use super::task::{ReadyQueue, Task};
 use h2::client::ResponseFuture;
 use h2::server::SendResponse;
@@ -12,9 +12,6 @@ use wire::http::Asked;
 
 /// This bit is set in the index of a stream's id. The runtime's indices are far smaller.
 const STREAM_BIT: u32 = 1 << 31;
-
-/// The initial size of the buffer for a message, so that a head and a small body need only one allocation.
-const FIRST_CAPACITY: usize = 2048;
 
 /// Returns whether the connection is a virtual one that carries HTTP/2 streams.
 #[inline]
@@ -98,10 +95,7 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn write(&mut self, bytes: &[u8]) {
-        if self.outgoing.body.is_none() && self.outgoing.buffer.is_empty() {
-            self.outgoing.buffer.reserve(FIRST_CAPACITY);
-        }
-        self.outgoing.buffer.extend_from_slice(bytes);
+        self.outgoing.write(bytes);
         self.is_blocked |= self.outgoing.writable_bytes() == 0;
         self.task.wake();
     }
@@ -122,11 +116,14 @@ impl Stream {
 
 /// The streams of one core.
 #[derive(Debug)]
-pub(super) struct Streams(Slab<Stream>);
+pub(super) struct Streams {
+    slab: Slab<Stream>,
+    spare_buffers: SpareBuffers,
+}
 
 impl Streams {
     pub(super) fn new(shard: ShardInfo) -> Self {
-        Self(Slab::of_core(shard))
+        Self { slab: Slab::of_core(shard), spare_buffers: SpareBuffers::default() }
     }
 
     /// Creates a stream and schedules its first poll.
@@ -137,11 +134,11 @@ impl Streams {
         opened: Option<Opened>,
         ready: &ReadyQueue,
     ) -> ConnId {
-        let id = ConnId(toggle_stream_bit(self.0.next_key()));
+        let id = ConnId(toggle_stream_bit(self.slab.next_key()));
         let task = Task::new(id, ready);
         task.wake();
-        self.0.insert(Stream {
-            outgoing: Outgoing::new(task.clone()),
+        self.slab.insert(Stream {
+            outgoing: Outgoing::new(task.clone(), self.spare_buffers.clone()),
             task,
             session,
             role,
@@ -157,11 +154,11 @@ impl Streams {
     }
 
     pub(super) fn get(&self, id: ConnId) -> Option<&Stream> {
-        self.0.get(toggle_stream_bit(id.0))
+        self.slab.get(toggle_stream_bit(id.0))
     }
 
     pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Stream> {
-        self.0.get_mut(toggle_stream_bit(id.0))
+        self.slab.get_mut(toggle_stream_bit(id.0))
     }
 
     /// Returns a stream unless the service has closed it.
@@ -170,11 +167,11 @@ impl Streams {
     }
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Stream> {
-        self.0.remove(toggle_stream_bit(id.0))
+        self.slab.remove(toggle_stream_bit(id.0))
     }
 
     pub(super) fn open_ids(&self) -> impl Iterator<Item = ConnId> {
-        let open = self.0.iter().filter(|(_, stream)| stream.state == State::Open);
+        let open = self.slab.iter().filter(|(_, stream)| stream.state == State::Open);
         open.map(|(key, _)| ConnId(toggle_stream_bit(key)))
     }
 }
