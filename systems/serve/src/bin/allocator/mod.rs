@@ -10,6 +10,9 @@ static ALLOCATOR: Unpadded = Unpadded;
 /// Every block of mimalloc has at least this alignment.
 const BLOCK_ALIGNMENT: usize = align_of::<usize>();
 
+/// A block has this alignment if its size is a multiple of it, as C requires of `malloc`. Lua requests it for all its objects.
+const MALLOC_ALIGNMENT: usize = 16;
+
 /// The number of the mimalloc option that sets how long free pages are kept before they are returned to the operating system.
 /// See `mi_option_t` in mimalloc.h.
 const PURGE_DELAY: c_int = 15;
@@ -34,6 +37,9 @@ unsafe impl GlobalAlloc for Unpadded {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if layout.align() <= BLOCK_ALIGNMENT {
             return mi_malloc(layout.size()).cast();
+        }
+        if layout.align() == MALLOC_ALIGNMENT {
+            return mi_malloc(layout.pad_to_align().size()).cast();
         }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.alloc(layout) }
@@ -86,6 +92,19 @@ mod tests {
             for words in [Vec::<u64>::with_capacity(bytes / 8), vec![0; bytes / 8]] {
                 // SAFETY: the vector owns a live block of mimalloc.
                 assert_eq!(unsafe { mi_usable_size(words.as_ptr().cast()) }, bytes);
+            }
+        }
+    }
+
+    #[test]
+    fn blocks_of_any_size_get_the_alignment_of_malloc() {
+        for size in 1..2000 {
+            let layout = Layout::from_size_align(size, MALLOC_ALIGNMENT).unwrap();
+            // SAFETY: the size is not zero.
+            for block in [(); 4].map(|()| unsafe { ALLOCATOR.alloc(layout) }) {
+                assert_eq!(block.addr() % MALLOC_ALIGNMENT, 0, "{size}");
+                // SAFETY: the block was allocated with this layout.
+                unsafe { ALLOCATOR.dealloc(block, layout) };
             }
         }
     }
