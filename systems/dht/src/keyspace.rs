@@ -30,6 +30,7 @@ pub(crate) mod ownership;
 pub(crate) mod pending_jobs;
 pub(crate) mod programs;
 mod reclaim;
+mod saved_keys;
 pub(crate) mod scan;
 mod scripts;
 pub(crate) mod sets;
@@ -54,6 +55,7 @@ use effect::Effect;
 use events::Events;
 use journal::Journal;
 use machine::{Rng, WallTime};
+use saved_keys::Part;
 use state::table::{Detached, EntryLocation, Place};
 use state::{Entry, Slot, Table};
 use store::Store;
@@ -345,7 +347,7 @@ impl<'a> Keyspace<'a> {
     fn record(&mut self, key: Key<'_>, effect: &Effect<'_>) {
         match *effect {
             Effect::Patch { offset, bytes } if self.journal.undo.is_some() => {
-                self.save_range(key, Some(offset as usize..offset as usize + bytes.len()))
+                self.save_part(key, Part::Bytes(offset as usize..offset as usize + bytes.len()))
             }
             _ => self.save(key),
         }

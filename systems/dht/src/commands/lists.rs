@@ -207,7 +207,7 @@ fn move_element(
     to: End,
 ) -> Result {
     let source = args.key(1, keyspace);
-    let element = keyspace.edit_list(source, |list| list.list().peek(from).map(Element::to_vec))?;
+    let element = keyspace.list_end(source, from)?.map(Element::to_vec);
     if let Some(element) = &element {
         // Push before popping, for two reasons. The push fails if the destination has another type. Also, a list that is rotated must
         // never become empty, or it would lose its expiry.

@@ -13,6 +13,9 @@ use crate::keyspace::Keyspace;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{Reply, ReplyTo};
 
+/// The list of a request's words starts with this capacity, which is enough for the scripts of job queues.
+const USUAL_WORDS_MAX: usize = 32;
+
 pub(super) struct Executor<'a> {
     pub(super) keyspace: Keyspace<'a>,
     pub(super) environment: Environment<'a>,
@@ -52,7 +55,7 @@ impl Executor<'_> {
 
     fn command(&mut self, transaction: &Transaction, into: &mut Buffer) -> Result<Mark, Interrupted> {
         let mut next = transaction.position;
-        let mut words = Vec::new();
+        let mut words = Vec::with_capacity(USUAL_WORDS_MAX);
         let decoded = Decoded::next(&transaction.requests, &mut next, &mut words).expect("a request is left");
         let request = decoded.request(&words);
         let header = Header { to: request.reply_to, kind: Kind::Reply, is_write: transaction.may_write() };

@@ -4,6 +4,7 @@ use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::journal::Journal;
+use crate::keyspace::saved_keys::Part;
 use crate::protocol::errors::{Error, Result};
 use crate::values::{Collection, Type, downcast_mut};
 use state::Value;
@@ -63,8 +64,21 @@ impl Keyspace<'_> {
         key: Key<'_>,
         edit: impl FnOnce(&mut C, &mut KeyJournal<'_>) -> R,
     ) -> Result<R> {
+        self.edit_part(key, Part::Whole, edit)
+    }
+
+    /// Like [`edit`](Self::edit), but `edit` must change only `part`.
+    #[inline]
+    pub(super) fn edit_part<C: Collection, R>(
+        &mut self,
+        key: Key<'_>,
+        part: Part<'_>,
+        edit: impl FnOnce(&mut C, &mut KeyJournal<'_>) -> R,
+    ) -> Result<R> {
         let place = self.find_and_touch(key);
-        self.save(key);
+        if self.journal.undo.is_some() {
+            self.save_part(key, part);
+        }
         let store = &mut *self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
         let table = store.databases.table_mut(key.database);

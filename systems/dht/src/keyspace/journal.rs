@@ -10,11 +10,8 @@ use crate::keyspace::directory::TopicKind;
 use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::events::Events;
 use crate::keyspace::invalidations::Invalidations;
-use crate::keyspace::watches::KeyWatch;
-use smallvec::SmallVec;
-use state::table::Detached;
+use crate::keyspace::saved_keys::SavedKeys;
 use state::{Entry, Slot};
-use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
@@ -44,30 +41,13 @@ pub(crate) struct Journal {
     pub(crate) term: u64,
     /// The patterns of `--job-queues`.
     pub(crate) job_queues: Vec<String>,
-    /// Present while changes may still be [rolled back](super::undo).
-    pub(super) undo: Option<Undo>,
+    /// The position after which changes may still be [rolled back](super::undo).
+    pub(super) undo: Option<Position>,
+    pub(super) saved: SavedKeys,
     pub(crate) events: Events,
     /// The value of `notify-keyspace-events`.
     pub(crate) notifications: KeyspaceEvents,
     pub(crate) invalidations: Invalidations,
-}
-
-#[derive(Debug)]
-pub(super) struct Undo {
-    pub(super) start: Position,
-    /// The changed keys, by database and name.
-    pub(super) keys: BTreeMap<(u8, SmallVec<[u8; 48]>), Saved>,
-}
-
-/// The earlier state of a changed key.
-#[derive(Debug, Default)]
-pub(super) struct Saved {
-    /// The saved entry. `Some(None)` means that the key did not exist, and `None` means that only parts of its value have been saved.
-    pub(super) entry: Option<Option<Detached>>,
-    /// The overwritten parts of a long string with their offsets, oldest first, and the string's original length.
-    pub(super) parts: Vec<(usize, Box<[u8]>)>,
-    pub(super) length: Option<usize>,
-    pub(super) watches: Vec<KeyWatch>,
 }
 
 /// A position within the current batch.
@@ -194,7 +174,7 @@ impl Journal {
     pub(super) fn begin_undo(&mut self) {
         let start =
             Position { bytes: self.effects.len(), changes: self.changes, events: self.events.count() };
-        assert!(self.undo.replace(Undo { start, keys: BTreeMap::new() }).is_none(), "an undo is not nested");
+        assert!(self.undo.replace(start).is_none(), "an undo is not nested");
     }
 
     /// Discards the effects and events after a position.

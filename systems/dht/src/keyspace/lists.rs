@@ -6,6 +6,7 @@ use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
+use crate::values::element::Element;
 use crate::values::list::{End, List, ListRef};
 
 /// A list whose changes are recorded.
@@ -91,6 +92,15 @@ impl Keyspace<'_> {
             Some(_) => Err(Error::WRONG_TYPE),
             None => Ok(ListRef::EMPTY),
         }
+    }
+
+    /// Returns the element at one end of a list, for a command that will remove it. It counts as neither a hit nor a miss.
+    pub(crate) fn list_end(&mut self, key: Key<'_>, end: End) -> Result<Option<Element<'_>>> {
+        let Some(place) = self.find_and_touch(key) else { return Ok(None) };
+        let ValueRef::List(list) = ValueRef::of(&self.entry(key, place)) else {
+            return Err(Error::WRONG_TYPE);
+        };
+        Ok(list.iter_at(end).next())
     }
 
     /// Lets `edit` change a list, which is empty if the key does not exist.

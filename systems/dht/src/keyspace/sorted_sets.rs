@@ -5,6 +5,7 @@ use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
+use crate::keyspace::saved_keys::Part;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
 use crate::values::set::SetRef;
@@ -125,6 +126,20 @@ impl Keyspace<'_> {
     ) -> Result<R> {
         let seed = self.store(key).hash_seed;
         self.edit(key, |set: &mut SortedSet, journal| edit(&mut SortedSetEditor { set, journal, seed }))
+    }
+
+    /// Like [`edit_sorted_set`](Self::edit_sorted_set), but `edit` may only insert the members of `elements`, with any scores.
+    #[inline]
+    pub(crate) fn edit_scores<R>(
+        &mut self,
+        key: Key<'_>,
+        elements: &[Element<'_>],
+        edit: impl FnOnce(&mut SortedSetEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        let seed = self.store(key).hash_seed;
+        self.edit_part(key, Part::Scores(elements), |set, journal| {
+            edit(&mut SortedSetEditor { set, journal, seed })
+        })
     }
 
     pub(crate) fn sorted_set_builder(&self) -> SortedSetBuilder {

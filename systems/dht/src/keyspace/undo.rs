@@ -1,13 +1,17 @@
 //! Rolls back the changes of a script that has to start again elsewhere, or that has reached its time limit.
 //!
 //! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares its chunks. A long string has no
-//! chunks, so when part of it changes, only the overwritten bytes are saved.
+//! chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set saves only the
+//! earlier scores, because it would otherwise copy a path of the tree and a segment of the map.
 
 use super::{Key, Keyspace};
-use crate::keyspace::journal::{Saved, Undo};
-use core::ops::Range;
-use smallvec::SmallVec;
+use crate::keyspace::saved_keys::{Name, Part, Saved};
+use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
+use crate::values::{ValueRef, downcast_mut};
 use state::{Value, View};
+
+/// The maximum number of saved scores of one key. For further changes, the whole sorted set is saved.
+const SCORES_MAX: usize = 16;
 
 impl Keyspace<'_> {
     /// Begins to save keys before they change. [`commit`](Self::commit) or [`roll_back`](Self::roll_back) must follow. In between, no
@@ -21,14 +25,15 @@ impl Keyspace<'_> {
         // The copies need not be freed in steps. A copy shares its unchanged chunks with the original, which is either still in use or
         // already waits to be freed. Dropping a copy therefore frees only the chunks that the commands have changed, or would have freed
         // themselves.
+        self.journal.saved.clear();
         self.journal.undo = None;
     }
 
     /// Restores the keys and the journal to their state at [`begin_undo`](Self::begin_undo). Returns false, and does nothing, if the
     /// changes have been committed.
     pub(crate) fn roll_back(&mut self) -> bool {
-        let Some(Undo { keys, start }) = self.journal.undo.take() else { return false };
-        for ((database, name), saved) in keys {
+        let Some(start) = self.journal.undo.take() else { return false };
+        for ((database, name), saved) in core::mem::take(&mut self.journal.saved).into_entries() {
             self.restore(self.key(&name).in_database(database), saved);
         }
         self.journal.rewind(start);
@@ -39,34 +44,44 @@ impl Keyspace<'_> {
     #[inline]
     pub(super) fn save(&mut self, key: Key<'_>) {
         if self.journal.undo.is_some() {
-            self.save_range(key, None);
+            self.save_part(key, Part::Whole);
         }
     }
 
-    /// Like [`save`](Self::save). If `range` is given, only that part of a string is about to change.
+    /// Like [`save`](Self::save), for a change of `part`. An undo must have begun.
     #[inline(never)]
-    pub(super) fn save_range(&mut self, key: Key<'_>, range: Option<Range<usize>>) {
-        let Some(undo) = &mut self.journal.undo else { return };
+    pub(super) fn save_part(&mut self, key: Key<'_>, part: Part<'_>) {
         let store = &self.stores[usize::from(key.store)];
-        let saved = undo.keys.entry((key.database, SmallVec::from_slice(key.name))).or_insert_with(|| {
-            Saved { watches: store.watches.copy(key.database, key.name), ..Saved::default() }
+        let saved = self.journal.saved.get_or_insert_with(key.database, key.name, || Saved {
+            watches: store.watches.copy(key.database, key.name),
+            ..Saved::default()
         });
         if saved.entry.is_some() {
             return;
         }
         let table = store.databases.table(key.database);
         let place = table.place_of(key.location, key.name);
-        match (range, place.map(|place| table.entry_at(place, self.now).value)) {
-            (Some(range), Some(View::Blob(blob))) => {
-                let overwritten = &blob[range.start.min(blob.len())..range.end.min(blob.len())];
-                saved.length.get_or_insert(blob.len());
-                saved.parts.extend((!overwritten.is_empty()).then(|| (range.start, overwritten.into())));
-            }
-            _ => saved.entry = Some(place.map(|place| table.duplicate(place))),
+        let entry = || place.map(|place| table.entry_at(place, self.now));
+        if let Part::Bytes(range) = &part
+            && let Some(View::Blob(blob)) = entry().map(|entry| entry.value)
+        {
+            let overwritten = &blob[range.start.min(blob.len())..range.end.min(blob.len())];
+            saved.length.get_or_insert(blob.len());
+            saved.parts.extend((!overwritten.is_empty()).then(|| (range.start, overwritten.into())));
+        } else if let Part::Scores(elements) = part
+            && saved.scores.len() + elements.len() <= SCORES_MAX
+            && let Some(ValueRef::SortedSet(set @ SortedSetRef::Large(_))) =
+                entry().as_ref().map(ValueRef::of)
+        {
+            saved
+                .scores
+                .extend(elements.iter().map(|new| (Name::from_slice(new.member), set.score(new.member))));
+        } else {
+            saved.entry = Some(place.map(|place| table.duplicate(place)));
         }
     }
 
-    fn restore(&mut self, key: Key<'_>, Saved { entry, parts, length, watches }: Saved) {
+    fn restore(&mut self, key: Key<'_>, Saved { entry, parts, length, scores, watches }: Saved) {
         let store = self.store(key);
         store.watches.reset(key.database, key.name, watches);
         if let Some(entry) = entry {
@@ -78,6 +93,17 @@ impl Keyspace<'_> {
             }
         }
         // The parts were saved before the whole entry, so they are restored after it.
+        for (member, score) in scores.iter().rev() {
+            let place = self.find_stored(key).expect("the sorted set exists again");
+            let seed = self.store(key).hash_seed;
+            self.table_mut(key).edit_object(place, |object| {
+                let set: &mut SortedSet = downcast_mut(object);
+                match *score {
+                    Some(score) => _ = set.insert(Element { score, member }, seed),
+                    None => _ = set.remove(member),
+                }
+            });
+        }
         if let Some(length) = length {
             let place = self.find_stored(key).expect("the patched string exists again");
             let entry = self.entry(key, place);

@@ -353,6 +353,11 @@ impl List {
     /// Removes up to `count_max` elements that equal `element`, searching from `end`. Returns the number of removed elements.
     pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
         let element = Element::new(element);
+        // Job queues usually remove their oldest element, which needs no new chunk.
+        if count_max == 1 && self.peek(end) == Some(element) {
+            self.trim(end, 1);
+            return 1;
+        }
         let mut left = count_max;
         let mut emptied = Vec::new();
         let chunks = Arc::make_mut(&mut self.chunks);

@@ -133,8 +133,14 @@ impl Chunk {
         // therefore stored, because its varint is shorter than that of the difference.
         let header =
             [(length as u64) << 1 | u64::from(has_own_names), ms, if ms == 0 { seq } else { id.seq }];
+        let needed = self.buffer.len() + header.map(varint::length).iter().sum::<usize>() + length;
+        if Arc::strong_count(&self.buffer) > 1 {
+            // The copy of `make_mut` would have no spare capacity, and would be copied again to grow.
+            let mut copy = Vec::with_capacity(capacity_for(needed));
+            copy.extend_from_slice(&self.buffer);
+            self.buffer = Arc::new(copy);
+        }
         let buffer = Arc::make_mut(&mut self.buffer);
-        let needed = buffer.len() + header.map(varint::length).iter().sum::<usize>() + length;
         if needed > buffer.capacity() {
             buffer.reserve_exact(capacity_for(needed) - buffer.len());
         }

@@ -1,0 +1,75 @@
+//! The earlier states of the keys that a script has changed, from which a [rollback](super::undo) restores them.
+
+use crate::keyspace::watches::KeyWatch;
+use crate::values::sorted_set::Element;
+use core::ops::Range;
+use smallvec::SmallVec;
+use state::table::Detached;
+use std::collections::BTreeMap;
+
+/// This many keys are searched linearly. Most scripts change fewer.
+const LISTED_MAX: usize = 16;
+
+pub(super) type Name = SmallVec<[u8; 48]>;
+
+/// The part of a key that is about to change.
+pub(super) enum Part<'a> {
+    Whole,
+    Bytes(Range<usize>),
+    /// These members are added to a sorted set, or get new scores.
+    Scores(&'a [Element<'a>]),
+}
+
+/// The earlier state of a changed key.
+#[derive(Debug, Default)]
+pub(super) struct Saved {
+    /// The saved entry. `Some(None)` means that the key did not exist, and `None` means that only parts of its value have been saved.
+    pub(super) entry: Option<Option<Detached>>,
+    /// The overwritten parts of a long string with their offsets, oldest first, and the string's original length.
+    pub(super) parts: Vec<(usize, Box<[u8]>)>,
+    pub(super) length: Option<usize>,
+    /// Members of a large sorted set with their earlier scores, oldest first. A new member has no score.
+    pub(super) scores: Vec<(Name, Option<f64>)>,
+    pub(super) watches: Vec<KeyWatch>,
+}
+
+/// The saved keys, by database and name.
+#[derive(Debug, Default)]
+pub(super) struct SavedKeys {
+    /// The first [`LISTED_MAX`] keys. The vector keeps its capacity between scripts.
+    listed: Vec<((u8, Name), Saved)>,
+    others: BTreeMap<(u8, Name), Saved>,
+}
+
+impl SavedKeys {
+    #[inline]
+    pub(super) fn get_or_insert_with(
+        &mut self,
+        database: u8,
+        name: &[u8],
+        create: impl FnOnce() -> Saved,
+    ) -> &mut Saved {
+        let found = self.listed.iter().rposition(|(key, _)| key.0 == database && *key.1 == *name);
+        let index = found.unwrap_or(self.listed.len());
+        if found.is_none() {
+            let key = (database, Name::from_slice(name));
+            if index == LISTED_MAX {
+                return self.others.entry(key).or_insert_with(create);
+            }
+            self.listed.push((key, create()));
+        }
+        &mut self.listed[index].1
+    }
+
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        if self.listed.len() == LISTED_MAX {
+            self.others.clear();
+        }
+        self.listed.clear();
+    }
+
+    pub(super) fn into_entries(self) -> impl Iterator<Item = ((u8, Name), Saved)> {
+        self.listed.into_iter().chain(self.others)
+    }
+}
