@@ -15,6 +15,7 @@
 #![deny(unsafe_code)]
 
 mod call;
+mod closure_cache;
 mod conversion;
 mod current_run;
 mod environment;

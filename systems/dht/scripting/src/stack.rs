@@ -154,6 +154,20 @@ impl<'l> Stack<'l> {
         result.map(|()| Built(builder.count))
     }
 
+    /// Pushes one value. A number or a boolean needs no protected call.
+    #[inline]
+    pub(crate) fn push(&self, step: Step<'_>) -> Result<Built> {
+        self.reserve()?;
+        match step {
+            // SAFETY: there is a free slot, and nothing is allocated.
+            Step::Number(number) => unsafe { ffi::lua_pushnumber(self.state, number) },
+            // SAFETY: there is a free slot, and nothing is allocated.
+            Step::Boolean(value) => unsafe { ffi::lua_pushboolean(self.state, value.into()) },
+            _ => return self.build(|builder| builder.add(step)),
+        }
+        Ok(Built(1))
+    }
+
     fn top(&self) -> c_int {
         // SAFETY: the state is alive and locked.
         unsafe { ffi::lua_gettop(self.state) }
@@ -303,18 +317,10 @@ impl<'a> Builder<'_, 'a> {
         // SAFETY: there are two free slots. Only `lua_pcall` can allocate, and it catches all errors, given the message that
         // `install` has pinned. `steps` outlives the call.
         let status = unsafe {
-            if let [Step::Number(number)] = steps {
-                ffi::lua_pushnumber(state, *number);
-                ffi::LUA_OK
-            } else if let [Step::Boolean(value)] = steps {
-                ffi::lua_pushboolean(state, (*value).into());
-                ffi::LUA_OK
-            } else {
-                ffi::lua_rawgetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
-                ffi::lua_insert(state, self.base + 1);
-                ffi::lua_pushlightuserdata(state, (&raw const steps).cast_mut().cast());
-                ffi::lua_pcall(state, self.count + 1, ffi::LUA_MULTRET, 0)
-            }
+            ffi::lua_rawgetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
+            ffi::lua_insert(state, self.base + 1);
+            ffi::lua_pushlightuserdata(state, (&raw const steps).cast_mut().cast());
+            ffi::lua_pcall(state, self.count + 1, ffi::LUA_MULTRET, 0)
         };
         self.steps.clear();
         if status == ffi::LUA_OK {

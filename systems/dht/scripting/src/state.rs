@@ -3,6 +3,7 @@
 //! The limit is set only while Lua code is compiled or executed. The collector and the registry must keep working when the state has
 //! reached the limit.
 
+use crate::closure_cache;
 use crate::conversion::to_resp::Encoder;
 use crate::current_run::{self, Compiled, OUT_OF_MEMORY, Progress};
 use crate::environment::{self, Kind};
@@ -88,8 +89,13 @@ impl State {
             [BYTECODE_MARK, ..] => Cow::Owned([b" ", source].concat()),
             _ => Cow::Borrowed(source),
         };
-        let function =
-            self.with_limit(|| self.lua.load(&text[..]).set_name(self.kind.chunk_name()).into_function());
+        let function = self.with_limit(|| {
+            let load = |text: &[u8]| self.lua.load(text).set_name(self.kind.chunk_name()).into_function();
+            let original = load(&text)?;
+            // The code of a library runs only once, so it has no closures to reuse.
+            let rewritten = if self.kind == Kind::Scripts { closure_cache::rewrite(&text) } else { None };
+            Ok(rewritten.and_then(|text| load(&text).ok()?.call(()).ok()).unwrap_or(original))
+        });
         let function = function.and_then(|function| self.lua.create_registry_value(function));
         // The parser leaves garbage, but gives the collector few chances to run.
         for _ in 0..COLLECTOR_STEPS_PER_COMPILATION {

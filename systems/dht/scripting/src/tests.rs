@@ -1,5 +1,6 @@
 //! Tests of the whole crate through its public interface, with a host that has a few fixed replies.
 
+mod closure_cache;
 mod limits;
 mod programs;
 mod transcripts;

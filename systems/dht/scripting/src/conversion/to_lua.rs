@@ -3,17 +3,64 @@
 use crate::errors::ErrorReply;
 use crate::stack::{Builder, Built, Stack, Step};
 use mlua::{Error, Lua, Result};
+use smallvec::SmallVec;
 use wire::Outcome;
 use wire::resp::{Replies, Reply, ReplyLimits, Version};
 
+/// An array of at most this many strings and integers is parsed in one pass.
+const SHORT_ARRAY_MAX: usize = 32;
+
 /// Pushes the reply to a command that was executed with `version`. An error reply becomes an [`ErrorReply`].
 pub(crate) fn push_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> Result<Built> {
-    // Integers are the most frequent replies, and need no general parser.
-    if let [b':', digits @ .., b'\r', b'\n'] = bytes
-        && let Some(number) = wire::resp::integer(digits)
-    {
-        return stack.build(|builder| builder.add(Step::Number(number as f64)));
+    // The most frequent replies need no general parser.
+    if let Some(step) = take_scalar(&mut &*bytes) {
+        return stack.push(step);
     }
+    if bytes == b"+OK\r\n" {
+        return stack.build(|builder| add_tagged(builder, b"ok", |builder| builder.add(Step::String(b"OK"))));
+    }
+    let mut rest = bytes;
+    if let Some((b'*', count @ 0..)) = take_header(&mut rest)
+        && count as usize <= SHORT_ARRAY_MAX
+    {
+        let mut elements = SmallVec::<[Step<'_>; SHORT_ARRAY_MAX]>::new();
+        elements.extend((0..count).map_while(|_| take_scalar(&mut rest)));
+        if elements.len() == count as usize {
+            return stack.build(|builder| {
+                builder.add(Step::Table(elements.len(), 0))?;
+                elements.iter().zip(1..).try_for_each(|(element, index)| {
+                    builder.add(*element)?;
+                    builder.add(Step::SetElement(index))
+                })
+            });
+        }
+    }
+    push_any_reply(stack, bytes, version)
+}
+
+/// Removes a line with a type byte and an integer from the front of `rest`.
+#[inline]
+fn take_header(rest: &mut &[u8]) -> Option<(u8, i64)> {
+    let kind = *rest.split_off_first()?;
+    let length = rest.iter().position(|byte| *byte == b'\r')?;
+    Some((kind, wire::resp::integer(&rest.split_off(..length + 2)?[..length])?))
+}
+
+/// Removes an integer, a bulk string or RESP2's null from the front of `rest`. Returns `None` for any other type.
+#[inline]
+fn take_scalar<'a>(rest: &mut &'a [u8]) -> Option<Step<'a>> {
+    match take_header(rest)? {
+        (b':', number) => Some(Step::Number(number as f64)),
+        (b'$', -1) => Some(Step::Boolean(false)),
+        (b'$', length @ 0..) => {
+            rest.split_off(..length as usize + 2)?.strip_suffix(b"\r\n").map(Step::String)
+        }
+        _ => None,
+    }
+}
+
+#[inline(never)]
+fn push_any_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> Result<Built> {
     let length = bytes.len();
     let limits = ReplyLimits {
         line_max: length,

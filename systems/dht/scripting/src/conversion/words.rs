@@ -10,11 +10,14 @@ use wire::resp::{Version, Writer};
 /// Commands with at most this many words need no list on the heap.
 const WORDS_INLINE: usize = 16;
 
+/// The text of the numbers in a command.
+type Digits = SmallVec<[u8; 64]>;
+
 /// Calls `body` with the native function's arguments, converted to the words of a command. Fails if there are no arguments, or if an
 /// argument is neither a string nor a number.
 #[inline]
 pub(crate) fn with_words<R>(stack: &Stack<'_>, body: impl FnOnce(&[&[u8]]) -> Result<R>) -> Result<R> {
-    let mut digits = Vec::new();
+    let mut digits = Digits::new();
     // For each number, the index of its word and the range of its text in `digits`.
     let mut numbers = SmallVec::<[(usize, Range<usize>); WORDS_INLINE]>::new();
     let mut words = SmallVec::<[&[u8]; WORDS_INLINE]>::new();
@@ -39,11 +42,17 @@ pub(crate) fn with_words<R>(stack: &Stack<'_>, body: impl FnOnce(&[&[u8]]) -> Re
 
 /// Appends a number as text, and returns the range of that text in `buffer`. All digits are kept, whereas Lua's own conversion keeps only
 /// 14.
-fn append_number(buffer: &mut Vec<u8>, number: f64) -> Range<usize> {
+fn append_number(buffer: &mut Digits, number: f64) -> Range<usize> {
     const TEXT_MAX: usize = 32;
+    /// An integer below this bound is exact, and is written without an exponent.
+    const PLAIN_MAX: f64 = 1e15;
     let start = buffer.len();
-    buffer.reserve(TEXT_MAX);
-    // Format the number like a RESP3 double, except that zero has no sign.
-    Writer::new(buffer, Version::Three).double(number + 0.0);
-    start + ",".len()..buffer.len() - "\r\n".len()
+    if number.abs() < PLAIN_MAX && number as i64 as f64 == number {
+        buffer.extend_from_slice(itoa::Buffer::new().format(number as i64).as_bytes());
+    } else {
+        let mut reply = Vec::with_capacity(TEXT_MAX);
+        Writer::new(&mut reply, Version::Three).double(number);
+        buffer.extend_from_slice(&reply[",".len()..reply.len() - "\r\n".len()]);
+    }
+    start..buffer.len()
 }

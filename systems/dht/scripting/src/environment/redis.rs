@@ -93,7 +93,7 @@ fn pcall(stack: &Stack<'_>, (): ()) -> Result<Built> {
 fn acl_check_cmd(stack: &Stack<'_>, (): ()) -> Result<Built> {
     let is_permitted =
         with_words(stack, |words| current_run::with(|run| run.host.is_permitted(words)).or_else(raise))?;
-    stack.build(|builder| builder.add(Step::Boolean(is_permitted)))
+    stack.push(Step::Boolean(is_permitted))
 }
 
 fn error_reply(lua: &Lua, arguments: MultiValue) -> Result<Table> {
