@@ -12,6 +12,7 @@ mod minutes;
 mod new_system;
 mod programs;
 mod python;
+mod quick;
 mod released;
 mod test_run;
 mod tool;
@@ -51,12 +52,12 @@ const PARTS: &[Part] = &[
     Part { name: "format", included_in: &[Fast, Ci, All], run: format },
     Part { name: "python", included_in: &[Fast, All], run: python::check },
     Part { name: "lint", included_in: &[All], run: lint },
-    Part { name: "clippy", included_in: &[Fast], run: |root| clippy(root, WITHOUT_MEASURE) },
-    Part { name: "clippy", included_in: &[Ci, All], run: |root| clippy(root, ALL_PACKAGES) },
-    Part { name: "tests", included_in: &[Fast], run: |root| tests(root, WITHOUT_MEASURE) },
-    Part { name: "tests", included_in: &[Ci, All], run: |root| tests(root, ALL_PACKAGES) },
+    Part { name: "clippy", included_in: &[Ci, All], run: clippy },
+    Part { name: "quick tests", included_in: &[Fast], run: quick::tests },
+    Part { name: "quick clients", included_in: &[Fast], run: quick::clients },
+    Part { name: "tests", included_in: &[Ci, All], run: tests },
     Part { name: "documents", included_in: &[Ci, All], run: documents },
-    Part { name: "clients", included_in: &[Fast, All], run: clients::run_some },
+    Part { name: "clients", included_in: &[All], run: clients::run_some },
     Part { name: "more clients", included_in: &[All], run: clients::run_more },
     Part { name: "frameworks", included_in: &[All], run: frameworks::check },
     Part { name: "released", included_in: &[All], run: released::check },
@@ -119,15 +120,15 @@ fn lint(root: &Path) -> Result<(), String> {
     command::run(program(&root.join("scripts/lint/run").display().to_string()))
 }
 
-fn clippy(root: &Path, packages: &[&str]) -> Result<(), String> {
-    let words = [&["clippy"], packages, &["--all-targets", "--locked", "--", "-D", "warnings"]].concat();
+fn clippy(root: &Path) -> Result<(), String> {
+    let words = [&["clippy"], ALL_PACKAGES, &["--all-targets", "--locked", "--", "-D", "warnings"]].concat();
     command::run(cargo(root, &words))
 }
 
 /// Runs every test program and the doctests.
-fn tests(root: &Path, packages: &[&str]) -> Result<(), String> {
-    let programs = programs::run(&programs::build(root, packages)?, None);
-    let words = [&["test"], packages, &["--locked", "--doc", "--quiet"]].concat();
+fn tests(root: &Path) -> Result<(), String> {
+    let programs = programs::run(&programs::build(root, ALL_PACKAGES)?, None);
+    let words = [&["test"], ALL_PACKAGES, &["--locked", "--doc", "--quiet"]].concat();
     let examples = command::run(cargo(root, &words));
     combined([programs, examples].into_iter())
 }

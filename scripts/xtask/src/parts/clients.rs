@@ -17,7 +17,7 @@ use xtask::process::in_path;
 /// The program that most scripts test.
 const DHT: &str = "dht";
 
-/// Name prefixes of the scripts that run only in `scripts/test all`, each with the program under test.
+/// Name prefixes of the scripts of the part `more clients`, each with the program under test.
 const LONG: &[(&str, &str)] = &[
     ("balancer_", "balancer"),
     ("bench_", DHT),
@@ -55,7 +55,7 @@ const NODE: &[&str] = &[
 ];
 
 /// The seeds with which `scripts/test all` compares `dht` with redis-server. The range starts after the seeds that the
-/// default test run uses.
+/// part `clients` uses.
 const LONG_SEEDS: &str = "3..15";
 
 /// The programs that `scripts/test all` needs, each with its Debian package.
@@ -83,6 +83,14 @@ pub(super) fn run_some(root: &Path) -> Result<(), String> {
     let python = python::environment(root)?;
     let short = scripts(root)?.into_iter().filter(|file| long_program(file).is_none());
     all(short.map(|file| script(root, &python, &file, DHT)).collect())
+}
+
+/// Runs the scripts with the given file names.
+pub(super) fn run_named(root: &Path, names: &[&str]) -> Result<(), String> {
+    build(root)?;
+    let python = python::environment(root)?;
+    let files = names.iter().map(|name| root.join("scripts/clients").join(name));
+    all(files.map(|file| script(root, &python, &file, long_program(&file).unwrap_or(DHT))).collect())
 }
 
 /// Runs all other scripts, the Node and Rust clients, and the comparison with redis-server on more seeds.
@@ -200,7 +208,7 @@ fn is_script(path: &Path) -> bool {
     name.ends_with(".py") && !name.starts_with('_') && !BY_HAND.iter().any(|begins| name.starts_with(begins))
 }
 
-/// Returns the program under test if the script runs only in `scripts/test all`.
+/// Returns the program under test if the script is listed in [`LONG`].
 fn long_program(path: &Path) -> Option<&'static str> {
     let name = path.file_name()?.to_str()?;
     LONG.iter().find(|(begins, _)| name.starts_with(begins)).map(|(_, program)| *program)

@@ -104,13 +104,13 @@ pub(super) fn simulate(root: &Path, seeds: &str) -> Result<(), String> {
     run(&programs, Some(seeds))
 }
 
-/// Builds the test programs of `packages`, along with their binaries and examples.
+/// Builds the test programs that the cargo arguments `selection` select, along with their binaries.
 ///
 /// # Errors
 /// Fails if the build fails.
-pub(super) fn build(root: &Path, packages: &[&str]) -> Result<Vec<Program>, String> {
-    let words =
-        [&["test"], packages, &["--locked", "--no-run", "--message-format=json-render-diagnostics"]].concat();
+pub(super) fn build(root: &Path, selection: &[&str]) -> Result<Vec<Program>, String> {
+    let words = [&["test"], selection, &["--locked", "--no-run", "--message-format=json-render-diagnostics"]]
+        .concat();
     let mut command = cargo(root, &words);
     let line = command_line(&command);
     println!("$ {line}");
