@@ -198,7 +198,7 @@ pub trait Context {
     }
 
     /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same
-    /// address. Each new connection then goes to the core with the fewest connections.
+    /// address. New connections are then balanced between those cores.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
 
     /// Like [`listen`](Self::listen), but clients must use TLS. `on_open` is called when a client's handshake is
@@ -260,6 +260,14 @@ pub trait Context {
     /// Panics if the context does not implement this method. The reactor and the simulator implement it.
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
         panic!("this context cannot send a {parcel:?} to {core:?}");
+    }
+
+    /// Like [`send_parcel`](Self::send_parcel), but with causal delivery a sleeping receiver is not woken until
+    /// `LAZY_BYTES_MAX` bytes are queued for it. It still handles the parcel before any later input, message or timer.
+    /// Use this for a change that nobody waits for. The parcel's size must not be 0, because it bounds the queue.
+    #[doc(hidden)]
+    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
+        self.send_parcel(core, parcel);
     }
 
     /// The low-level method on which all the methods that send messages are built.

@@ -89,3 +89,8 @@ pub const READ_SLACK: usize = 256 * 1024;
 /// could terminate the program by sending many requests at once. A simulation made by `Simulation::new` asserts this
 /// bound.
 pub const FANOUT_MAX: usize = 4096;
+
+/// A lazy parcel wakes its receiver if this many bytes are queued for that core. The bound limits the work that a
+/// sleeping core must do before it can handle a request.
+#[doc(hidden)]
+pub const LAZY_BYTES_MAX: usize = 16 * 1024;

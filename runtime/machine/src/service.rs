@@ -37,7 +37,7 @@ pub trait Service: Sized + 'static {
     /// - All messages that a core sends in one turn (one iteration of its event loop) become visible to their receivers
     ///   at the same moment. This is called publishing, and happens before the turn's writes to connections.
     /// - Once a message has been published, its receiver handles it before any message or client input that arrives
-    ///   later.
+    ///   later, and before any timer that becomes due later.
     ///
     /// As a result, no message or client request can overtake a message that it may depend on. The cost is that a core
     /// may wait briefly for another core to finish publishing.

@@ -243,7 +243,11 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
-        self.channels.send_parcel(self.existing(core), parcel);
+        self.channels.send_parcel(self.existing(core), parcel, false);
+    }
+
+    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
+        self.channels.send_parcel(self.existing(core), parcel, true);
     }
 
     fn forwarding_shard(&self) -> Option<ShardInfo> {

@@ -1,5 +1,5 @@
-//! Listeners. Each core has its own listening socket for a shared address. Accepted connections are passed to the core
-//! with the fewest connections.
+//! Listeners. Each core has its own listening socket for a shared address. Accepted connections are passed to a core
+//! with fewer connections.
 
 mod accept;
 pub(crate) mod addresses;
@@ -25,6 +25,8 @@ pub(crate) struct Listeners {
     closing: BTreeMap<u32, OwnedFd>,
     /// The number of accept requests in flight.
     pub(crate) accepting: usize,
+    /// The distance from this core to the first core with which the next accept compares its number of connections.
+    next_compared: usize,
 }
 
 struct Listener {
@@ -46,6 +48,13 @@ impl Listener {
 
 impl Listeners {
     pub(crate) fn new(addresses: ListenAddresses) -> Self {
-        Self { addresses, all: Vec::new(), stalled: Vec::new(), closing: BTreeMap::new(), accepting: 0 }
+        Self {
+            addresses,
+            all: Vec::new(),
+            stalled: Vec::new(),
+            closing: BTreeMap::new(),
+            accepting: 0,
+            next_compared: 0,
+        }
     }
 }

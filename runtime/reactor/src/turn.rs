@@ -102,9 +102,11 @@ impl<S: Service> Core<S> {
         self.take_completions();
         self.cx.now = clock::now();
         self.cx.stall_detector.begin_turn(self.cx.now.at);
-        let mut busy = self.step(Step::Timers, Self::fire_timers);
+        // Lazy parcels may have waited during the whole sleep, so they must also precede timers and commands.
+        let mut busy = S::CAUSAL_DELIVERY && self.receive_messages();
+        busy |= self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);
-        busy |= self.receive_messages();
+        busy |= !S::CAUSAL_DELIVERY && self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);
         busy |= self.step(Step::TlsHandshakes, Self::advance_handshakes);
         self.deliver_pending();
@@ -187,7 +189,9 @@ impl<S: Service> Core<S> {
 
     fn deliver_messages(&mut self, mut delivery: CoreDelivery) {
         self.cx.stall_heartbeats.begin_event(self.cx.now.at);
-        self.cx.stall_detector.received_from_core(delivery.sent_at);
+        if let Some(sent_at) = delivery.sent_at {
+            self.cx.stall_detector.received_from_core(sent_at);
+        }
         for call in std::mem::take(&mut delivery.calls) {
             self.deliver_call(call);
         }

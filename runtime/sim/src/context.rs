@@ -28,6 +28,8 @@ pub(crate) struct MessageBytes {
     pub(crate) call: Option<ForwardedCall>,
     /// A parcel, which takes the place of the message.
     pub(crate) parcel: Option<Parcel>,
+    /// The parcel need not wake its receiver.
+    pub(crate) is_lazy: bool,
 }
 
 impl MessageBytes {
@@ -433,6 +435,15 @@ impl<M: Message> Context for SimContext<M> {
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
         self.fanout += 1;
         self.enter_lane(core, MessageBytes { parcel: Some(parcel), ..MessageBytes::default() });
+    }
+
+    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
+        assert!(parcel.bytes() > 0, "a lazy parcel must have a size");
+        self.fanout += 1;
+        self.enter_lane(
+            core,
+            MessageBytes { parcel: Some(parcel), is_lazy: true, ..MessageBytes::default() },
+        );
     }
 
     fn forwarding_shard(&self) -> Option<ShardInfo> {

@@ -45,7 +45,11 @@ impl Counts {
     }
 
     pub(crate) fn count(&mut self, name: &'static str) {
-        *self.by_name.entry(name).or_default() += 1;
+        self.count_many(name, 1);
+    }
+
+    pub(crate) fn count_many(&mut self, name: &'static str, count: usize) {
+        *self.by_name.entry(name).or_default() += count as u64;
     }
 }
 

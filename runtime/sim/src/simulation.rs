@@ -255,6 +255,9 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Returns the counts of events and faults, under names such as `on_bytes` and `fault: reset`.
+    ///
+    /// The traffic between different cores is counted as `core messages`, `core bytes` and `core wake-ups`. The last is
+    /// an upper bound, because it assumes that the receiver of each batch is asleep.
     #[must_use]
     pub fn counts(&self) -> &Counts {
         &self.counts

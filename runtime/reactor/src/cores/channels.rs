@@ -5,7 +5,11 @@
 //! reading from sockets while any count exceeds `lane_high`.
 //!
 //! For causal delivery, all batches of one turn are published together: a core that receives its batch early waits
-//! until the sender has queued the batches for all other cores too.
+//! until the sender has queued the batches for all other cores too. A batch that has only lazy parcels does not wake
+//! its receiver, unless the receiver's queue is long.
+
+#[cfg(test)]
+mod tests;
 
 use super::wakeup::Wakeup;
 use crate::lifecycle::commands::CoreCommand;
@@ -13,7 +17,7 @@ use crate::timers::clock;
 use flume::{Receiver, Sender};
 use machine::forward::ForwardedCall;
 use machine::message::{Batch, Message};
-use machine::{Blob, CoreId, Instant, Parcel, Peer, TimerId};
+use machine::{Blob, CoreId, Instant, LAZY_BYTES_MAX, Parcel, Peer, TimerId};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -36,7 +40,8 @@ pub(crate) struct CoreDelivery {
     publication: u64,
     /// The amount that was added to the receiver's `queued_bytes`.
     bytes: usize,
-    pub(crate) sent_at: Instant,
+    /// `None` for a lazy delivery, whose time in the queue delays nobody.
+    pub(crate) sent_at: Option<Instant>,
 }
 
 /// The state of a core that other cores can access. It is aligned so that cores do not share cache lines.
@@ -52,7 +57,12 @@ pub(crate) struct SharedState {
 }
 
 /// Handles through which any thread can reach every core.
-pub(crate) struct CoreHandles(Vec<CoreHandle>);
+pub(crate) struct CoreHandles {
+    all: Vec<CoreHandle>,
+    /// The number of queues above the low-water mark. It seldom changes, so every core can read it in each turn without
+    /// a cache miss. It wraps around for a moment if a receiver subtracts before the sender has added.
+    long_queues: AtomicUsize,
+}
 
 struct CoreHandle {
     state: SharedState,
@@ -85,23 +95,23 @@ impl CoreHandles {
             handles.push(CoreHandle { state, deliveries, commands });
             inboxes.push(Inbox { deliveries: delivered, commands: commanded });
         }
-        Ok((Arc::new(Self(handles)), inboxes))
+        Ok((Arc::new(Self { all: handles, long_queues: AtomicUsize::new(0) }), inboxes))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.all.len()
     }
 
     pub(crate) fn state(&self, core: CoreId) -> &SharedState {
-        &self.0[core.index()].state
+        &self.all[core.index()].state
     }
 
     pub(crate) fn has_exited(&self, core: CoreId) -> bool {
-        self.0[core.index()].commands.is_disconnected()
+        self.all[core.index()].commands.is_disconnected()
     }
 
     pub(crate) fn command(&self, core: CoreId, command: CoreCommand) {
-        let handle = &self.0[core.index()];
+        let handle = &self.all[core.index()];
         // The send fails only if the core has exited.
         let _ = handle.commands.send(command);
         handle.state.wakeup.wake();
@@ -149,11 +159,16 @@ struct Outgoing {
     parcels: Vec<(usize, Parcel)>,
     /// Bytes of the calls, the blobs and the parcels.
     attached_bytes: usize,
+    lazy_parcels: usize,
 }
 
 impl Outgoing {
     fn is_empty(&self) -> bool {
         self.batch.is_empty() && self.calls.is_empty() && self.parcels.is_empty()
+    }
+
+    fn is_lazy(&self) -> bool {
+        self.batch.is_empty() && self.calls.is_empty() && self.lazy_parcels == self.parcels.len()
     }
 
     fn bytes(&self) -> usize {
@@ -171,6 +186,7 @@ impl CoreChannels {
     ) -> Self {
         let outgoing = (0..cores.len()).map(|_| Outgoing::default()).collect();
         let touched = Vec::new();
+        let low = low.min(high);
         Self { core, cores, arriving, outgoing, touched, high, low, is_full: false, messages: 0, wakes: 0 }
     }
 
@@ -195,12 +211,13 @@ impl CoreChannels {
         self.messages += 1;
     }
 
-    pub(crate) fn send_parcel(&mut self, to: CoreId, parcel: Parcel) {
+    pub(crate) fn send_parcel(&mut self, to: CoreId, parcel: Parcel, is_lazy: bool) {
         let outgoing = &mut self.outgoing[to.index()];
         if outgoing.is_empty() {
             self.touched.push(to);
         }
         outgoing.attached_bytes += parcel.bytes();
+        outgoing.lazy_parcels += usize::from(is_lazy);
         outgoing.parcels.push((outgoing.batch.count(), parcel));
         self.messages += 1;
     }
@@ -234,19 +251,23 @@ impl CoreChannels {
             return;
         }
         let from = Peer::Core(self.core);
-        let sent_at = clock::instant();
+        let now = clock::instant();
         let mut touched = std::mem::take(&mut self.touched);
         let is_publication = is_causal && touched.len() > 1;
         let publication =
             if is_publication { self.own_state().published.load(Ordering::Relaxed) + 1 } else { 0 };
-        for to in &touched {
+        // Only the cores that must be woken remain in the list.
+        touched.retain(|to| {
             let outgoing = std::mem::take(&mut self.outgoing[to.index()]);
             let bytes = outgoing.bytes();
+            let is_lazy = is_causal && outgoing.is_lazy();
+            let sent_at = (!is_lazy).then_some(now);
             let Outgoing { calls, batch, blobs, parcels, .. } = outgoing;
             let delivery =
                 CoreDelivery { from, link: None, calls, batch, blobs, parcels, publication, bytes, sent_at };
-            self.enqueue(*to, delivery);
-        }
+            let queued = self.enqueue(*to, delivery);
+            !is_lazy || queued >= LAZY_BYTES_MAX.min(self.low)
+        });
         if is_publication {
             self.own_state().published.store(publication, Ordering::Release);
         }
@@ -272,17 +293,23 @@ impl CoreChannels {
             parcels: Vec::new(),
             publication: 0,
             bytes,
-            sent_at: clock::instant(),
+            sent_at: Some(clock::instant()),
         };
         self.enqueue(to, delivery);
         self.wake(to);
     }
 
-    fn enqueue(&self, to: CoreId, delivery: CoreDelivery) {
-        let handle = &self.cores.0[to.index()];
-        handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::Relaxed);
+    /// Returns the bytes that are now queued for `to`.
+    fn enqueue(&self, to: CoreId, delivery: CoreDelivery) -> usize {
+        let handle = &self.cores.all[to.index()];
+        let before = handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::Relaxed);
+        let after = before + delivery.bytes;
+        if (before..after).contains(&self.low) {
+            self.cores.long_queues.fetch_add(1, Ordering::Relaxed);
+        }
         // The channel is unbounded (see the module comment), so the send fails only if the core has exited.
         let _ = handle.deliveries.send(delivery);
+        after
     }
 
     fn wake(&mut self, core: CoreId) {
@@ -310,7 +337,10 @@ impl CoreChannels {
 
     /// Subtracts a fully processed delivery from this core's queued bytes.
     pub(crate) fn received(&mut self, delivery: &CoreDelivery) {
-        self.own_state().queued_bytes.fetch_sub(delivery.bytes, Ordering::Relaxed);
+        let before = self.own_state().queued_bytes.fetch_sub(delivery.bytes, Ordering::Relaxed);
+        if (before - delivery.bytes..before).contains(&self.low) {
+            self.cores.long_queues.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -321,7 +351,8 @@ impl CoreChannels {
     pub(crate) fn is_full(&mut self) -> bool {
         let mark = if self.is_full { self.low } else { self.high };
         let queued = |handle: &CoreHandle| handle.state.queued_bytes.load(Ordering::Relaxed);
-        self.is_full = self.cores.0.iter().any(|handle| queued(handle) > mark);
+        self.is_full = self.cores.long_queues.load(Ordering::Relaxed) != 0
+            && self.cores.all.iter().any(|handle| queued(handle) > mark);
         self.is_full
     }
 }

@@ -21,6 +21,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest tolerated difference between the connection counts of two cores. If the accepting core is further ahead
 /// of the least busy core, it passes the new connection to that core.
 const IMBALANCE_MAX: usize = 1;
+/// The number of cores whose connection counts one accept reads. Each read is a cache miss, so on a large machine
+/// consecutive accepts read different cores.
+const COMPARED_MAX: usize = 4;
 
 impl Listeners {
     fn accept(&mut self, ring: &mut Ring, listener: u32, fd: RawFd) {
@@ -164,11 +167,15 @@ impl<M> CoreContext<M> {
     }
 
     /// Returns another core that shares this listener and has significantly fewer connections, if there is one.
-    fn less_busy_core(&self, listener: u32) -> Option<CoreId> {
+    fn less_busy_core(&mut self, listener: u32) -> Option<CoreId> {
         let shared_by = &self.listeners.all[listener as usize].shared_by;
         let cores = self.channels.handles();
         let load = |core: usize| cores.state(CoreId(core as u16)).connections.load(Ordering::Relaxed);
-        let least = (0..cores.len()).filter(|core| shared_by.has(*core)).min_by_key(|core| load(*core))?;
+        let first = self.shard.core.index() + self.listeners.next_compared;
+        self.listeners.next_compared = (self.listeners.next_compared + COMPARED_MAX) % cores.len();
+        let sharing =
+            (first..first + cores.len()).map(|core| core % cores.len()).filter(|core| shared_by.has(*core));
+        let least = sharing.take(COMPARED_MAX).min_by_key(|core| load(*core))?;
         let is_clear = load(least) + IMBALANCE_MAX < self.connections.len();
         (least != self.shard.core.index() && is_clear).then_some(CoreId(least as u16))
     }

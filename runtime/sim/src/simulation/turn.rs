@@ -4,10 +4,10 @@
 
 use super::Simulation;
 use super::events::NodeEvent;
-use crate::context::FromLink;
+use crate::context::{FromLink, MessageBytes};
 use machine::forward::ForwardedCall;
 use machine::message::Message;
-use machine::{CoreId, NodeId, Peer, Service};
+use machine::{CoreId, LAZY_BYTES_MAX, NodeId, Peer, Service};
 
 /// The maximum number of timers that one turn handles, and also the maximum number of messages.
 const STEP_MAX: u64 = 256;
@@ -15,6 +15,10 @@ const STEP_MAX: u64 = 256;
 impl<S: Service> Simulation<S> {
     pub(super) fn turn(&mut self, node: NodeId, core: CoreId) {
         self.begin_turn(node, core);
+        // With causal delivery, the messages of other cores come first.
+        while let Some(from) = self.core_mut(node, core).context.published.pop_front() {
+            self.receive_from_core(node, core, from);
+        }
         self.timers(node, core);
         self.peers(node, core);
         self.completions(node, core);
@@ -53,9 +57,6 @@ impl<S: Service> Simulation<S> {
     }
 
     fn peers(&mut self, node: NodeId, core: CoreId) {
-        while let Some(from) = self.core_mut(node, core).context.published.pop_front() {
-            self.receive_from_core(node, core, from);
-        }
         let bound = self.rngs.schedule.between(1, STEP_MAX);
         for _ in 0..bound {
             let context = &self.core_mut(node, core).context;
@@ -131,13 +132,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    fn deliver_message(
-        &mut self,
-        node: NodeId,
-        core: CoreId,
-        from: Peer,
-        parcel: crate::context::MessageBytes,
-    ) {
+    fn deliver_message(&mut self, node: NodeId, core: CoreId, from: Peer, parcel: MessageBytes) {
         self.trace.bytes(parcel.batch.bytes());
         let id = match from {
             Peer::Core(core) => u64::from(core.0),
@@ -168,6 +163,12 @@ impl<S: Service> Simulation<S> {
             if batch.is_empty() {
                 continue;
             }
+            let must_wake = self.must_wake(node, to, &batch);
+            if to != core {
+                self.counts.count_many("core messages", batch.len());
+                self.counts.count_many("core bytes", batch.iter().map(MessageBytes::len).sum());
+                self.counts.count_many("core wake-ups", must_wake.into());
+            }
             let mut delay = core::time::Duration::from_nanos(self.rngs.schedule.between(100, 5_000));
             if self.inject_fault(self.setup.faults.slow_lane, "fault: slow lane") {
                 delay += self.random_duration(self.setup.faults.slow_lane_max);
@@ -178,7 +179,9 @@ impl<S: Service> Simulation<S> {
                 let context = &mut self.core_mut(node, to).context;
                 context.published.extend(batch.iter().map(|_| core));
                 context.inbox[core.index()].extend(batch);
-                self.wake(node, to, at);
+                if must_wake {
+                    self.wake(node, to, at);
+                }
                 continue;
             }
             let cores = self.node(node).cores.len() as u16;
@@ -188,6 +191,15 @@ impl<S: Service> Simulation<S> {
             let at = lane.last_at;
             self.schedule_on(node, at, NodeEvent::Lane(core, to));
         }
+    }
+
+    /// Whether a batch wakes its receiver. Unlike a real core, a simulated one can sleep forever, so a test fails if it
+    /// depends on a lazy parcel being handled promptly.
+    fn must_wake(&self, node: NodeId, to: CoreId, batch: &[MessageBytes]) -> bool {
+        let queued = self.node(node).cores.iter().map(|sender| sender.context.lane_waiting[to.index()]);
+        !S::CAUSAL_DELIVERY
+            || batch.iter().any(|message| !message.is_lazy)
+            || queued.sum::<usize>() >= LAZY_BYTES_MAX.min(self.setup.limits.lane_low)
     }
 
     pub(super) fn lane_arrives(&mut self, node: NodeId, from: CoreId, to: CoreId) {

@@ -1,6 +1,6 @@
 //! Tests the guarantees for messages between cores. Parcels stay in order with messages, and messages sent from
 //! `on_turn_end` leave in the same turn. With causal delivery, a message reaches its destination core before any
-//! message or client request that causally follows it.
+//! message or client request that causally follows it, even if it was sent lazily.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;
@@ -86,7 +86,11 @@ impl<const IS_CAUSAL: bool> Service for Courier<IS_CAUSAL> {
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
         if std::mem::take(&mut self.is_unpublished) {
             for distance in 1..CORES {
-                cx.send_to_core(CoreId((cx.core().0 + distance) % CORES), Message::Store(self.number));
+                let core = CoreId((cx.core().0 + distance) % CORES);
+                match self.number % 4 {
+                    0 => cx.send_parcel_lazily(core, Parcel::new(Message::Store(self.number), 1)),
+                    _ => cx.send_to_core(core, Message::Store(self.number)),
+                }
             }
         }
     }
@@ -109,6 +113,11 @@ impl<const IS_CAUSAL: bool> Service for Courier<IS_CAUSAL> {
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Message>) {
+        let parcel = match parcel.open() {
+            Ok(Message::Store(number)) => return self.number = number,
+            Ok(_) => unreachable!("no other message is sent as a parcel"),
+            Err(parcel) => parcel,
+        };
         match parcel.open::<u8>() {
             Ok(index) => self.receive_item(index),
             Err(parcel) => {
