@@ -27,7 +27,7 @@ use crate::acl::user::PasswordHash;
 use crate::commands::server_command::{ClientFilter, Pause};
 use crate::config::{Config, Limits};
 use crate::execution::transaction::WatchedKeys;
-use crate::message::{DhtContext, Message};
+use crate::message::{ClientLoad, DhtContext};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyTo};
@@ -148,7 +148,6 @@ impl Clients {
         let mut session = Session::new(conn, info, port, &self.limits);
         session.log_out(&self.users);
         self.sessions.insert(session);
-        self.publish_count(cx);
         true
     }
 
@@ -382,17 +381,11 @@ impl Clients {
         self.sessions.put_back(session);
     }
 
-    /// Sends this core's client load to the other cores, if it has changed significantly.
+    /// Returns this core's client load for the other cores, if it has changed significantly.
     #[inline]
-    pub(crate) fn publish_count(&mut self, cx: &mut impl DhtContext) {
+    pub(crate) fn take_changed_load(&mut self) -> Option<ClientLoad> {
         let (clients, waiting) = (self.sessions.len(), self.sessions.waiting_bytes());
-        let Some(load) = self.counts.take_unpublished(clients, waiting, &self.limits) else { return };
-        if self.is_shutting_down {
-            return;
-        }
-        for core in self.shard.other_cores() {
-            cx.send_to_core(core, Message::ClientLoad(load));
-        }
+        self.counts.take_unpublished(clients, waiting, &self.limits).filter(|_| !self.is_shutting_down)
     }
 
     /// Sets the timer for closing idle clients, if there is a limit.

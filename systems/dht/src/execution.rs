@@ -7,6 +7,7 @@
 pub(crate) mod blocking;
 pub(crate) mod checks;
 mod deliveries;
+mod distribution;
 mod durability;
 mod exec;
 mod executor;
@@ -112,6 +113,8 @@ pub(crate) struct Engine {
     pipelined_writes: PipelinedWrites,
     /// The number of running transactions that need strict order.
     strict_transactions: usize,
+    /// The number of transactions that must keep their ascending route, because a reversed one has met a lock.
+    reversal_backoff: u8,
     /// Transactions that will serve waiters, and that start once this core's store is back in place.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     wakes: Vec<Box<Transaction>>,
@@ -170,6 +173,7 @@ impl Engine {
             locks: Locks::default(),
             pipelined_writes: PipelinedWrites::default(),
             strict_transactions: 0,
+            reversal_backoff: 0,
             wakes: Vec::new(),
             scripts: Scripts { warn: config.warn, ..Scripts::default() },
             long_script: LongScript::default(),
@@ -390,6 +394,8 @@ impl Engine {
             | Shipment::Topology(_)
             | Shipment::Export(..)
             | Shipment::Blocked(..)
+            | Shipment::WaitEnded(_)
+            | Shipment::ClientLoad(_)
             | Shipment::Displaced(..)
             | Shipment::Acl(_) => {
                 unreachable!("the service receives these shipments")

@@ -30,7 +30,6 @@ pub enum Message {
     /// Core 0 rebroadcasts each CONFIG SET and CLIENT PAUSE from another core, so that all cores end up with the same values after
     /// concurrent changes.
     Repeat(Query),
-    ClientLoad(ClientLoad),
     MemoryUse(MemoryUse),
     ToSequencer(ToSequencer),
     FromSequencer(FromSequencer),
@@ -73,11 +72,11 @@ pub enum QueryResult {
 }
 
 /// The client load of the sending core.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientLoad {
-    pub clients: u32,
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClientLoad {
+    pub(crate) clients: u32,
     /// The bytes of replies that these clients have not read yet.
-    pub waiting: u64,
+    pub(crate) waiting: u64,
 }
 
 /// The memory that the sending core's keys use.

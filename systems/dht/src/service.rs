@@ -315,7 +315,6 @@ impl Service for Dht {
             Message::Query { id, query } => self.answer_core(from, id, &query, cx),
             Message::QueryDone { id, result } => self.on_query_result(id, result, cx),
             Message::Repeat(query) => _ = self.answer(&query, cx),
-            Message::ClientLoad(load) => self.clients.counts.update(from, load),
             Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
             Message::ToSequencer(message) => self.engine.on_sequencer_request(from, message, cx),
             Message::ToReplica(message) => {
@@ -373,7 +372,7 @@ impl Service for Dht {
         self.engine.end_turn(cx);
         self.refresh_users(cx);
         self.end_access_turn(cx);
-        self.clients.publish_count(cx);
+        self.publish_client_load(cx);
         self.continue_shutdown(cx);
     }
 

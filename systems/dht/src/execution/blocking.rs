@@ -10,6 +10,7 @@ use crate::commands::attempt::{Attempt, Blocked};
 use crate::commands::permissions;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{DENYOOM, Handler, WRITE};
+use crate::commands::table::id_of;
 use crate::config::Limits;
 use crate::execution::outbox::Shipment;
 use crate::execution::ownership::check_served;
@@ -28,6 +29,8 @@ use smallvec::SmallVec;
 use state::Slot;
 use std::sync::Arc;
 
+const LIST_POPS: [usize; 2] = [id_of("blpop"), id_of("brpop")];
+
 /// The result of the first attempt of a blocking command.
 #[derive(Debug)]
 pub(crate) enum FirstAttempt {
@@ -45,6 +48,23 @@ enum Wake {
 }
 
 impl Engine {
+    /// Whether a request is a BLPOP or BRPOP whose first list is on this core and has an element for it. The request then reads no other
+    /// key, so it needs no transaction. Job queues are an exception, because a pop confirms the client's earlier jobs in all its lists.
+    pub(crate) fn can_pop_first_list(&mut self, request: &Request<'_>) -> bool {
+        if !LIST_POPS.contains(&request.command.id.into())
+            || !self.journal.job_queues.is_empty()
+            || !self.can_execute_on(&[request.slot])
+        {
+            return false;
+        }
+        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let is_ready =
+            keyspace.has_free_element(keyspace.key(request.words[1]).in_database(request.database));
+        // No reply depends on this look-up.
+        self.journal.take_must_wait();
+        is_ready
+    }
+
     /// Executes a blocking command of this core's client, whose keys are here and not locked. Appends the reply unless the command blocks.
     pub(crate) fn execute_blocking(
         &mut self,

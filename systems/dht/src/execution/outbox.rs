@@ -13,7 +13,7 @@ use crate::keyspace::export::{Chunk, ExportId};
 use crate::keyspace::invalidations::Invalidation;
 use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
-use crate::message::{DhtContext, Message};
+use crate::message::{ClientLoad, DhtContext, Message};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::ReplyTo;
 use crate::replicaof::Order;
@@ -42,6 +42,9 @@ pub(crate) enum Shipment {
     Blocked(ConnId, Arc<Waiter>),
     /// The slot of a blocked command has left the shard. The command has not been executed, and its token is taken.
     Displaced(ConnId, Arc<Waiter>),
+    /// A wait has ended, so the receiver can remove the waiter from the queues of its own keys.
+    WaitEnded(Arc<Waiter>),
+    ClientLoad(ClientLoad),
     Migration(Box<MigrationShipment>),
     LongScript(LongScriptEvent),
     /// An event for the receiver's subscribers.
@@ -163,6 +166,11 @@ pub(crate) enum Remaining {
 pub(crate) type Shipments = VecDeque<Shipment>;
 
 impl Shipment {
+    /// Whether the shipment only updates state that later events read, so that a sleeping receiver need not be woken.
+    fn can_wait(&self) -> bool {
+        matches!(self, Self::Topic(_) | Self::WaitEnded(_) | Self::ClientLoad(_))
+    }
+
     /// The bytes that count towards the back-pressure between cores. Lent values are not new memory, so they do not count.
     fn bytes(&self) -> usize {
         size_of::<Self>()
@@ -185,7 +193,9 @@ impl Shipment {
                     AclEvent::FailedLogin(_) => 0,
                 },
                 Self::Topic(change) => change.name.len(),
+                Self::WaitEnded(waiter) => waiter.request.len(),
                 Self::Release(_)
+                | Self::ClientLoad(_)
                 | Self::EndStrictOrder
                 | Self::Delivered(_)
                 | Self::CheckPoint { .. }
@@ -299,7 +309,7 @@ impl Outbox {
         destination.shipments.pop_front()
     }
 
-    pub(super) fn flush(&mut self, cx: &mut impl DhtContext) {
+    pub(crate) fn flush(&mut self, cx: &mut impl DhtContext) {
         while let Some(core) = self.touched.pop() {
             self.destinations[core.index()].is_touched = false;
             self.flush_to(core, cx);
@@ -312,7 +322,9 @@ impl Outbox {
         destination.close_replies();
         if !destination.shipments.is_empty() {
             let bytes = destination.shipments.iter().map(Shipment::bytes).sum();
-            cx.send_parcel(core, Parcel::new(core::mem::take(&mut destination.shipments), bytes));
+            let can_wait = destination.shipments.iter().all(Shipment::can_wait);
+            let parcel = Parcel::new(core::mem::take(&mut destination.shipments), bytes);
+            if can_wait { cx.send_parcel_lazily(core, parcel) } else { cx.send_parcel(core, parcel) }
         }
     }
 }

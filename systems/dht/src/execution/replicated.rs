@@ -6,7 +6,6 @@
 use super::Engine;
 use crate::config::replication::Replication;
 use crate::execution::checks::begin_check;
-use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
 use crate::keyspace::apply::apply_on_follower;
 use crate::keyspace::events::ShardRole;
@@ -19,7 +18,7 @@ use crate::shard_map::ShardId;
 use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::Topology;
 use core::time::Duration;
-use machine::Instant;
+use machine::{Instant, WallTime};
 use state::Slot;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,6 +48,8 @@ pub(crate) struct Replicated {
     /// forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     deferred: Vec<Box<Transaction>>,
+    /// On core 0, the latest time of the entries that some cores did not receive.
+    pub(super) unsent_time: Option<WallTime>,
     /// The role or the lease has changed, so clients that wait for one of them should try again.
     pub(super) has_changed: bool,
 }
@@ -272,14 +273,12 @@ impl Engine {
         None
     }
 
-    /// At the end of a turn, lets the replica work, and sends its directives to all cores.
+    /// At the end of a turn, lets the replica work, and sends its directives to the cores.
     pub(super) fn end_replicated_turn(&mut self, cx: &mut impl DhtContext) {
         self.replica.iter_mut().for_each(|replica| replica.on_turn_end(self.limits.snapshot_after, cx));
         if self.strict_transactions == 0 {
             while let Some(directive) = self.replica.as_mut().and_then(|replica| replica.directives.pop()) {
-                self.shard
-                    .other_cores()
-                    .for_each(|core| self.outbox.ship(core, Shipment::Directive(directive.clone())));
+                self.distribute(&directive);
                 self.on_directive(directive, cx);
             }
             for transaction in

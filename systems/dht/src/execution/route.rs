@@ -40,6 +40,7 @@ impl Transaction {
             access,
             stops: Vec::new(),
             next_stop: 0,
+            has_turned_back: false,
             order: Order::Unchecked,
             is_pipelined: false,
             writes: false,

@@ -11,6 +11,10 @@ use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
 use state::Slot;
 
+/// The number of routes that a core leaves in ascending order after a reversed route has met a lock. A failed attempt costs a round
+/// trip, so attempts must be rare while keys are contended.
+const REVERSAL_BACKOFF: u8 = 64;
+
 impl Engine {
     pub(crate) fn router(&self, is_at_core_port: bool) -> Router<'_> {
         Router {
@@ -26,6 +30,18 @@ impl Engine {
     #[cold]
     pub(super) fn wait_for_lock(&mut self, home: CoreId, request: &Request<'_>) {
         self.submit(Transaction::for_command(request, home, self.router(false)));
+    }
+
+    /// Reverses a new route over two cores that would end on this core. The release then returns together with the reply, which takes two
+    /// messages instead of three.
+    pub(crate) fn shorten_route(&mut self, transaction: &mut Transaction) {
+        let ends_here = matches!(&transaction.stops[..], [_, last] if last.core == self.shard.core);
+        if ends_here && transaction.access != Access::Store && !self.journal.is_following {
+            match self.reversal_backoff.checked_sub(1) {
+                Some(remaining) => self.reversal_backoff = remaining,
+                None => transaction.stops.reverse(),
+            }
+        }
     }
 
     /// Takes a transaction to its next stop.
@@ -53,6 +69,9 @@ impl Engine {
         }
         self.scripts.undeclared.learn_from(&transaction);
         let is_last = transaction.next_stop + 1 == transaction.stops.len();
+        if is_last && transaction.has_turned_back {
+            self.reversal_backoff = REVERSAL_BACKOFF;
+        }
         let is_free = match transaction.access {
             // A script may take the stores to a pool thread, and a migration takes them to core 0. Both need the lock meanwhile.
             Access::Store => {
@@ -151,6 +170,7 @@ impl Engine {
     fn restart_in_ascending_order(&mut self, mut transaction: Box<Transaction>) {
         self.release_passed_stops(&mut transaction);
         transaction.stops.reverse();
+        transaction.has_turned_back = true;
         self.submit(transaction);
     }
 

@@ -3,6 +3,7 @@
 //! It visits the owners of its keys in ascending order. At each stop it takes a lock and borrows the keys, or the whole store if a
 //! command needs all keys. The last core executes the ordinary command functions, logs their effects, and sends each loan back in a
 //! [`Release`]. So there is one mechanism for MGET, RENAME, FLUSHALL and EXEC, and a crash can never leave one of them partly applied.
+//! A route over two cores may be descending, but the transaction then never waits at its second stop.
 
 use crate::acl::user::User;
 use crate::cluster::Cluster;
@@ -49,6 +50,8 @@ pub(crate) struct Transaction {
     pub(super) stops: Vec<Stop>,
     /// The index of the stop that the transaction is at or travelling to.
     pub(super) next_stop: usize,
+    /// The transaction has met a lock on a descending route, and has started again in ascending order.
+    pub(super) has_turned_back: bool,
     pub(crate) order: Order,
     /// An earlier request of the same client had no reply yet when the transaction began.
     pub(super) is_pipelined: bool,

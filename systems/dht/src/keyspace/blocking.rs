@@ -67,6 +67,15 @@ impl Keyspace<'_> {
             == length
     }
 
+    /// Whether a key is a list that has no expiry and is not [reserved](Self::is_list_reserved). This never removes an expired key.
+    pub(crate) fn has_free_element(&mut self, key: Key<'_>) -> bool {
+        let is_list = self.find_stored(key).is_some_and(|place| {
+            let entry = self.entry(key, place);
+            entry.expiry.is_none() && Type::of(&entry) == Type::List
+        });
+        is_list && !self.is_list_reserved(key)
+    }
+
     /// Records that `count` waits for a key have ended. The queue is compacted once the number of ended waits reaches half its length, so
     /// the amortized cost of each wait is constant.
     pub(crate) fn remove_ended_waiters(&mut self, key: Key<'_>, count: usize) {

@@ -1,4 +1,4 @@
-//! The instructions that the replica gives to all cores. Every core carries them out in the same order.
+//! The instructions that the replica gives to the cores. Every core carries them out in the same order.
 
 use core::time::Duration;
 use machine::{Instant, WallTime};

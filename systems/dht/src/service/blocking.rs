@@ -6,8 +6,10 @@ use crate::commands::request::{self, Request};
 use crate::commands::row::WRITE;
 use crate::commands::table::id_of;
 use crate::execution::blocking::FirstAttempt;
+use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::waiters::WaitToken;
+use crate::keyspace::events::Cores;
+use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::message::DhtContext;
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
@@ -23,7 +25,7 @@ impl Dht {
         slots: &[Slot],
         cx: &mut impl DhtContext,
     ) {
-        if !self.engine.can_execute_on(slots) {
+        if !self.engine.can_execute_on(slots) && !self.engine.can_pop_first_list(&request) {
             let token = WaitToken::default();
             let router = self.engine.router(session.is_at_core_port);
             let mut transaction = Transaction::for_wait(&request, token.clone(), router);
@@ -47,14 +49,30 @@ impl Dht {
     #[inline]
     pub(super) fn remove_ended_waiters(&mut self, cx: &mut impl DhtContext) {
         while let Some(waiter) = self.clients.take_ended_wait() {
-            let nobody =
-                ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
+            let mut owners = Cores::new();
             request::for_each(&waiter.request, |request| {
-                for key in &request.words[waiter.condition.keys.clone()] {
-                    self.tell_owner(END_WAIT, nobody, waiter.database, key);
-                }
+                let keys = &request.words[waiter.condition.keys.clone()];
+                owners.extend(keys.iter().map(|key| self.engine.cluster.core_of(Slot::of(key))));
             });
+            owners.sort_unstable();
+            owners.dedup();
+            for owner in owners {
+                self.engine.outbox.ship(owner, Shipment::WaitEnded(waiter.clone()));
+            }
             self.deliver_own_shipments(cx);
         }
+    }
+
+    /// Removes a waiter whose wait has ended from the queues of this core's keys. A key may be lent, so this uses an internal command.
+    pub(super) fn remove_waiter(&mut self, waiter: &Waiter) {
+        let nobody =
+            ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
+        request::for_each(&waiter.request, |request| {
+            for key in &request.words[waiter.condition.keys.clone()] {
+                if self.engine.cluster.is_own(Slot::of(key)) {
+                    self.tell_owner(END_WAIT, nobody, waiter.database, key);
+                }
+            }
+        });
     }
 }

@@ -18,6 +18,8 @@ impl Dht {
                 self.clients.on_blocked_late(conn, waiter, cx);
                 return self.check_blocked_permission(conn, cx);
             }
+            Shipment::WaitEnded(waiter) => return self.remove_waiter(&waiter),
+            Shipment::ClientLoad(load) => return self.clients.counts.update(from, load),
             Shipment::Topology(topology) => return self.on_topology(topology, cx),
             Shipment::Displaced(conn, waiter) => return self.on_displaced(conn, &waiter, cx),
             Shipment::Acl(event) => return self.on_acl_event(*event, cx),
@@ -36,6 +38,16 @@ impl Dht {
         }
         self.refresh_users(cx);
         self.clients.is_order_strict = self.engine.is_order_strict();
+    }
+
+    #[inline]
+    pub(super) fn publish_client_load(&mut self, cx: &mut impl DhtContext) {
+        if let Some(load) = self.clients.take_changed_load() {
+            self.shard
+                .other_cores()
+                .for_each(|core| self.engine.outbox.ship(core, Shipment::ClientLoad(load)));
+            self.engine.outbox.flush(cx);
+        }
     }
 
     /// Handles the shipments that this core has addressed to itself, and sends its events. The caller must first return any session that

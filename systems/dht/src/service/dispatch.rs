@@ -255,6 +255,7 @@ impl Dht {
         if let Some(user) = session.restricted_user() {
             transaction.user = Some(user.clone());
         }
+        self.engine.shorten_route(&mut transaction);
         self.engine.submit(transaction);
     }
 

@@ -12,6 +12,7 @@ mod functions;
 mod history;
 mod limits;
 mod long_replies;
+mod many_cores;
 mod memory_limit;
 mod model;
 mod multi_core;

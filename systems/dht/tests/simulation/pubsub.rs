@@ -131,3 +131,17 @@ fn the_idle_timeout_spares_subscribers_and_monitors() {
     simulation.run_for(Duration::from_secs(10));
     assert_eq!([subscriber, monitor, other].map(|client| simulation.is_closed(client)), [false, false, true]);
 }
+
+/// A subscription does not wake the key's core, so the expiry timer is that core's next event.
+#[test]
+fn an_expiry_on_a_sleeping_core_reaches_a_new_subscriber() {
+    for_seeds(8, |seed| {
+        let mut simulation = Simulation::new(seed, Setup::new(config(Limits::default())).cores(4));
+        let client = simulation.client();
+        let set = format!("SET key{seed} value PX 50");
+        check(&mut simulation, client, &[("CONFIG SET notify-keyspace-events Ex", "+OK"), (&set, "+OK")]);
+        ask(&mut simulation, client, "SUBSCRIBE __keyevent@0__:expired", ":1\r\n");
+        let end = format!("key{seed}\r\n");
+        simulation.run_until(|simulation| simulation.received(client).ends_with(end.as_bytes()));
+    });
+}

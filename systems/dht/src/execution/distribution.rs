@@ -1,0 +1,52 @@
+//! Sends the replica's directives from core 0 to the other cores. Effects on keys go only to the cores that own those keys, so that one
+//! write does not wake every core of a follower.
+//!
+//! An entry also advances the clocks of the cores. The cores that were left out receive its time before the next directive for all cores,
+//! and therefore before they lead or get a new lease for reads.
+
+use super::Engine;
+use crate::execution::outbox::Shipment;
+use crate::keyspace::effect::{Effect, Scope};
+use crate::keyspace::events::Cores;
+use crate::replication::directive::Directive;
+use std::sync::Arc;
+
+impl Engine {
+    pub(super) fn distribute(&mut self, directive: &Directive) {
+        let owners =
+            if let Directive::Apply { effects, .. } = directive { self.other_owners(effects) } else { None };
+        let Some(state) = &mut self.replicated else { return };
+        let mut ship =
+            |core, directive: &Directive| self.outbox.ship(core, Shipment::Directive(directive.clone()));
+        if let (Directive::Apply { time, .. }, Some(owners)) = (directive, owners) {
+            state.unsent_time = state.unsent_time.max(Some(*time));
+            return owners.into_iter().for_each(|core| ship(core, directive));
+        }
+        let clock = state.unsent_time.take().map(|time| Directive::Apply { effects: Arc::default(), time });
+        for directive in clock.iter().chain([directive]) {
+            self.shard.other_cores().for_each(|core| ship(core, directive));
+        }
+    }
+
+    /// Returns the other cores whose keys the effects change, or `None` if all cores must receive the effects.
+    fn other_owners(&self, mut effects: &[u8]) -> Option<Cores> {
+        let mut owners = Cores::new();
+        // Once half of the cores are needed, the rest of the search would cost more than it could save.
+        while owners.len() < usize::from(self.shard.cores / 2) {
+            match Effect::read(&mut effects)?.scope() {
+                Scope::NewKey(slot) => {
+                    let owner = self.cluster.core_of(slot);
+                    if owner != self.shard.core && !owners.contains(&owner) {
+                        owners.push(owner);
+                    }
+                }
+                Scope::Key => {}
+                Scope::Databases | Scope::Shard => return None,
+            }
+            if effects.is_empty() {
+                return Some(owners);
+            }
+        }
+        None
+    }
+}
