@@ -116,3 +116,55 @@ impl Keyspace<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::journal::Journal;
+    use crate::keyspace::store::Store;
+    use machine::{CoreId, Seed, WallTime};
+    use state::Slot;
+
+    const KEYS: u8 = 24;
+
+    fn insert(keyspace: &mut Keyspace<'_>, name: u8, member: u64, score: f64) {
+        let member = format!("{member} ").repeat(1 + member as usize % 20);
+        let element = Element { score, member: member.as_bytes() };
+        keyspace.edit_scores(keyspace.key(&[name]), &[element], |set| set.insert(element)).unwrap();
+    }
+
+    fn contents(keyspace: &mut Keyspace<'_>) -> Vec<(u8, Vec<u8>, f64)> {
+        let mut all = Vec::new();
+        for name in 0..KEYS {
+            let set = keyspace.sorted_set(keyspace.key(&[name])).unwrap();
+            all.extend(set.iter().map(|element| (name, element.member.to_vec(), element.score)));
+        }
+        all
+    }
+
+    #[test]
+    fn rollback_restores_sorted_sets_from_scores_and_copies() {
+        let mut random = Seed::new(1).stream("changes");
+        let mut stores = [Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(0)))];
+        let mut journal = Journal::default();
+        let keyspace = &mut Keyspace::new(&mut stores, &mut journal, WallTime::from_millis(1));
+        for changes in (1..600).step_by(30) {
+            keyspace.begin_undo();
+            for name in 0..KEYS {
+                (0..u64::from(name) * 10).for_each(|member| insert(keyspace, name, member, changes.into()));
+            }
+            keyspace.commit();
+            let before = contents(keyspace);
+            keyspace.begin_undo();
+            for _ in 0..changes {
+                let name = random.below(KEYS.into()) as u8;
+                match random.below(20) {
+                    0 => _ = keyspace.remove(keyspace.key(&[name])),
+                    member => insert(keyspace, name, member * 17, random.below(9) as f64),
+                }
+            }
+            assert!(keyspace.roll_back());
+            assert!(contents(keyspace) == before, "after {changes} changes");
+        }
+    }
+}
