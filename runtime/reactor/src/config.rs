@@ -24,7 +24,8 @@ pub struct RuntimeConfig<C> {
     /// The CPUs to run on, as numbered by the kernel. Each gets one thread. If empty,
     /// [`default_cores`](crate::default_cores) is used.
     pub cores: Vec<usize>,
-    /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel.
+    /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel. If
+    /// `cores` is empty, a thread is unpinned while other threads compete for its CPU.
     pub pinned: bool,
     /// The seed of all random numbers. By default it comes from the operating system.
     pub seed: u64,

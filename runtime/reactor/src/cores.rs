@@ -4,6 +4,7 @@ pub(crate) mod barrier;
 pub mod cgroup;
 pub(crate) mod channels;
 pub(crate) mod coalescing;
+pub(crate) mod contention;
 pub(crate) mod executor;
 pub(crate) mod pinning;
 pub(crate) mod sleep;

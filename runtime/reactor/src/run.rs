@@ -7,6 +7,7 @@ use crate::config::{Limits, RuntimeConfig};
 use crate::connections::{Connections, Handshakes, descriptor_table};
 use crate::context::CoreContext;
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
+use crate::cores::contention::Contention;
 use crate::cores::executor::{CoreThreads, Executor};
 use crate::cores::sleep;
 use crate::doctor::{self, CoreSetup};
@@ -53,6 +54,8 @@ struct CoreStart<S: Service> {
     limits: Limits,
     rx_timestamps: bool,
     spin: Duration,
+    /// Present if the core is pinned, but may leave its CPU.
+    contention: Option<Contention>,
     stall_threshold: Duration,
     stall_warnings: Arc<StallWarnings>,
     warn: fn(&str),
@@ -192,6 +195,7 @@ where
             limits: config.limits,
             rx_timestamps: config.rx_timestamps,
             spin: config.spin,
+            contention: (is_pinned && config.cores.is_empty()).then(|| Contention::new(cpus[index])),
             stall_threshold: config.stall_threshold,
             stall_warnings: stall_warnings.clone(),
             warn: config.warn,
@@ -332,7 +336,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
     let mut core = Core::new(service, cx, buffers, (commands, start.configs), start.reports);
     start.recovery.finish();
     core.start();
-    sleep::run(&mut core, start.spin).await;
+    sleep::run(&mut core, start.spin, start.contention).await;
     core.flush_on_exit();
     Ok(core.service)
 }

@@ -138,6 +138,11 @@ impl StallDetector {
         self.at
     }
 
+    /// Returns when the thread's run delay was last read, and its total at that time.
+    pub(crate) fn run_delay(&self) -> (Instant, Duration) {
+        self.run_delay.last_reading()
+    }
+
     pub(crate) fn begin_turn(&mut self, now: Instant) {
         if std::mem::take(&mut self.skipped_sleep) {
             self.lap(Step::Enter, None, now);

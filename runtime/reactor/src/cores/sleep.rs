@@ -10,6 +10,7 @@
 //! seen to put the thread to sleep even though the task was runnable. The task therefore always yields by waiting for a
 //! timer.
 
+use super::contention::Contention;
 use crate::timers::clock;
 use crate::turn::Core;
 use glommio::timer::Timer;
@@ -26,7 +27,7 @@ const SLEEP_WITH_HELD_INPUT: Duration = Duration::from_micros(50);
 const EXECUTOR_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs turns until the core is stopped. An idle core spins for `spin` before it sleeps.
-pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration) {
+pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut contention: Option<Contention>) {
     let mut busy_at = clock::instant();
     let mut yielded_at = busy_at;
     let mut idle_since = None;
@@ -40,6 +41,10 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration) {
         let now = core.cx.stall_detector.last_reading();
         if busy {
             busy_at = now;
+        }
+        if let Some(contention) = &mut contention {
+            let (read_at, total_delay) = core.cx.stall_detector.run_delay();
+            contention.update(read_at, total_delay);
         }
         if now.since(yielded_at) > EXECUTOR_EVERY {
             // Wait for a timer, because a plain yield might park the executor.

@@ -36,6 +36,10 @@ impl RunDelay {
         delay
     }
 
+    pub(super) fn last_reading(&self) -> (Instant, Duration) {
+        (self.read_at, self.total)
+    }
+
     /// Takes a new reading if the last one is older than `READ_EVERY`.
     pub(super) fn refresh(&mut self, now: Instant) {
         if now.since(self.read_at) > READ_EVERY {
