@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use stream::{Message, Stream, acknowledgement};
 
-/// Replies do not wait for a shard that is further behind than this.
+/// Replies stop waiting for a shard once its oldest unacknowledged message is this old.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -34,9 +34,10 @@ pub(crate) struct Broadcaster {
     is_coordinator: bool,
     /// The publications of this turn.
     batch: Vec<u8>,
-    /// The number of the last message. Both channels share one sequence.
+    /// The number of the last message. Publications and definitions are numbered in one sequence.
     last_number: u64,
-    /// The cores' events of this turn, and those of earlier turns with the last message that they wait for.
+    /// `new_events` counts the events that the cores have sent in this turn. `waiting_events` has the counts of earlier turns, each with
+    /// the number of the last message that must be acknowledged before their replies are sent.
     new_events: EventCounts,
     waiting_events: VecDeque<(u64, EventCounts)>,
     pub(crate) jobs: Jobs,
@@ -61,7 +62,7 @@ enum FullCopy {
     #[default]
     Needed,
     Requested,
-    /// The copy is among the messages up to this number.
+    /// The copy is queued. It has arrived once all messages up to this number are acknowledged.
     Queued(u64),
 }
 
@@ -92,7 +93,8 @@ impl Broadcaster {
         }
     }
 
-    /// Handles a frame of publications. It returns and acknowledges a complete batch, which the caller must deliver in this turn.
+    /// Handles a frame of publications. If the frame completes a batch, the batch is acknowledged and returned, and the caller must deliver
+    /// it in this turn.
     pub(crate) fn on_publications(
         &mut self,
         from: ShardId,
@@ -183,7 +185,8 @@ impl Broadcaster {
             .min()
     }
 
-    /// Requests the full copies between the coordinator and the other shards, and lets a successor take over once it has committed its copy.
+    /// Queues a job that sends all definitions over each link to or from the coordinator that still needs them. Also allows the
+    /// coordinator's successor to take over once the successor has committed those definitions.
     fn advance_full_copies(&mut self, replica: &mut Replica) {
         let Some((coordinator, successor)) = self.roles else { return };
         for (shard, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_linked) {

@@ -12,9 +12,9 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `shard_map`, `values`,
-//! `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `cluster`, `execution`, `clients` and `service`. None knows
-//! about sockets, threads, clocks or files.
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `shard_map`,
+//! `values`, `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`,
+//! `clients` and `service`. None knows about sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 

@@ -68,7 +68,8 @@ pub(crate) struct Receiver {
     next: Option<Work>,
     pub(crate) is_applying: bool,
     retry_at: Instant,
-    /// A change could not be applied. Retrying would make the primary send one snapshot after another, so the operator must ask for it.
+    /// A change from the primary could not be applied. Automatic retries would make the primary send one snapshot after another, so
+    /// replication stays stopped until the operator restarts it.
     is_stopped: bool,
     error: Option<String>,
     logged_warnings: BTreeSet<&'static str>,
@@ -244,7 +245,7 @@ impl Receiver {
         Batch::new(self.next.take().expect("a batch is ready"), term)
     }
 
-    /// Takes back a batch, whose changes will be durable together with the batch `after` of the log.
+    /// Takes back an applied batch. Its changes are durable once the log batch with the number `after` is durable.
     pub(crate) fn on_applied(&mut self, batch: Batch, after: u64, node: &Node<'_>, cx: &mut impl DhtContext) {
         self.is_applying = false;
         for warning in batch.warnings {

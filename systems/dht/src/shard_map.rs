@@ -1,7 +1,7 @@
 //! The shard map, which lists the shards of a cluster, their members, their slots, and the operation that is moving slots.
 //!
-//! Only the coordinator changes the map, through its own Raft log. These types are stored on disk and sent to other nodes, so their layout
-//! never changes. `runtime/decisions/shards.md` gives the reasons for the design.
+//! One shard is the *coordinator*. Only that shard changes the map, through its own Raft log. These types are stored on disk and sent to
+//! other nodes, so their layout never changes. `runtime/decisions/shards.md` gives the reasons for the design.
 
 mod assignment;
 mod json;

@@ -143,7 +143,7 @@ pub(crate) trait Collection: Object + Default {
     /// entries.
     fn is_empty(&self) -> bool;
 
-    /// Frees a bounded part of a collection that was removed. Returns whether more are left.
+    /// Frees a bounded part of a collection that was removed. Returns whether anything is left to free.
     fn free_some(&mut self) -> bool;
 
     /// A time, in Unix milliseconds, before which no element expires. `None` if none has an expiry.

@@ -1,13 +1,13 @@
 //! The queue of work on the [definitions](crate::keyspace::definitions). Each job is a transaction on all stores, and one runs at a time.
 //!
-//! A shard's backlog bounds its jobs, because an update is acknowledged only when its job is done.
+//! The queue is bounded: an update is acknowledged only when its job is done, and the sending shard limits its unacknowledged bytes.
 
 use crate::shard_map::ShardId;
 use core::time::Duration;
 use machine::Instant;
 use std::collections::VecDeque;
 
-/// A job is submitted again after this long. It does nothing while the disk is full or writes are paused.
+/// An unfinished job is submitted again after this long, because an attempt has no effect while the disk is full or writes are paused.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]

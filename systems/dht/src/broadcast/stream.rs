@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// A stream refuses messages while this many bytes are unacknowledged. The streams to all shards share the memory of a message.
 const BACKLOG_MAX: usize = 64 << 20;
-/// The bytes that a message counts in addition to its length.
+/// The bytes that each message counts towards `BACKLOG_MAX` in addition to its length.
 const OVERHEAD_BYTES: usize = 64;
 /// The maximum payload of a frame, in bytes.
 const FRAME_MAX: usize = 256 << 10;

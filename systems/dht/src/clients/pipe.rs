@@ -1,4 +1,5 @@
-//! A follower's record of the requests that it has forwarded to the leader for one client.
+//! A follower's record of the requests that it has forwarded to the leader for one client. Each such client has its own connection from the
+//! follower to the leader, which is called a *pipe*.
 //!
 //! The record decides what happens when the connection to the leader ends. If the leader holds no state for the client and owes it no
 //! reply, the client notices nothing. If the leader has declared that it did not execute the unanswered requests, they are sent to its
@@ -50,7 +51,7 @@ pub(crate) struct Link {
     /// The term of the leader.
     pub(crate) term: u64,
     pub(crate) phase: Phase,
-    /// The token and the preamble, while they wait for the switch to TLS.
+    /// The token and the preamble that open the pipe. They are kept here until the connection has switched to TLS.
     pub(crate) after_upgrade: Option<Vec<u8>>,
     pub(crate) counter: ReplyCounter,
     /// Reading is paused until the client has accepted the replies so far.

@@ -48,7 +48,8 @@ impl Clients {
         };
         let is_backlogged = is_full || session.replies.buffered_bytes() >= self.limits.buffered_max;
         let Some(pipe) = &mut session.pipe else { return };
-        // The leader cancels a blocked command when its input ends. Requests that wait behind such a command are never executed.
+        // Shutting down the link's write side makes the leader cancel a blocked command. Requests that wait behind such a command are never
+        // executed, so they need not be forwarded first.
         let is_last_request_sent = has_ended && pipe.is_busy() && (!session.has_unread || pipe.may_block());
         let Some(link) = &mut pipe.link else { return };
         if is_last_request_sent && matches!(link.phase, Phase::Open | Phase::Ending) {

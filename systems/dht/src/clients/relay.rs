@@ -27,7 +27,7 @@ pub(crate) struct Routing {
     pub(crate) follows_cluster_nodes: bool,
     /// The version of the routes with which the client's last request was read.
     pub(crate) version: u64,
-    /// Even a request on a slot that this shard serves may not be executed here.
+    /// Every request must go through `service::placement`, because even a request on one of this shard's slots may have to run elsewhere.
     pub(crate) needs_placement: bool,
     pub(crate) watch: WatchState,
     pub(crate) relay: Option<Box<Relay>>,
@@ -53,12 +53,12 @@ impl Routing {
     }
 }
 
-/// The state of those watches of a client that are not on this node.
+/// The state of the watches that another node holds for a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WatchState {
     #[default]
     None,
-    /// The watches belong to the other end of `link`.
+    /// The node at the other end of `link` holds the watches.
     Remote { slot: Slot, link: ConnId },
     /// A watch was lost, so EXEC must fail.
     Broken,

@@ -33,8 +33,10 @@ impl Session {
         self.routing.relay.get_or_insert_default()
     }
 
-    /// Whether the client's only unanswered request has been forwarded, so that its reply does not depend on this node's role. A handover
-    /// must not wait for such a request, because a leader forwards a part of a command on all keys to itself.
+    /// Whether the client's only unanswered request has been forwarded, so that its reply does not depend on this node's role.
+    ///
+    /// A leader that is handing over must not wait for such a request. It forwards a command on all keys to every shard, including its own,
+    /// so the request may itself be waiting for the handover.
     pub(crate) fn awaits_only_relay(&self) -> bool {
         self.routing.has_forwarded_requests()
             && self.replies.len() == 1
@@ -42,7 +44,7 @@ impl Session {
             && self.origin == Origin::Direct
     }
 
-    /// Keeps a request that was not executed, and stops reading until all requests have their replies.
+    /// Keeps a request that was not executed, so that it can be sent again. Reading stops until all requests have their replies.
     pub(crate) fn return_request(&mut self, mut request: Forwarded) {
         request.attempts += 1;
         self.is_at_barrier = true;
@@ -119,7 +121,7 @@ impl Clients {
         let was_blocked = relay.may_block;
         relay.may_block &= !session.replies.is_idle();
         for ShardPipe { link, requests, .. } in relay.pipes.values_mut() {
-            // The leader cancels a blocked command when its input ends.
+            // Shutting down the link's write side makes the leader cancel a blocked command.
             if has_ended && relay.may_block && !requests.is_empty() && link.phase == Phase::Open {
                 link.phase = Phase::HalfClosed;
                 cx.close_write(link.conn);

@@ -393,7 +393,8 @@ impl Session {
     #[inline]
     pub(super) fn end_reading(&mut self, before: usize, unread: usize) {
         self.unread = unread;
-        // After a refusal, the timeout starts again for the next request, unless that request is already waiting in the input.
+        // Reset the time for which the client has waited for a leader, unless more requests are already in the input. Those requests have
+        // been waiting too, so they do not get a new timeout.
         if !self.has_unread {
             self.unserved_since = None;
         }

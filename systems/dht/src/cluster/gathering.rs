@@ -51,7 +51,7 @@ impl Combination {
 #[derive(Debug)]
 pub(crate) struct Gathering {
     pub(crate) combination: Combination,
-    /// The command between two requests for the digest.
+    /// The bytes that each shard receives: a request for its digest, the command, and a second request for the digest.
     pub(crate) request: Blob,
     pub(crate) began_at: Instant,
     /// The number of shards that have yet to reply.

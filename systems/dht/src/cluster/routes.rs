@@ -1,4 +1,4 @@
-//! The shards as the clients of one core need them: the node to which a request goes, and the addresses that cluster clients receive.
+//! One core's routing table for the shards. It determines the node to which a request goes, and the addresses that cluster clients receive.
 
 use super::listing::{ListedNode, Listing, id_of, push_range};
 use super::topology::Client;
@@ -21,7 +21,8 @@ pub(crate) struct Routes {
     pub(crate) is_split: bool,
     /// The shards that are known to have no reachable leader, and since when.
     leaderless: BTreeMap<ShardId, Instant>,
-    /// This node learns the state of other shards from its own leader, so without a leader that state is unknown.
+    /// Whether this node's shard has a leader. A node learns the state of other shards from its leader, so without one that state is
+    /// unknown.
     is_informed: bool,
 }
 
@@ -78,7 +79,7 @@ impl Routes {
         self.leader(shard).is_some_and(|leader| leader.disk == disk)
     }
 
-    /// Whether no other node is known to lead a shard.
+    /// Whether the node with this disk ID leads a shard, or the shard's leader is unknown.
     pub(crate) fn may_lead(&self, shard: ShardId, disk: u64) -> bool {
         self.leader(shard).is_none_or(|leader| leader.disk == disk)
     }

@@ -7,7 +7,7 @@ use wire::resp::write_request;
 /// A request of the forwarding node itself, to which the permissions of its client do not apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
-    /// Makes the leader accept the slots again for which it has declined requests. There is no reply.
+    /// Makes the leader resume executing requests on the slots that it has declined on this pipe. There is no reply.
     Resume = 0,
     /// UNWATCH without a reply.
     Unwatch = 1,
@@ -31,8 +31,8 @@ impl Control {
     }
 }
 
-/// The reply to a request that the leader has not executed, because its shard does not serve the slot. It is not an error reply, because a
-/// script can return any error after it has written.
+/// The reply to a request that the leader has not executed, because its shard does not serve the slot. An error reply could not prove that
+/// nothing was executed, because a script can write and then return any error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Decline<'a> {
     pub(crate) owner: ShardId,

@@ -27,7 +27,7 @@ pub(crate) const CHECK_WORK: Ticket = Ticket(1);
 pub(super) struct CheckSteps {
     /// The timer is set, or a pool thread is working.
     is_waiting: bool,
-    /// The cutoff of a check, and the sum that a pool thread has computed for it.
+    /// The cutoff time that identifies a check, and the sum of hashes that a pool thread has computed for that check.
     from_pool: Option<(WallTime, u64)>,
 }
 

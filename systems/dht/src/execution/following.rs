@@ -28,11 +28,11 @@ const LOADING: Error = Error::new("LOADING Redis is loading the dataset in memor
 
 #[derive(Debug, Default)]
 pub(super) struct Following {
-    /// This core's copy of the store's state, which stays available while the store is lent.
+    /// This core's copy of `Store::upstream`. The copy stays available while the store is lent to a transaction.
     upstream: Arc<Upstream>,
     /// Commands with any of these flags are refused.
     pub(super) refused: Flags,
-    /// The primary of the configuration has been neither stored nor dismissed yet.
+    /// The configuration names a primary, and this node has yet to store or dismiss that setting.
     is_starting: bool,
     must_unblock_clients: bool,
     /// This field and the following ones are used only on core 0. The receiver is created when it is first needed.
@@ -55,7 +55,7 @@ impl Following {
 }
 
 impl Engine {
-    /// Sets the primary of the configuration. It must be called before the recovery.
+    /// Records the primary that the configuration names. It must be called before the recovery.
     pub(crate) fn configure_primary(&mut self, primary: Option<&Primary>) {
         self.following.is_starting = primary.is_some();
         self.following.configured = primary.cloned();
@@ -69,7 +69,8 @@ impl Engine {
         self.following.upstream.primary.as_ref()
     }
 
-    /// Must be called whenever the store's state may have changed, before the store is used or lent again.
+    /// Refreshes the copy of `Store::upstream`. Must be called whenever the original may have changed, before the store is used or lent
+    /// again.
     pub(super) fn copy_upstream(&mut self) {
         let state = &mut self.following;
         if let Some(store) =
@@ -109,7 +110,7 @@ impl Engine {
         self.following.check(command.flags | if needs_data { READONLY } else { 0 })
     }
 
-    /// Replaces the admission of a transaction on a replica. Changes of the users remain possible there.
+    /// Decides whether a transaction may write while this node is a replica. A replica refuses changes to the data, but not to the users.
     #[cold]
     pub(super) fn admit_on_replica(&self, transaction: &mut Transaction) {
         let mut is_refused = false;
@@ -192,7 +193,7 @@ impl Engine {
             _ if !is_running => receiver.suspend(&"ERR the server is shutting down".into(), cx),
             LogState::Refusing(error) => receiver.suspend(&error.into(), cx),
             _ if !self.is_leading() => receiver.suspend(&StorageError::NotLeader.into(), cx),
-            // A lease shows that all cores have applied the entries of earlier leaders.
+            // On a replicated node, a batch needs the lease, which shows that all cores have applied the entries of earlier leaders.
             state => {
                 if receiver.advance(&node, cx)
                     && state == LogState::Open
@@ -213,8 +214,8 @@ impl Engine {
         self.replicated.as_ref().is_none_or(|replicated| replicated.is_leading())
     }
 
-    /// Decides about the primary of the configuration as soon as a leader is known. If the setting waited until this node became the
-    /// leader, it could replace the shard's data at any later time.
+    /// Applies or dismisses the configured primary as soon as a leader is known. A follower dismisses the setting. If it kept the setting
+    /// until it became the leader, any later election could replace the shard's data.
     fn order_configured_primary(&mut self, receiver: &mut Receiver) {
         let view = self.replicated.as_ref().map(|replicated| &replicated.view);
         let has_other_leader = view.is_some_and(|view| view.leader.is_some() && !view.is_leader());
@@ -233,7 +234,8 @@ impl Engine {
     }
 
     fn send_answers(&mut self, receiver: &mut Receiver, config: &Config) {
-        // A replicated node closes the connection instead, because the change may still be committed.
+        // If the log refuses writes, the waiting answers become errors. A replicated node closes the connection instead, because the change
+        // may still be committed.
         if let (LogState::Refusing(error), None) = (self.log_state, &self.replicated) {
             receiver
                 .answers

@@ -1,5 +1,8 @@
 //! Moves slots between shards. Core 0 of each leader runs the [`source`] and the [`target`] of the move that the shard map orders.
 //!
+//! Slots move in batches. The source sends the keys of a batch, which the target logs as an *import*. The source then *closes* the slots to
+//! new requests, and logs their *release*. Finally, the target *activates* the slots and begins to serve them.
+//!
 //! Events are only queued when they arrive. Both sides advance in a [step](step::Step) at the end of a turn. If a step needs the stores of
 //! all cores, a transaction collects them, and the step runs again. `runtime/decisions/migration.md` describes the protocol.
 
@@ -43,7 +46,7 @@ pub(super) struct Migration {
     term: u64,
     source: Source,
     target: Target,
-    /// The source's window bounds both queues.
+    /// This queue and `outgoing` are bounded, because the source limits the bytes that it sends without an acknowledgement.
     inbox: VecDeque<(ShardId, Message)>,
     outgoing: VecDeque<Outgoing>,
     lost_links: BTreeSet<ShardId>,
@@ -87,8 +90,8 @@ impl Migration {
     }
 }
 
-/// Makes the ownership agree with the map, except for the slots that are still moving. The slots differ only in a new shard, and after
-/// `dht cluster recover` has lost a part of the log. Returns false if the step must be repeated with all stores.
+/// Makes this shard's logged slot ownership agree with the map, except for the slots that are still moving. The two disagree only in a new
+/// shard, or after `dht cluster recover` has lost a part of the log. Returns false if the step must be repeated with all stores.
 fn reconcile(step: &mut Step<'_>) -> bool {
     let map = step.map;
     let slots_of = |id| map.shard(id).map(|shard| shard.slots.clone()).unwrap_or_default();
@@ -100,7 +103,8 @@ fn reconcile(step: &mut Step<'_>) -> bool {
     let mut new = step.ownership().clone();
     new.is_logged = true;
     new.absent = served.complement();
-    // A move does not end while a release is unconfirmed, so the import of an earlier move will never be activated.
+    // A move ends only after the target has activated all released slots. An import that is left over from an earlier move was therefore
+    // never released, and can be discarded.
     let move_id = order.map(|order| order.id);
     new.import.take_if(|import| Some(import.move_id) != move_id || !import.slots.without(&moving).is_empty());
     new.release.take_if(|_| Some(new.sent.move_id) != move_id);
@@ -153,8 +157,8 @@ impl Engine {
         }
     }
 
-    /// Runs a step. Must be called at the end of a turn, and also when the store returns, because a busy core lends it again before the
-    /// turn ends. The caller must then deliver this core's own shipments.
+    /// Runs a step. Must be called at the end of a turn, and whenever a transaction returns this core's store, because a busy core lends
+    /// the store again before the turn ends. The caller must then deliver the shipments that this core has sent to itself.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
         if self.migration.is_some() && self.store.is_some() {

@@ -1,4 +1,4 @@
-//! This core's view of the slots that its shard serves, which stays available while the store is lent.
+//! This core's view of the slots that its shard serves. The view stays available while the store is lent to a transaction.
 //!
 //! A request is admitted on the client's core, and only while its slot is [served](SlotState::Served). A leader finishes all admitted
 //! requests before it releases a slot. The executing core checks the slot again, because a follower drops a slot without such a wait.
@@ -123,7 +123,8 @@ impl Engine {
         }
     }
 
-    /// Returns the blocked commands on slots that have left to their clients' cores, and invalidates the slots' keys in client-side caches.
+    /// Handles the loss of slots. Each command that is blocked on one of them is sent back to its client's core, and their keys are
+    /// invalidated in client-side caches.
     fn dismiss_clients_of(&mut self, lost: &SlotRanges) {
         let Some(store) = self.store.as_mut().filter(|_| !lost.is_empty()) else { return };
         for waiter in store.waiters.iter() {

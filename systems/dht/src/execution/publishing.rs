@@ -26,8 +26,8 @@ pub(super) enum Outgoing {
 impl Engine {
     /// Takes the events of an execution from the journal. `must_wait` is whether its reply waits for the log.
     ///
-    /// Returns whether the events must wait for the log or for other shards. If they must, the reply must wait too, so that the client's next message cannot
-    /// overtake them.
+    /// Returns whether the events must wait for the log or for other shards. If they must, the reply must wait too, so that the client's
+    /// next message cannot overtake them.
     #[inline(never)]
     pub(super) fn collect_events(&mut self, must_wait: bool) -> bool {
         let must_wait = must_wait || self.holds_events();

@@ -1,4 +1,5 @@
-//! Keeps this core's copy of the users, which stays available while the store is lent. This module also reports denials to other cores.
+//! Keeps this core's copy of the users, which stays available while the store is lent to a transaction. This module also reports ACL
+//! denials to other cores.
 
 use super::{AT_HOME, Engine};
 use crate::acl::table::UserTable;

@@ -52,15 +52,16 @@ impl Placement {
         [&[PLACEMENT][..], &archive::encode(self)].concat()
     }
 
-    /// Returns the placement of a group that replaces this one. The generation is a time, so that the later of two recoveries from the same
-    /// group prevails.
+    /// Returns the placement of a group that replaces this one. The generation is a timestamp, so if the same group is recovered twice, the
+    /// later recovery prevails.
     pub(crate) fn next_generation(self, now: WallTime) -> Self {
         Self { generation: now.micros().max(self.generation + 1), ..self }
     }
 }
 
 impl Membership {
-    /// The placement is in the same record, because a member without one would take itself for the owner of all slots.
+    /// Encodes the membership and the placement as one record. They must be stored together, because a member without a placement would
+    /// assume that it owns all slots.
     pub(crate) fn record(&self, placement: Option<&Placement>) -> Vec<u8> {
         match placement {
             Some(placement) => {

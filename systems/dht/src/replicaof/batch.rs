@@ -160,7 +160,8 @@ impl Applier<'_> {
         self.upstream.contents = Contents::Partial;
     }
 
-    /// A cache may exceed its limit until the promotion, as a replica of Redis does. Other data would leave no room for any write.
+    /// Fails if the copy exceeds `maxmemory` under `noeviction`, because no write would fit after a promotion. Under any other policy, the
+    /// copy may exceed the limit until the promotion, as on a Redis replica.
     fn check_memory(&mut self, memory: u64) -> Result<(), String> {
         if (1..memory).contains(&self.limits.memory_max) {
             if self.limits.policy == EvictionPolicy::NoEviction {

@@ -61,7 +61,7 @@ enum Phase {
 #[derive(Debug, Default)]
 struct Snapshot {
     reader: RdbReader,
-    /// A snapshot has either a length or a mark at its end.
+    /// The length of the snapshot, if the primary has announced it. Otherwise a mark ends the snapshot.
     length: Option<u64>,
     mark: Vec<u8>,
     consumed: u64,

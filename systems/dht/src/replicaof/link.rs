@@ -18,12 +18,13 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The primary expects a sign of life at this interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// A promotion waits for the primary to close the connection, but only for this much silence, and for this long in total.
+/// A promotion waits for the primary to close the connection. It stops waiting once the primary has been silent for this long, or after
+/// `DRAIN_TIMEOUT` in total.
 const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading pauses while this many bytes wait to be decoded. The primary then buffers its writes.
 const BACKLOG_MAX: usize = 4 << 20;
-/// The limit during a promotion, which has room for the socket buffers of both machines.
+/// Replaces `BACKLOG_MAX` during a promotion. It is large enough for the contents of the socket buffers of both machines.
 const DRAIN_BACKLOG_MAX: usize = 64 << 20;
 
 /// The state of the node that receives from the primary.

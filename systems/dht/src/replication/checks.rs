@@ -2,6 +2,8 @@
 //!
 //! The leader begins a checksum on all its cores at one moment, and marks that moment with an entry. A follower begins its checksum when it
 //! applies the entry. Each node puts its result into its status, and raises an alarm if another node reports a different result.
+//!
+//! A check is identified by its *cutoff*, which is its start time plus `DURATION_MAX`.
 
 use super::Replica;
 use crate::log::SEQUENCER;
@@ -49,7 +51,8 @@ impl Replica {
         self.compare_checksums();
     }
 
-    /// Marks the leader's checksum in the log. If that is not possible now, no other node computes this checksum, so it is never compared.
+    /// Proposes the entry that marks the start of the leader's checksum. If that is not possible now, no other node computes this checksum,
+    /// so it is never compared.
     pub(crate) fn on_check_point(&mut self, cutoff: WallTime, term: u64, cx: &mut impl DhtContext) {
         self.has_work = true;
         if self.has_ended

@@ -81,7 +81,7 @@ impl Replica {
         self.joining.ticks >= PATIENCE_TICKS
     }
 
-    /// Stops joining any cluster but this one.
+    /// Forgets the cluster that this node was joining, unless its number is `cluster`.
     pub(super) fn forget_other_cluster(&mut self, cluster: u64) {
         if self.joining.seen.cluster != cluster {
             self.joining.seen = MemberList::default();
@@ -275,7 +275,8 @@ impl Replica {
                 member.node != self.me() && !member.is_leaving && member.endpoint.link_address() == *address
             })
         };
-        // Another shard may dial this address for a former member, and must not admit this node.
+        // Ask to join only the cluster that this node has chosen. Another shard may dial this address in search of a former member, and
+        // must not admit this node.
         let theirs = self.links.up.get(&conn).and_then(|link| link.status.as_ref());
         let is_chosen = theirs.is_some_and(|status| status.member_list.cluster == self.joining.seen.cluster);
         let status = Status {
@@ -345,7 +346,8 @@ impl Replica {
 
     fn on_status_without_cluster(&mut self, status: Status, is_seed: bool, cx: &mut impl DhtContext) {
         let seen = &self.joining.seen;
-        // A node that has --join ignores other clusters that dial it, unless its seeds are gone and the name of the shard matches.
+        // A node that has --join ignores other clusters that dial it. The exception is a cluster with the same shard name, if the nodes in
+        // --join are gone.
         let is_wanted = match seen.is_empty() {
             true if self.found_group().is_some() => self.found_group() == Some(status.member_list.cluster),
             true => {
@@ -424,7 +426,7 @@ impl Replica {
             && self.joining.ticks >= FOUNDING_TICKS
             && self.elections == 0
             && self.links.up.values().all(|link| link.node.is_none());
-        // A node of another shard may dial this address for a former member.
+        // A node of another shard may dial this address in search of a former member.
         let may_be_other_shard = !self.are_seeds_members();
         if is_expected && (is_alone || is_stray) && !may_be_other_shard {
             self.fail(&format!("the data directory belongs to another cluster than that of the node at {at}; {TO_JOIN_AGAIN}"), cx);

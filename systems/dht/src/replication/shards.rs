@@ -50,7 +50,7 @@ pub(crate) enum ShardEvent {
     },
     /// This node has begun to lead, or it leads and its log has committed a newer map.
     MapStored,
-    /// The cores are to count their keys in these slots, for [`Replica::report_key_count`].
+    /// The service must ask the cores to count their keys in these slots, and pass the total to [`Replica::report_key_count`].
     CountKeys {
         number: u64,
         slots: SlotRanges,
@@ -138,7 +138,8 @@ impl Replica {
     #[inline]
     pub(crate) fn next_shard_event(&mut self) -> Option<ShardEvent> {
         let event = self.shards.events.pop_front()?;
-        // A link is usable only once the service knows of it, so a message that was meant for its predecessor cannot travel on it.
+        // A link becomes usable only once the service has taken its `Up` event. This keeps a message that was meant for an earlier link
+        // from being sent on the new one.
         if let ShardEvent::Up(shard) = event
             && !self.shards.events.iter().any(|later| matches!(later, ShardEvent::Down(id) if *id == shard))
         {
@@ -147,7 +148,7 @@ impl Replica {
         Some(event)
     }
 
-    /// Whether this node gets the states of other shards from them, and not from its leader.
+    /// Whether this node gets the states of other shards directly from those shards, instead of from its own leader.
     fn contacts_shards(&self) -> bool {
         self.shards.leads_in.is_some() || self.member_list().is_empty() || self.is_leaderless()
     }
@@ -163,7 +164,7 @@ impl Replica {
     }
 
     pub(super) fn tick_shards(&mut self, cx: &mut impl DhtContext) {
-        // Raft itself never forgets the leader on a node that has not received its first snapshot.
+        // Use the view instead of Raft's leader, because Raft never forgets the leader on a node that has not received its first snapshot.
         let is_leaderless = self.published.reachable_leader().is_none() && !self.member_list().is_empty();
         self.shards.leaderless_ticks = if is_leaderless { self.shards.leaderless_ticks + 1 } else { 0 };
         self.shards.ticks += 1;
@@ -267,7 +268,7 @@ impl Replica {
             NodeMessage::Hello(hello) => link.hello = *hello,
             NodeMessage::Version(version) => {
                 link.version = Some(version);
-                // All leaders repeat their versions to each other, so these messages wait for the next tick.
+                // Every leader sends its version to every other leader. To avoid a refresh for each message, leave it to the next tick.
                 if link.leader_of.is_some() {
                     return;
                 }

@@ -21,7 +21,7 @@ impl Dht {
         if matches!(change, RoleChange::Follow(_)) && self.engine.cluster.has_other_nodes() {
             return Err(STATIC_NODES);
         }
-        // After its FAILOVER, the former primary gets no writes from this node, so it must not report a working link.
+        // Close the connection of a former primary after its FAILOVER. This node sends it no writes, so it must not report a working link.
         session.is_closing |= matches!(change, RoleChange::TakeOver { .. });
         session.is_at_barrier = true;
         self.engine.change_role(change, session.reserve_reply());

@@ -52,14 +52,16 @@ impl Dht {
         })
     }
 
-    /// Whether a session is served the keys of other shards.
+    /// Whether this node forwards a session's requests on the keys of other shards, instead of redirecting or declining them.
     fn spans_shards(&self, session: &Session) -> bool {
         let routing = &session.routing;
         !routing.is_cluster_client && routing.entry_node.is_none() && !self.routes().is_sole_owner()
     }
 
-    /// Returns true, and blocks the session, if its next request must wait for the replies to all earlier ones. An earlier request may have
-    /// to be sent again, which must not happen as another user, behind a blocked command, or after a command on all keys.
+    /// Returns true, and blocks the session, if its next request must wait for the replies to all earlier ones.
+    ///
+    /// An earlier request may have to be sent again. By then, the client must not have changed its user, blocked in a later command, or run
+    /// a command on all keys.
     pub(super) fn postpone_for_shards(
         &self,
         session: &mut Session,
@@ -106,14 +108,15 @@ impl Dht {
     pub(super) fn end_placement(&self, session: &mut Session) {
         let command = session.last_command;
         session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
-        // The digest that follows a part of a gathering must be computed after that part has run.
+        // Another node that sends a command to several shards requests the slot digest next (see `cluster::gathering`). The barrier ensures
+        // that the digest is computed after the command has run.
         session.is_at_barrier |= session.routing.entry_node.is_some()
             && session.is_pipelining()
             && command.and_then(Combination::of).is_some();
         self.update_needs_placement(session);
     }
 
-    /// Returns the place of a request of a [routed](Self::is_routed) session. A transaction is placed as a whole, at its EXEC.
+    /// Decides where a request of a [routed](Self::is_routed) session runs. For a transaction, this is decided once, at its EXEC.
     pub(super) fn place(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Result<Place> {
         let routing = &session.routing;
         let routes = self.routes();
@@ -162,7 +165,7 @@ impl Dht {
         })
     }
 
-    /// Returns the first of the slots. It fails if there are others, unless one shard is certain to own all of them.
+    /// Returns the first of the slots. Different slots are an error for a cluster client, or if they might belong to different shards.
     pub(super) fn common_slot(
         &self,
         session: &Session,
@@ -191,7 +194,8 @@ impl Dht {
         }
     }
 
-    /// While another shard owns all slots, it also runs the scripts and transactions that declare no keys, because they may use any key.
+    /// Returns a slot by which to route a script or transaction that declares no keys. Such a request may use any key, so if another shard
+    /// owns all slots, the request must run there.
     fn slot_without_keys(&self, session: &Session) -> Option<Slot> {
         (self.spans_shards(session) && !self.routes().is_split).then(Slot::default)
     }

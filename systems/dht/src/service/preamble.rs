@@ -158,7 +158,8 @@ impl Dht {
         let is_accepted =
             if entry_node.is_some() { self.accepts_shard_token(token) } else { self.accepts_token(token) };
         if !is_accepted && session.routing.entry_node.is_some() {
-            // An error would be taken for the reply to the next request, which would then run with the previous user and database.
+            // End the pipe instead of replying. A repeated preamble has no reply, so an error would be mistaken for the reply to the next
+            // request, and that request would run with the previous user and database.
             (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
             return Ok(());
         }

@@ -22,7 +22,8 @@ impl Dht {
             None => (command.flags, matches!(command.handler, Handler::Script(_))),
         };
         let deliveries = &self.engine.deliveries;
-        // The previous PUBLISH has already waited for all other requests, and its message leaves this core first.
+        // Consecutive PUBLISH requests need not wait for each other. The previous one has already waited for all other requests, and its
+        // message leaves this core first.
         let follows_publish = deliveries.accepts_pipelining()
             && command.has(PUBSUB)
             && command.has(MAY_REPLICATE)

@@ -111,9 +111,10 @@ impl Dht {
         }
     }
 
-    /// Like [`route`](Self::route), for a session whose requests are [placed](super::placement) when they are dispatched. A follower queues
-    /// the transactions of such a session itself, and uses its ordinary pipe only for requests without keys. However, once that pipe has
-    /// state, it takes all requests and the leader places them.
+    /// Like [`route`](Self::route), for a session whose requests are [assigned to shards](super::placement) when they are dispatched.
+    ///
+    /// A follower queues the transactions of such a session itself, and uses the pipe to its own leader only for requests without keys.
+    /// However, once the leader holds state for the client, such as a subscription, all requests use that pipe and the leader assigns them.
     fn route_among_shards(
         &mut self,
         session: &mut Session,
@@ -129,7 +130,7 @@ impl Dht {
             if !self.awaits_slot(session, command, words) {
                 return self.route(session, need, change, cx);
             }
-            // Only the source can end the wait for an arriving slot.
+            // An arriving slot becomes available only when its source shard releases it, so do not wait if that shard is down.
             if let Some(source) = self.engine.source_of_arriving_slots()
                 && let Err(error) = self.check_shard(source, cx.now())
             {
@@ -143,7 +144,7 @@ impl Dht {
                 self.refuse_after_pipe(session, SLOT_IS_MOVING, cx)
             };
         }
-        // Adding a shard changes nothing for the plain clients of the first one until slots move.
+        // While this shard still owns all slots, a client that is not a cluster client is routed as if there were no other shards.
         let has_transaction = session.multi.is_some() || session.routing.watch != WatchState::None;
         if self.routes().is_sole_owner() && !session.routing.is_cluster_client && !has_transaction {
             return self.route(session, need, change, cx);

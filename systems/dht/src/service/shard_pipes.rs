@@ -19,7 +19,8 @@ use machine::blob::BLOB_MIN;
 use machine::{Input, Instant};
 use std::collections::BTreeMap;
 
-/// A request is repeated for this many times as long as it would wait for an election, because a move may involve several elections.
+/// A forwarded request is retried for the usual time limit on waiting for a leader, multiplied by this factor, because a move of slots may
+/// involve several elections.
 const PATIENCE_FACTOR: u32 = 4;
 
 impl Dht {
@@ -175,7 +176,7 @@ impl Dht {
                 input.consume(used);
                 return on_decline(session, shard, decline, cx.now());
             }
-            // The shard may not have known the user yet.
+            // After NOAUTH, repeat the preamble before the next request, because the shard may not have known the user yet.
             pipe.settings.take_if(|_| bytes.starts_with(b"-NOAUTH"));
         }
         let scanned = pipe.link.counter.scan_up_to(1, bytes);
@@ -223,7 +224,8 @@ impl Dht {
         self.clients.release(session, cx);
     }
 
-    /// Arranges for [`review_relay`](Self::review_relay) if requests wait to be repeated, or depend on a doubtful pipe.
+    /// Schedules [`review_relay`](Self::review_relay) if requests wait to be repeated. It does the same if requests are in a pipe that is
+    /// still opening, or whose node may no longer be the leader.
     pub(super) fn schedule_relay(&mut self, session: &Session, cx: &mut impl DhtContext) {
         let Some(relay) = &session.routing.relay else { return };
         let is_doubtful =

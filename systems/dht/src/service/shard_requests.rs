@@ -50,7 +50,7 @@ impl Dht {
         let is_watch = command.name == "watch";
         let may_block = command.has(BLOCKING) && command.may_block(words);
         let mut bytes = Vec::new();
-        // Earlier watches stay on their pipe until it is used for the next WATCH or transaction.
+        // The pipe may still hold watches that the client has ended, so clear them before the first new WATCH.
         if is_watch && session.routing.watch == WatchState::None {
             Control::Unwatch.write(&mut bytes);
         }
@@ -182,7 +182,7 @@ impl Dht {
         }
         let written = &mut session.relay().written;
         written.retain(|shard| routes.has_shard(*shard));
-        // The writes that a leader executes for its own clients are not recorded.
+        // `written` records only forwarded writes. A leader also executes writes itself, so it always includes its own shard.
         let includes_own = written.is_empty() || self.view().is_leader();
         let own = (includes_own && !written.contains(&routes.own)).then_some(routes.own);
         written.iter().copied().chain(own).collect()
@@ -246,7 +246,7 @@ impl Dht {
         if gathering.is_inexact() && !gathering.has_failed() && has_time {
             self.send_parts(session, to, gathering, cx);
         } else if gathering.has_flushed && (gathering.has_failed() || gathering.is_inexact()) {
-            // An error would imply that nothing was deleted.
+            // Some keys have been deleted, but an error reply would imply that none were. Disconnect the client instead.
             relay.has_failed = true;
         } else {
             self.clients.complete_reply(session, to, |reply| gathering.write(reply));

@@ -23,7 +23,7 @@ pub(super) struct SlotChanges {
     updates: u64,
     /// The version of the ownership for which the subscriptions were last checked.
     checked_version: u64,
-    /// A version of the ownership, and the digest of the slots that it serves.
+    /// A version of the ownership, and the digest of the slots that this shard serves in that version.
     digest: Option<(u64, i64)>,
 }
 
@@ -62,7 +62,8 @@ impl Dht {
         }
     }
 
-    /// Must be called before the requests of an event are read. After the routes have changed, a new request could overtake a forwarded one.
+    /// Must be called before the requests of an event are read. If the routes have changed, the session waits for the replies to its
+    /// forwarded requests, because a new request could overtake them on another route.
     #[inline]
     pub(super) fn check_routes(&mut self, session: &mut Session) {
         if self.engine.cluster.routes.is_some() {
@@ -80,7 +81,8 @@ impl Dht {
             && (!self.view().is_leader() || routing.follows_cluster_nodes || !routing.declined.is_empty());
     }
 
-    /// Returns the shard that should receive the requests on a slot. They wait at this shard's leader while the slot leaves or arrives.
+    /// Returns the shard that should receive the requests on a slot. While the slot is leaving or arriving, that is this node's shard,
+    /// whose leader makes the requests wait.
     pub(super) fn owner(&self, slot: Slot) -> ShardId {
         match self.engine.slot_state(slot) {
             SlotState::Served | SlotState::Changing => self.routes().own,

@@ -22,7 +22,7 @@ pub(super) fn equal_quotas(counts: &Counts) -> Counts {
     shards.into_iter().enumerate().map(|(rank, id)| (id, quota(rank))).collect()
 }
 
-/// Returns quotas with which the shards keep their slots, and the emptiest shards get all other slots.
+/// Returns quotas that let each shard in `counts` keep its slots, and that give the remaining slots to the emptiest shards.
 pub(super) fn filled_quotas(counts: &Counts) -> Counts {
     let mut shards: BinaryHeap<_> = counts.iter().map(|(id, count)| Reverse((*count, *id))).collect();
     for _ in counts.values().sum()..Slot::COUNT {

@@ -78,7 +78,8 @@ impl ShardMap {
     pub(crate) fn begin_operation(&mut self, goal: Goal, rate: u64, mut moves: Vec<Move>) -> u64 {
         assert!(self.operation.is_none(), "only one operation runs at a time");
         let id = self.epoch + 1;
-        // The end of each move takes an epoch, so the moves of the next operation have higher numbers than any move that has run.
+        // Moves are numbered from the operation's epoch. The epoch grows whenever a move ends, so the moves of the next operation get
+        // higher numbers than any move that has run.
         for (order, number) in moves.iter_mut().zip(id..) {
             order.id = number;
             self.shard_mut(order.target).usage = Usage::Active;

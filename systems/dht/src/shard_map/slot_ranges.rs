@@ -1,4 +1,4 @@
-//! A set of slots that is small if its slots are mostly contiguous.
+//! A set of slots, stored as ranges. It needs little memory if the slots are mostly contiguous.
 
 use core::ops::RangeInclusive;
 use rkyv::{Archive, Deserialize, Serialize};

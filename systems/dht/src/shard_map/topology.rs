@@ -6,8 +6,8 @@ use state::Slot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The last known state of a shard. It is never stored. Its members may be more recent than those in the map, because it does not pass
-/// through the coordinator.
+/// The last known state of a shard. The state is never stored, and does not pass through the coordinator, so its list of members may be
+/// more recent than the map's.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShardState {
     /// See [`Shard::generation`].

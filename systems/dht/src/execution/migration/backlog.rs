@@ -1,4 +1,4 @@
-//! The effects of a batch of slots, from their selection until the target has committed them.
+//! The source's queue of effects for a batch of slots. An effect stays in the queue until the target has committed it.
 
 use super::protocol::Part;
 use crate::keyspace::effect::{Effect, Scope};
@@ -19,7 +19,8 @@ pub(super) struct Backlog {
     /// The bytes of the first unsent chunk that have already been sent.
     partly_sent: usize,
     unconfirmed: VecDeque<Vec<u8>>,
-    /// These four numbers are descending positions in the bytes of all chunks. `confirmed` is always the start of a chunk.
+    /// These four fields are byte offsets into the concatenation of all chunks, with `total >= sent >= received >= confirmed`. `confirmed`
+    /// is always the start of a chunk.
     total: u64,
     sent: u64,
     received: u64,

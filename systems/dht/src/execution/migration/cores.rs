@@ -19,9 +19,10 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(in crate::execution) struct MigrationWork {
-    /// The instructions that wait until the store is back.
+    /// The instructions that wait while the store is lent to a transaction.
     instructions: VecDeque<Instruction>,
-    /// Every transaction that begins on this core holds a reference to the current generation. `Close` starts a new one.
+    /// Every transaction that begins on this core holds a reference to the current generation. `Close` starts a new generation, so the
+    /// reference counts of earlier generations show whether older transactions are still running.
     pub(in crate::execution) generation: Arc<()>,
     earlier_generations: Vec<Weak<()>>,
     /// The attempt that waits for `Drained`.
@@ -41,7 +42,7 @@ impl Engine {
         self.run_instructions();
     }
 
-    /// Must be called whenever the store has returned, before it is used or lent again.
+    /// Runs the waiting instructions. Must be called whenever a transaction has returned the store, before the store is used or lent again.
     #[inline]
     pub(in crate::execution) fn run_instructions(&mut self) {
         self.copy_ownership();

@@ -14,7 +14,7 @@ const REFERENCE_RATE: u64 = 16 * 1024 * 1024;
 pub(super) struct Pace {
     /// Bytes per second, or 0 for no limit.
     rate: u64,
-    /// The time at which the rate allows everything that has been copied.
+    /// The time at which the data copied so far would have been complete if it had been copied at exactly `rate`.
     paid_at: Instant,
 }
 

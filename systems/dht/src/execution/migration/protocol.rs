@@ -67,7 +67,7 @@ pub(super) enum ToSource {
         attempt: u64,
         reason: Refusal,
     },
-    /// The target has an import that no attempt continues, and needs `Released` or `Abandoned`.
+    /// The transfer of this import has broken off. The source must answer with `Released` or `Abandoned`.
     Inquire {
         import: u64,
     },
@@ -84,7 +84,7 @@ pub(super) enum Refusal {
     NoMemory,
     NoDisk,
     InvalidData,
-    /// The target already serves these slots, so the source has lost their release in `dht cluster recover`.
+    /// The target already serves these slots. The source must have released them earlier, and lost that record in `dht cluster recover`.
     AlreadyServed(SlotRanges),
 }
 

@@ -14,8 +14,8 @@ use core::mem::{replace, take};
 use core::time::Duration;
 use machine::{CoreId, Instant};
 
-/// A batch has the data that the rate allows in this period, within the following limits, but always at least one slot. The limits bound
-/// the time for which a release or an activation holds all stores, and the share of requests that wait for it.
+/// A batch holds as much data as the rate allows in this period, within the following limits, but always at least one slot. The limits
+/// bound the time for which a release or an activation holds all stores, and the share of requests that must wait meanwhile.
 const BATCH_PERIOD: Duration = Duration::from_millis(500);
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 const BATCH_SLOTS_MAX: usize = 1024;
@@ -46,7 +46,7 @@ enum State {
     Transferring(Box<Transfer>),
     /// The target already serves these slots.
     Yielding(SlotRanges),
-    /// A batch of the journal gives up slots, and is not committed yet. The slots of the attempt stay closed until it is.
+    /// The source has logged that it gives up slots, and waits for that journal batch to be committed. The slots stay closed until then.
     Committing {
         attempt: Option<u64>,
         batch: u64,
@@ -110,7 +110,8 @@ impl Source {
             }
             ToSource::Inquire { import } if released == Some(import) => self.has_sent_release = false,
             ToSource::Inquire { import } => {
-                // The inquiry follows every `Progress` of its import, so a transfer that does not know the import will never learn of it.
+                // Only a transfer that already knows this import must be aborted. The target sends no `Progress` for an import after
+                // inquiring about it, so no other transfer can learn the import's number and release it.
                 if self
                     .transfer_if(|transfer| transfer.target == from && transfer.import == Some(import))
                     .is_some()

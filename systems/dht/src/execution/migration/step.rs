@@ -20,7 +20,7 @@ pub(super) struct Outgoing {
 
 pub(super) struct Step<'a> {
     pub(super) engine: &'a mut Engine,
-    /// The stores of all cores. Without them, the engine has core 0's store.
+    /// The stores of all cores, if this step has collected them. Otherwise only core 0's store is available, through the engine.
     stores: Option<&'a mut [Box<Store>]>,
     /// The newest map that this shard has committed.
     pub(super) map: &'a ShardMap,
@@ -104,7 +104,8 @@ impl<'a> Step<'a> {
         self.log(effect);
     }
 
-    /// Logs effects, and applies them on all cores. A transaction on all stores begins at core 0, so it finds them on every core or on none.
+    /// Logs effects, and applies them on all cores. A transaction on all stores also begins at core 0, so it sees the effects either on
+    /// every core or on none.
     pub(super) fn log(&mut self, effects: Vec<u8>) {
         self.logged_bytes += effects.len();
         self.engine.journal.record_encoded(&effects);
@@ -133,7 +134,8 @@ impl<'a> Step<'a> {
         self.outgoing.push(Outgoing { to, batch: self.engine.journal.last_batch(), message: message.into() });
     }
 
-    /// Sends a message once a new log entry is committed, which proves that no later leader had changed the ownership by now.
+    /// Logs a new entry, and sends a message once that entry is committed. The commit proves that this node was still the leader at the
+    /// time of the call, so no later leader can have changed the ownership before then.
     pub(super) fn send_as_current_leader(&mut self, to: ShardId, message: impl Into<Message>) {
         self.change(|_| ());
         self.send_after_commit(to, message);

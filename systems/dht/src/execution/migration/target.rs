@@ -13,8 +13,8 @@ use core::mem::take;
 use core::time::Duration;
 use machine::Instant;
 
-/// A client flushes a cluster one shard after another. Keys would survive if they arrived after the target's flush and left before the
-/// source's, so an import is not prepared for this long after a flush. Repeated flushes do not extend the delay.
+/// After a flush, the target waits this long before it prepares an import. A client flushes a cluster one shard after another, so keys
+/// would survive if they moved between the target's flush and the source's. Repeated flushes do not extend the delay.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -96,7 +96,7 @@ impl Target {
             }
             Err(reason) => return step.send(source, ToSource::Refused { attempt, reason }),
         }
-        // The time keeps the numbers unique even if `dht cluster recover` has lost the latest one.
+        // Using the current time as a lower bound keeps the numbers unique even if `dht cluster recover` has lost the latest one.
         let number = (step.ownership().last_import + 1).max(step.engine.now.micros());
         step.change(|ownership| {
             ownership.last_import = number;
@@ -117,7 +117,7 @@ impl Target {
         }
     }
 
-    /// Imports the remainder of a release. The memory limit does not apply, because the source no longer has the data.
+    /// Imports the remaining effects that a release carries. The memory limit does not apply, because the source no longer has the data.
     fn on_released(&mut self, source: ShardId, release: &SlotRelease, step: &mut Step<'_>) {
         let known = step.store().moving.imported_bytes.checked_sub(release.confirmed);
         match known.and_then(|known| release.remainder.get(known as usize..)) {
@@ -198,7 +198,7 @@ fn import_from(source: ShardId, step: &Step<'_>) -> Option<u64> {
 }
 
 fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Refusal> {
-    // A full disk comes first, because it also prevents the target from becoming ready.
+    // Report a full disk first, because it also prevents the target from becoming ready.
     if step.is_disk_full() {
         return Err(Refusal::NoDisk);
     }

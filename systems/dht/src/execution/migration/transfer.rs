@@ -17,7 +17,8 @@ use std::collections::VecDeque;
 
 /// The tail waits in memory until the snapshot has been sent. Beyond this many bytes of tail, the snapshot ignores the rate limit.
 const PACED_TAIL_MAX: u64 = 8 * 1024 * 1024;
-/// The slots are closed early if the tail exceeds both this size and the memory of the batch, because it might otherwise never end.
+/// The slots are closed to new requests early if the tail exceeds both this size and the memory of the batch. Otherwise the transfer might
+/// never catch up with the writes.
 const OPEN_TAIL_MAX: u64 = 64 * 1024 * 1024;
 /// Scripts can still write undeclared keys of closed slots. The attempt fails if they add this many bytes.
 const CLOSED_TAIL_MAX: u64 = 256 * 1024 * 1024;
@@ -26,7 +27,7 @@ const REMAINDER_MAX: u64 = WINDOW_BYTES;
 /// The attempt fails if the target does not answer for this long. The limit is lower while clients wait for closed slots.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const CLOSED_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// At a low rate, a core copies only the bytes of this period at a time.
+/// At a low rate, each `Copy` instruction asks for only as many bytes as the rate allows in this period.
 const COPY_PERIOD: Duration = Duration::from_millis(50);
 /// The maximum number of cores that copy at the same time.
 const COPYING_MAX: usize = 2;
@@ -215,7 +216,7 @@ impl Transfer {
         });
     }
 
-    /// Whether the shard still serves all slots of the batch. It can lose them to the map after `dht cluster recover`.
+    /// Whether the shard still serves all slots of the batch. After `dht cluster recover`, the map may assign them to another shard.
     pub(super) fn has_its_slots(&self, step: &Step<'_>) -> bool {
         self.slots.intersection(&step.ownership().absent).is_empty()
     }

@@ -44,7 +44,7 @@ impl<'a> Loaded<'a> {
 /// A key with its value.
 #[derive(Debug)]
 pub struct LoadedKey<'a> {
-    /// The number of its database, which a server may not have.
+    /// The number of the key's database. It may be beyond the databases that a server has.
     pub database: u64,
     entry: Entry<'a>,
 }
@@ -131,7 +131,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Adds a key, whose database must be one of the sixteen. Passes any complete parts to `write`.
+    /// Adds a key, whose database number must be below 16. Passes any complete parts to `write`.
     pub fn add(&mut self, key: &LoadedKey<'_>, write: impl FnMut(&[u8])) {
         let name = key.name();
         Effect::Key { database: key.database as u8, slot: Slot::of(name), name }.write(&mut self.effects);

@@ -17,13 +17,13 @@ use std::sync::Arc;
 /// A shard without keys counts as abandoned if it has had no leader for this many ticks, plus [`ABANDONED_ELECTIONS`] election timeouts.
 const ABANDONED_TICKS: u64 = 30;
 const ABANDONED_ELECTIONS: u32 = 8;
-/// Every node stores every map. Progress and changed members are therefore recorded at most once per tick, and each further group of this
-/// many shards adds a tick.
+/// Every node stores every map, so a change costs more in a larger cluster. The minimum interval between maps that record progress or
+/// changed members is therefore one tick, plus one tick for every `SHARDS_PER_TICK` shards.
 const SHARDS_PER_TICK: usize = 10;
 /// A recovered coordinator skips this many epochs, so that its maps replace any map of its predecessor that an absent node still has.
 const RECOVERY_EPOCHS: u64 = 1_000_000;
 
-/// The state of one leadership.
+/// The state that a leader keeps for one term.
 #[derive(Debug, Default)]
 pub(super) struct Coordination {
     /// The tick at which the leadership began.
@@ -46,7 +46,8 @@ impl Coordination {
 }
 
 impl Replica {
-    /// Whether this node may take part in a move now. A new leader must first have reset its `Coordination`, which would lose a report.
+    /// Whether this node may take part in a move now. A new leader must wait until it has reset its `Coordination`, because the reset would
+    /// discard any earlier progress report.
     pub(crate) fn may_move_slots(&self) -> bool {
         self.are_cores_leading() && self.shards.leads_in == self.leadership_term()
     }
@@ -92,7 +93,7 @@ impl Replica {
             && self.shards.map.as_ref().is_some_and(|map| Some(map.coordinator) == self.shards.own)
     }
 
-    /// Returns the map if this node may propose its successor now.
+    /// Returns the current map if this node may propose a change to it now.
     pub(super) fn changeable_map(&self) -> Option<Arc<ShardMap>> {
         let is_ready = self.is_coordinating() && self.may_reconfigure() && self.has_stored_newest_map();
         self.shards.map.clone().filter(|_| is_ready)
@@ -140,8 +141,9 @@ impl Replica {
         }
     }
 
-    /// A recovered coordinator may have lost its last maps. Slots have moved only if their source has stored the map with the move, so the
-    /// coordinator waits for every shard that owns slots, and takes over the newest map.
+    /// Whether a recovered coordinator, which may have lost its last maps, has caught up with the other shards. Slots move only after their
+    /// source has stored the map that orders the move. The coordinator therefore waits for every shard that owns slots, and adopts the
+    /// newest of their maps.
     fn has_collected_maps(&self, map: &ShardMap) -> bool {
         self.link_with_newer_map().is_none()
             && map.shards.iter().all(|shard| {

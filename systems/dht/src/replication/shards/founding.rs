@@ -19,7 +19,8 @@ use wire::link_tls::LinkTls;
 
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The shard in which another shard expects this node, if the node has neither a cluster nor `--join`.
+    /// The name of the shard to which this node belongs, according to a node that has dialled it. It is used only if this node has neither
+    /// a cluster nor `--join`.
     claimed_by: Option<String>,
     /// The Raft group that this node wants to join.
     group: Option<u64>,
@@ -161,8 +162,8 @@ impl Replica {
         self.shards.search.claimed_by = Some(name);
     }
 
-    /// Stops a node that has created a cluster at the address of a member of another cluster, as a wiped node does if it starts while all
-    /// others are down.
+    /// Stops this node if it has created a cluster at an address where another cluster expects a member. That happens if a node starts with
+    /// a wiped disk while all other nodes are down.
     fn check_foreign_links(&mut self, cx: &mut impl DhtContext) {
         let Some(map) = self.shards.map.as_ref().filter(|_| self.shards.own.is_some()) else { return };
         let foreign = || {
@@ -183,7 +184,8 @@ impl Replica {
         }
     }
 
-    /// Helps a member without a leader, whose shard may have new addresses or may have been founded again.
+    /// If this node has no leader, searches for the other members of its shard, which may have new addresses. If the node is stranded, for
+    /// example because the shard was founded again, it joins as a new node instead.
     fn find_own_members(&mut self, cx: &mut impl DhtContext) {
         let group = self.member_list().cluster;
         if self.published.reachable_leader().is_some() {

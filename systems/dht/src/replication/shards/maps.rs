@@ -54,8 +54,8 @@ impl Replica {
         members.iter().find(|member| self.stored_map().is_none() && self.shard_name_of(member.node).is_none())
     }
 
-    /// Returns the name for a shard that has not stored one. A `--shard` on only some of the joined members does not count, because the
-    /// operator may have meant to move these nodes to a new shard.
+    /// Returns the name for a shard that has not stored one: the founder's `--shard`, or else a `--shard` that all members share. A name
+    /// that only some members have is ignored, because the operator may have meant to move those nodes to a new shard.
     pub(super) fn proposed_name(&self) -> Option<&str> {
         let name_of = |node| self.shard_name_of(node).filter(|name| !name.is_empty());
         let is_shared =
@@ -101,7 +101,8 @@ impl Replica {
     }
 
     pub(super) fn adopt_placement(&mut self, placement: Placement, cx: &mut impl DhtContext) {
-        // Nodes that are already serving only warn, because they might be a majority.
+        // A wrong name stops a node that is starting. Nodes that are already serving only warn, because stopping them might cost the shard
+        // its majority.
         match self.wrong_name(placement.map.name_of(placement.shard)) {
             Some(sentence) if self.shards.own.is_none() => return self.fail(&sentence, cx),
             Some(sentence) => self.warn_once(sentence),

@@ -16,7 +16,8 @@ use peers::Peers;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A leader waits for this many ticks before it dials a shard with a higher number, so that a lost link is usually replaced by only one.
+/// A leader waits for this many ticks before it dials a shard with a higher number. That shard's leader dials at once, so a lost link is
+/// usually replaced by one link instead of two.
 const DIAL_DELAY_TICKS: u64 = 3;
 
 /// The link to the best-informed node of each shard, which is the leader if there is a link to it.
@@ -329,7 +330,7 @@ impl Replica {
         wanted
     }
 
-    /// Whether this leader has just lost a link that the other end is to dial first. A new leader dials all shards at once.
+    /// Whether this leader has just lost its link to a shard, and should let that shard dial first. A new leader dials all shards at once.
     fn lets_other_dial(&self, shard: ShardId) -> bool {
         let shards = &self.shards;
         shards.leads_in.is_some()

@@ -112,7 +112,8 @@ impl MapVersion {
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) struct Relay {
     pub(super) term: u64,
-    /// Present if the follower may not get the map from the log soon.
+    /// Present in the first message on a link, and when the map changes while the follower needs a snapshot. In both cases, the log might
+    /// not deliver the map soon.
     pub(super) placement: Option<Placement>,
     pub(super) states: Vec<(ShardId, Arc<ShardState>)>,
 }

@@ -97,7 +97,8 @@ impl Replica {
         }
     }
 
-    /// Ends all requests. If this node was deposed, their clients have been disconnected, because a proposed change may still be committed.
+    /// Answers all requests with an error. If this node was deposed, a proposed change may still be committed. The error cannot mislead the
+    /// clients in that case, because they have already been disconnected.
     pub(super) fn refuse_requests(&mut self, cx: &mut impl DhtContext) {
         while !self.shards.requests.queue.is_empty() {
             self.shards.requests.finish(QueryResult::Error(NOT_COORDINATING.to_owned()), cx);
