@@ -56,7 +56,7 @@ pub(crate) struct Api {
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
     role: Role,
-    /// The connections that came from the dispatch port. Some of them may have been closed.
+    /// The connections on which workers relay the requests of running tasks. The set may include closed connections.
     relays: BTreeSet<ConnId>,
     /// With a shared store, this handles all requests.
     pub shared: Option<SharedApi>,

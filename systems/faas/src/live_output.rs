@@ -1,4 +1,5 @@
-//! The output of running tasks. It is kept only in memory, and only its most recent part.
+//! The output of running tasks. Only the most recent part of each task's output, its *window*, is kept, and only in
+//! memory.
 //!
 //! An *offset* is a position in the output of one attempt, in bytes. The output that is stored with a result consists
 //! of the beginning and the end, with a note of how many bytes lie between them, so offsets apply to it too.
@@ -16,10 +17,10 @@ const TOTAL_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The memory that a window uses in addition to its text.
 const WINDOW_OVERHEAD: usize = 256;
 
-/// The note that replaces skipped output surrounds the number of bytes with these texts. See `python/output.py`.
+/// The text before and after the byte count in the note that replaces skipped output. See `python/output.py`.
 const GAP: (&str, &str) = ("\n[... ", " bytes left out ...]\n");
 
-/// The length of the beginning that a slot keeps of a long output.
+/// The number of bytes that a worker keeps from the beginning of a long output.
 const HEAD_BYTES: usize = 8 * 1024;
 
 /// New output of a running attempt.
@@ -118,12 +119,13 @@ fn end_of(start: u64, text: &str) -> u64 {
     start.saturating_add(text.len() as u64)
 }
 
-/// Splits a shortened output into its beginning, and its end with that part's offset.
+/// Splits a shortened output at its `GAP` note. Returns the text before the note, and the offset and text of the part
+/// after it.
 fn split_at_gap(stored: &str) -> Option<(&str, (u64, &str))> {
     let at = stored[..stored.floor_char_boundary(HEAD_BYTES + GAP.0.len())].rfind(GAP.0)?;
     let (count, tail) = stored[at + GAP.0.len()..].split_once(GAP.1)?;
     let start = count.replace(',', "").parse::<u64>().ok()?.checked_add(at as u64)?;
-    // A short output is complete, even if the task has printed such a note.
+    // A short output was never truncated, so any note in it was printed by the task itself.
     (stored.len() > HEAD_BYTES).then_some((&stored[..at], (start, tail)))
 }
 

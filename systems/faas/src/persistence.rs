@@ -75,7 +75,8 @@ pub(crate) struct Store {
     pub staged: Staged,
     watches: Watches,
     permits: Permits,
-    /// The number of cores that have not yet restored their watches and permits after startup.
+    /// The number of cores that have not yet restored their watches and permits after startup. See the modules
+    /// `pipelines` and `permits`.
     recovering_cores: u16,
     pub worker_kinds: WorkerKinds,
     /// The number of tasks that were failed in this event because no worker can run them, and the time at which to look
@@ -181,8 +182,8 @@ impl Store {
     /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
     /// skipped.
     ///
-    /// A task that needs a permit is held back instead. For a worker, the result is then `None` even if more tasks are
-    /// ready, because the caller must choose a worker for the next task.
+    /// A task that lacks an input or a concurrency permit is held back instead. If `holder` is a worker, this method
+    /// then returns `None` even if more tasks are ready, because the next task may need a different worker.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
             while self.next_priority_for(core).is_some() && self.hold_next() {}
@@ -295,7 +296,8 @@ impl Store {
         }
     }
 
-    /// Removes this core's tasks from a group. `core` gets their number once the change is durable.
+    /// Removes this core's tasks from a group. Once the change is durable, the number of removed tasks is sent to
+    /// `core`.
     pub(crate) fn forget_group(&mut self, (core, query): (CoreId, u64), name: &str, cx: &mut impl Context) {
         let members: Vec<Uuid> = self.tasks.members(name).map(|(task, _)| task.id).collect();
         for &id in &members {

@@ -1,8 +1,8 @@
 //! A core's session with the shared store: pipelined commands, scripts and subscriptions, on Redis, Valkey or `dht`.
 //!
-//! A session has one socket for commands and one for subscriptions, because Redis disconnects a subscriber that receives
-//! large replies. With Sentinel, a third socket finds the master and then listens for failovers, because a replaced master
-//! keeps accepting writes that it will later discard.
+//! A session has one socket for commands and one for subscriptions, because Redis disconnects a subscriber that
+//! receives large replies. With Sentinel, a third socket finds the master and then listens for failovers. The command
+//! socket would not reveal a failover, because a replaced master keeps accepting writes that it will later discard.
 //!
 //! Every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. That
 //! includes `NOSCRIPT`, since each handshake loads the scripts. Commands are never repeated here.
@@ -24,7 +24,8 @@ pub(crate) use value::Value;
 const RETRY_STEP: Duration = Duration::from_millis(25);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Without pings, an idle dispatcher would wait forever for messages from a machine that has lost power.
+/// The interval between pings. Without them, an idle dispatcher would wait forever for messages from a machine that has
+/// lost power.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of distinct problems that are logged during one outage.
@@ -318,7 +319,8 @@ impl Redis {
         }
     }
 
-    /// Logs a failure. Ends the program instead if the configuration has never worked and no host accepts it.
+    /// Logs a failure. If the client has never connected and every host has rejected its configuration, ends the
+    /// program instead.
     fn report(&mut self, problem: String, is_misconfigured: bool, cx: &mut impl Context) {
         self.outage.failures += 1;
         self.outage.misconfigurations = if is_misconfigured { self.outage.misconfigurations + 1 } else { 0 };

@@ -4,6 +4,9 @@
 //! its own connection and lease. To the dispatcher, the store is an owner that lends tasks and receives their lease
 //! events. The core's embedded store has no tasks then, and serves as a cache of functions and data.
 //!
+//! A core reports results, claims tasks and renews its lease in a single request, called an *exchange*. The store
+//! publishes *notices* about changes, such as a task that has become ready or has ended.
+//!
 //! `runtime/decisions/faas-store.md` explains the design.
 
 mod attempts;
@@ -46,7 +49,8 @@ use transfers::Transfers;
 /// How long unused large data stays in the cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// A core with at most this many workers publishes them with every report, so that their counts match the results.
+/// If a core has at most this many workers, it publishes their list whenever it reports on a task. The task counts in
+/// the list then match the stored results.
 const SMALL_WORKER_LIST: usize = 4;
 
 /// An event for the REST interface.
@@ -54,7 +58,7 @@ const SMALL_WORKER_LIST: usize = 4;
 pub(crate) enum Event {
     Answer(Ticket, Result<Reply, Unavailable>),
     Transferred(Ticket, Transferred),
-    /// A request that is sent from now on may find that these tasks have ended.
+    /// These tasks may have ended. A read that is sent after this event shows whether they have.
     Ended(Vec<Uuid>),
     /// These tasks have new output.
     Output(Vec<Uuid>),
@@ -70,7 +74,8 @@ pub(crate) struct SharedStore {
     attempts: Attempts,
     loader: Loader,
     exchange: Exchange,
-    /// Tasks that were revoked during the current exchange, whose reply may still lend them to this core.
+    /// Tasks that were revoked during the current exchange. They are checked after its reply, because that reply may
+    /// still lend them to this core.
     revoked: Vec<Uuid>,
     /// The reason why the local worker is not running, as last published.
     missing_worker: Option<String>,
@@ -147,7 +152,8 @@ impl SharedStore {
         self.session.run(operation)
     }
 
-    /// Lets a claim follow a submission without waiting for its reply, which saves a lone task one round trip.
+    /// Records that the store may have ready tasks. After a submission, this lets the core claim tasks without waiting
+    /// for the submission's reply, which saves one round trip when the service is otherwise idle.
     pub(crate) fn expect_work(&mut self) {
         self.exchange.backlogs.clear();
     }
@@ -189,7 +195,8 @@ impl SharedStore {
                     self.events.push_back(Event::Unknown);
                 }
                 session::Event::Answer(ticket, answer) => self.on_answer(ticket, answer, dispatcher, cx),
-                // The latest exchange has already seen the tasks of this core's earlier requests.
+                // The request that made these tasks ready ran no later than the latest exchange, so that exchange has
+                // already seen them.
                 session::Event::Work(Some(cause)) if cause <= self.exchange.ticket => {}
                 session::Event::Work(_) => self.expect_work(),
                 session::Event::Ended(tasks) => self.events.push_back(Event::Ended(tasks)),
@@ -200,7 +207,8 @@ impl SharedStore {
         dispatcher.set_store_connected(self.redis().is_connected(), cx.now());
     }
 
-    /// Lends the claimed tasks whose parts are in the cache. Call this before the dispatcher assigns tasks.
+    /// Passes each claimed task to the dispatcher once its function, inputs and data have been fetched. Call this
+    /// before the dispatcher assigns tasks.
     pub(crate) fn lend(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
         let loading = self.loader.len();
         self.loader.proceed(&self.attempts, &mut self.transfers, &mut self.session, dispatcher);
@@ -225,7 +233,8 @@ impl SharedStore {
         }
         self.attempts.verify(self.revoked.drain(..));
         let in_transit = self.loader.len() + self.attempts.uploads();
-        // The reserve changes only between exchanges, so that claimed tasks find the room that was offered.
+        // Resize the workers' reserve of extra tasks only between exchanges. Otherwise the workers might no longer have
+        // room for the tasks that an exchange has claimed.
         let reserve = self.exchange.reserve;
         dispatcher.set_reserve(reserve);
         let offers = if self.is_shutting_down {
@@ -242,7 +251,8 @@ impl SharedStore {
         let worker_list = has_worker_list
             .then(|| if self.is_shutting_down { WorkerList::default() } else { worker_list(dispatcher) });
         self.exchange.begin(&mut self.attempts, (&offers, worker_list), &mut self.session, &self.config, now);
-        // The reads of waiting clients follow the commit without waiting for its reply.
+        // Wake the waiting clients without waiting for the reply. The store runs requests in order, so their reads see
+        // the results that this exchange commits.
         self.events.push_back(Event::Ended(self.attempts.ending()));
         None
     }

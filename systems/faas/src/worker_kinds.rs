@@ -16,7 +16,7 @@ const WORKER_WAIT: Duration = Duration::from_secs(3);
 /// reconnect.
 const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 
-/// The first protocol versions that support large data, and inputs and environment variables.
+/// The first protocol version that supports large data, and the first that supports inputs and environment variables.
 const WITH_DATA: u16 = 2;
 const WITH_INPUTS: u16 = 3;
 

@@ -14,7 +14,7 @@ impl Api {
     pub(crate) fn on_relay_open(&mut self, conn: ConnId, from: &Address, cx: &mut impl Context) {
         self.http.on_open_from(conn, from, cx);
         self.relays.insert(conn);
-        // The HTTP server does not report the connections that it closes.
+        // The HTTP server does not report the connections that it closes, so remove them from `relays` periodically.
         if self.relays.len() > 2 * self.http.len() {
             self.relays.retain(|conn| self.http.owns(*conn));
         }

@@ -33,7 +33,7 @@ pub(super) enum Topic {
 }
 
 /// In a core's answer, this character separates the list of workers from the reason why the core's local worker is not
-/// running. It also ends each task. Compact JSON never contains a newline.
+/// running. In a task list, it follows each task. Compact JSON never contains a newline.
 const SEPARATOR: char = '\n';
 
 /// In a core's part, each task is prefixed with its acceptance time (Unix microseconds), padded to this many digits.

@@ -29,7 +29,8 @@ impl Uploads {
         self.incoming.values().map(|(data, announced)| data.length().max(*announced)).sum()
     }
 
-    /// Begins an upload, if it fits beside `stored_bytes` and the other uploads. Returns whether a body follows.
+    /// Begins an upload, if it stays within the limit on data together with `stored_bytes` and the other uploads.
+    /// Returns whether a body follows.
     pub(super) fn begin(
         &mut self,
         request: &Request<'_, Endpoint>,

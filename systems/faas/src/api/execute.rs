@@ -1,7 +1,8 @@
 //! `POST /execute_function` and `POST /execute_functions`.
 //!
-//! A request with an `Idempotency-Key` is submitted by the core that owns the key. The key is therefore in the same log
-//! as the tasks whose IDs that core generates, and is never recovered without them.
+//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core also owns the tasks whose
+//! IDs it generates. The key and those tasks are therefore in the same log, and the key is never recovered without
+//! them.
 
 use super::responses::{DISK_FULL, queue_full, refusal, too_large};
 use super::routes::Endpoint;

@@ -12,7 +12,7 @@ use core::time::Duration;
 use machine::Instant;
 use web::Request;
 
-/// Builds the response. Also returns whether it has news, that is output or the end of the task.
+/// Builds the response. The returned flag is true if the response has new output or the task has ended.
 pub(super) fn response(
     compatibility: &ApiCompatibility,
     query: OutputQuery,

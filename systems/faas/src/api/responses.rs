@@ -345,7 +345,8 @@ pub(super) fn changed(id: Uuid, status: &str) -> Response {
     ok(format!("{{\"task_id\":\"{id}\",\"status\":\"{status}\"}}"))
 }
 
-/// `POST /cancel`, or with the quoted IDs, `POST /cancel/queued`.
+/// The response to `POST /cancel` or `POST /cancel/queued`. For the latter, `ids` has the IDs of the cancelled tasks as
+/// JSON strings.
 pub(super) fn cancelled(count: u64, ids: Option<&[String]>) -> String {
     match ids {
         None => format!("{{\"cancelled\":{count}}}"),

@@ -168,7 +168,8 @@ impl SharedApi {
                 Step::Wait(Subject::Results { tasks, inline_max }, Duration::from_secs_f64(wait_s))
             }
             Endpoint::PutData => {
-                // The store applies the limit to its own data, once it knows whether the upload is new.
+                // Pass 0 as the stored size. The shared store checks its total size itself, once it knows whether the
+                // uploaded data is new.
                 let has_body = uploads.begin(request, 0, &self.config.limits)?;
                 if has_body { Step::ReadBody } else { self.upload(request.id, uploads)? }
             }
@@ -253,7 +254,8 @@ impl SharedApi {
             Pending::Summary => {
                 views::summary(&reply.into(), self.store.totals(), config, cx.shard().cores).into()
             }
-            // The response to HEAD uses only the length of its body, so these pages are never touched.
+            // A response to HEAD uses only the length of its body. The zeroed buffer is never accessed, so even a large
+            // one costs almost no physical memory.
             Pending::Data(id) => match reply.optional_number() {
                 Some(length) => Step::Respond(Outgoing::Data(vec![0; length as usize].into())),
                 None => data::unknown(id).into(),

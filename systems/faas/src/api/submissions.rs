@@ -61,7 +61,8 @@ struct Pending {
 }
 
 impl Submissions {
-    /// Gives a group member without an index one that is derived from the time. It exceeds every index of a client.
+    /// If the call belongs to a group but has no index, derives an index from the current time. That index is higher
+    /// than any index that a client can choose.
     fn assign_index(&mut self, call: &mut Call, now: WallTime) {
         if let Some(links) = &mut call.links
             && let Some(group) = &mut Arc::make_mut(links).group
@@ -162,7 +163,8 @@ impl Api {
         for (Submission { id: chosen, mut call }, id) in calls.into_iter().zip(&mut ids) {
             *id = chosen.unwrap_or(*id);
             let required = call.inputs().iter().copied().filter(|input| !earlier.contains(input)).collect();
-            // The key covers only the generated IDs, because only their tasks are in the same log as the key.
+            // A known key proves that the calls with generated IDs were accepted, because their tasks are in the same
+            // log as the key. It proves nothing about a call whose ID the client chose.
             let is_accepted = known.is_some() && chosen.is_none();
             if is_accepted || (has_inputs && !earlier.insert(*id)) {
                 continue;

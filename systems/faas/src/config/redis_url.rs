@@ -61,7 +61,8 @@ impl RedisUrl {
         self.login.password = password.into();
     }
 
-    /// Returns the prefix of all keys. It is a hash tag, so that one script can use any of them.
+    /// Returns the prefix of all keys. The prefix is a Redis Cluster hash tag. All keys are therefore in the same hash
+    /// slot, and one script can access any of them.
     pub(crate) fn key_prefix(&self) -> String {
         format!("{{{}}}:", self.prefix)
     }

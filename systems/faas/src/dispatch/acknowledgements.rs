@@ -12,7 +12,7 @@ use core::time::Duration;
 use machine::{ConnId, Context, CoreId, Instant};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How long results are collected for one confirmation. Clients do not wait for it.
+/// How long this core collects results before it sends `ConfirmResults`. The delay does not affect clients.
 const CONFIRM_DELAY: Duration = Duration::from_millis(10);
 
 /// A worker gets no tasks while it keeps more than this many bytes of unacknowledged results.
@@ -21,7 +21,7 @@ const UNACKED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Each result counts as at least this many bytes, which limits a worker to 65,536 unacknowledged results.
 const RESULT_BYTES_MIN: usize = 4096;
 
-/// The results that one worker keeps.
+/// The results that one worker must keep, because this core has not acknowledged them yet.
 #[derive(Debug, Default)]
 pub(super) struct UnackedResults {
     sizes: BTreeMap<Attempt, usize>,

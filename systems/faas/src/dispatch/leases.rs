@@ -110,7 +110,7 @@ impl Dispatcher {
             self.hand_off(cx),
             self.confirmations.poll(cx),
         ];
-        // The other cores learn in the next event that a worker has left.
+        // If a worker has left, request another event immediately. The other cores are notified during that event.
         due.into_iter().flatten().chain(self.workers_changed.then(|| cx.now())).min()
     }
 

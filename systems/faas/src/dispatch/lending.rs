@@ -13,9 +13,9 @@ use std::collections::{BTreeSet, VecDeque};
 /// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, a core announces room only if the room is at least the number of tasks that its workers
-/// hold, divided by this constant. Announcing after every task would wake two cores each time, and the workers have
-/// enough to do in the meantime.
+/// While all slots are busy, a core announces room only if the room is at least `1 / ANNOUNCED_PART` of the tasks that
+/// its workers hold. Announcing after every task would wake two cores each time, and the workers have enough to do in
+/// the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]

@@ -1,9 +1,9 @@
-//! Offers of room by a core that has a backlog of its own.
+//! Lets a core that has a backlog of its own offer its workers' *room* (their capacity for more tasks) to other cores.
 //!
-//! A core announces room only when it has no task for it. That alone would starve a task whose own core has no suitable
-//! worker, such as one with the right label. A busy core therefore regularly offers its free room to each core that lacks
-//! one of its kinds of workers, and assigns none of its own tasks until that core has answered. Among tasks of equal
-//! priority, the cores take turns.
+//! Normally, a core announces room only when none of its own tasks can use it. That rule alone would starve a task
+//! whose core has no suitable worker, for example no worker with the right label. A busy core therefore regularly
+//! offers a worker's room to each core that has no worker of that kind. It assigns none of its own tasks until the
+//! offer is answered. Among tasks of equal priority, the cores take turns.
 
 use super::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message};
@@ -17,11 +17,12 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub(super) struct Offers {
     next_round_at: Instant,
-    /// The core whose turn it is. A round begins with this core.
+    /// The core that comes first in the current round. It advances by one with each round.
     first: u16,
     /// The number of cores that remain in this round.
     left: u16,
-    /// The round has reached this core, so the remaining cores need a higher priority than its tasks have.
+    /// Whether the round has reached the offering core itself. Cores later in the round get room only for tasks with a
+    /// higher priority than the offering core's next task.
     is_own_turn: bool,
     pub is_waiting: bool,
 }
@@ -34,8 +35,8 @@ impl Offers {
 }
 
 impl Dispatcher {
-    /// Called before one of this core's own tasks, which has this priority, is assigned. Returns `true` if the task must
-    /// wait, because the room is on offer to another core.
+    /// Called before this core assigns one of its own tasks. `priority` is that task's priority. Returns `true` if the
+    /// task must wait, because the room is on offer to another core.
     pub(super) fn offer_room(&mut self, priority: i8, cx: &mut impl Cx) -> bool {
         let Self { offers, workers, lending, store, last_run_us, .. } = self;
         let cores = cx.shard().cores;

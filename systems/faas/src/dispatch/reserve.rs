@@ -6,7 +6,8 @@
 
 use super::protocol::RESERVED_RUN_MAX_US;
 
-/// The limits with the embedded store or a fast shared store, in microseconds.
+/// The minimum values of `short_us` and `load_max_us`, in microseconds. They apply with the embedded store or a fast
+/// shared store.
 const SHORT_US: u64 = 1000;
 const LOAD_US: u64 = 4000;
 
@@ -16,7 +17,8 @@ const RTT_MAX_US: u64 = 20_000;
 /// A function is short if it runs for at most this many RTTs.
 const SHORT_RTTS: u64 = 4;
 
-/// A finished task is replaced after the exchange in flight and one more exchange. The third RTT allows for jitter.
+/// The number of RTTs needed to replace a finished task. The core waits one RTT for its current request to the store,
+/// and a second RTT for the request that claims a new task. The third allows for jitter.
 const REFILL_RTTS: u64 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,8 +37,8 @@ impl Reserve {
         (SHORT_RTTS * self.rtt_us).clamp(SHORT_US, RESERVED_RUN_MAX_US)
     }
 
-    /// Returns the maximum run time per slot of all tasks that a worker holds, if it is offered tasks of `run_us`. This
-    /// covers the running task, the next one, and the time to replace them.
+    /// Returns the limit on the total run time of a worker's tasks, per slot, if each new task runs for `run_us`. The
+    /// limit covers the running task, the next task, and the time to replace them.
     pub(super) fn load_max_us(self, run_us: u64) -> u64 {
         LOAD_US.max(2 * run_us + REFILL_RTTS * self.rtt_us)
     }

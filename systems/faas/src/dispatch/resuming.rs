@@ -21,8 +21,9 @@ const HELD_MAX: usize = 128 * 1024;
 /// An upper bound for the attempt numbers that a worker may list, so that later numbers cannot overflow.
 const NUMBER_MAX: u32 = u32::MAX / 2;
 
-/// A broken connection looks the same as a killed worker. An attempt that has run for at least this long therefore counts
-/// as lost only after the same time again, in which its worker can reconnect.
+/// How long a disconnected worker has to reconnect before its attempts count as lost. The wait is needed because a
+/// broken connection looks the same as a killed worker. It applies only to attempts that have already run for at least
+/// this long, or that were resumed.
 pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 
 /// During shutdown, a worker that can resume its tasks is disconnected after this time. Short tasks finish before that,
@@ -83,7 +84,8 @@ impl Dispatcher {
         let held = worker.resuming.clone();
         self.resuming.interrupted.retain(|waiting| !held.contains(&waiting.attempt));
         for attempt in held {
-            // An owner cannot distinguish the workers of one core, so only one of them may have an attempt.
+            // The task's owner cannot distinguish the workers of this core, so two of them must never hold the same
+            // attempt.
             let has_attempt = |other: &Worker| other.has(attempt) || other.resuming.contains(&attempt);
             if self.workers.values().any(|other| other.conn != conn && has_attempt(other)) {
                 self.answer_worker(conn, attempt, false, cx);
@@ -115,7 +117,8 @@ impl Dispatcher {
 
     /// Handles an owner's answer to [`LeaseEvent::Resume`].
     pub(crate) fn on_resume_answer(&mut self, attempt: Attempt, is_granted: bool, cx: &mut impl Cx) {
-        // The owner may have lent the task to this core, under the same number, before it received the request.
+        // Before it received the request, the owner may have lent the task to this core under the same attempt number.
+        // If a worker already holds that attempt, refuse the request.
         let is_granted = is_granted && !self.workers.values().any(|worker| worker.has(attempt));
         if is_granted {
             self.lending.forget(attempt);
@@ -178,7 +181,7 @@ impl Dispatcher {
         self.resuming.store_lost_at.filter(|_| is_remote).map(|at| at + STORE_OUTAGE_MAX)
     }
 
-    /// Loses the attempts whose workers have not reconnected. Returns when to call this again.
+    /// Reports attempts as lost if their workers have not reconnected in time. Returns when to call this again.
     pub(super) fn lose_interrupted(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         while let Some(lost) = self.resuming.interrupted.pop_front_if(|next| next.lost_at <= cx.now()) {
             self.notify_owner(lost.owner, lost.conn, LeaseEvent::Lost(lost.attempt, lost.reason), cx);
@@ -186,8 +189,8 @@ impl Dispatcher {
         self.resuming.interrupted.front().map(|next| next.lost_at)
     }
 
-    /// Leaves running tasks to another service, if this one has lost the shared store, or is shutting down and has a store
-    /// that outlasts it. Returns when to call this again.
+    /// Disconnects the workers that can resume their tasks with another service. This happens during an outage of the
+    /// shared store, and during shutdown if the store is durable or shared. Returns when to call this again.
     pub(super) fn hand_off(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         if let Some(deadline) = self.shutdown_by.filter(|_| self.config.is_durable || self.has_shared_store) {
             let delay = HAND_OFF_DELAY.min(deadline.since(cx.now()) / 2);

@@ -1,5 +1,6 @@
-//! Sends assigned tasks to their workers. Plain tasks share frames. A task with large data, inputs or a new environment is
-//! sent behind them, as fast as the connection drains, so that the service never holds a second copy of all of them.
+//! Sends assigned tasks to their workers. Plain tasks share frames. If a task has large data, inputs or new environment
+//! variables, those attachments are sent before the task. They are sent only as fast as the connection drains, so that
+//! the service never buffers a second copy of all of them.
 
 use super::protocol::{Extension, ITEMS_MAX, Task, TaskFrame};
 use super::worker_registry::Worker;
@@ -116,7 +117,7 @@ fn send_data(
     Ok(())
 }
 
-/// Sends the task's remaining inputs, each frame behind the data that it refers to.
+/// Sends the task's remaining inputs. The data that a frame refers to is sent before that frame.
 fn send_inputs(
     task: &LeasedTask,
     worker: &mut Worker,

@@ -2,8 +2,8 @@
 //!
 //! A task's children have a higher priority than the task, but they usually belong to other cores. If a worker kept
 //! taking parents from one core while their children were queued on another, it would fill up with waiting tasks. Each
-//! core therefore publishes the priority of its next task if that is positive, and such a worker's room is offered first
-//! to the core with the highest priority.
+//! core therefore publishes the priority of its next task if that priority is positive. When a worker that has waiting
+//! tasks can take another task, it is offered first to the core with the highest priority.
 
 use super::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message};
@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct UrgentTasks {
-    /// The priorities that other cores have published. An offer removes the entry, and a core that uses the offer
-    /// publishes again, so a task that no worker here can run causes only one offer.
+    /// The priorities that other cores have published. Sending an offer to a core removes its entry, and that core
+    /// publishes the same priority again only if it has used the offer. A task that no worker here can run therefore
+    /// causes only one offer.
     pub priorities: BTreeMap<CoreId, i8>,
     /// The priority that this core has published, or `None` if it must publish again.
     published: Option<i8>,

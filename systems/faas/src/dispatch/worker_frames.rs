@@ -31,7 +31,8 @@ impl Dispatcher {
         cx.write(conn, &opening);
     }
 
-    /// Gives up a new connection if it relays a task's HTTP requests. Returns the peer's address for the REST interface.
+    /// If a new connection relays a task's HTTP requests, removes it from the dispatcher, so that the REST interface
+    /// can take it over. Returns the peer's address in that case.
     pub(crate) fn release_relay(&mut self, conn: ConnId, input: &mut Input<'_>) -> Option<Address> {
         if !input.bytes().starts_with(&protocol::RELAY_OPENING) || self.workers.get(&conn)?.has_opened {
             return None;

@@ -17,7 +17,7 @@ use core::time::Duration;
 use machine::{Blob, Context, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long tasks wait, at least, for an input that does not exist. A crash can store one core's part of a batch and
+/// The minimum time that tasks wait for an input that does not exist. A crash can store one core's part of a batch and
 /// lose another core's part. That batch was not acknowledged, so its client normally submits it again.
 const ABSENT_INPUT_WAIT: Duration = Duration::from_secs(600);
 

@@ -117,7 +117,8 @@ impl Store {
                 if retried > 0 {
                     snapshot.write(&Record::RetryLater { id, retried, not_before }, cx);
                 }
-                // Recovery takes the state of the latest attempt from the last of these records.
+                // Recovery takes the state of the latest attempt from the task's last record. Repeat `Sent` if a `Lost`
+                // or `RetryLater` record would otherwise come last.
                 if (attempts > 0 || retried > 0) && task.last_attempt == LastAttempt::Sent {
                     snapshot.write(&Record::Sent { id, attempt }, cx);
                 }

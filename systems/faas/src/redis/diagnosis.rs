@@ -20,7 +20,8 @@ const UNAVAILABLE: &[&str] = &[
     "TRYAGAIN",
 ];
 
-/// The reason for abandoning a server. Each text is a predicate whose subject is the server.
+/// The reason for abandoning a server. Each text continues a sentence that begins with the server, such as "refused the
+/// connection".
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// A later attempt may succeed.

@@ -44,7 +44,8 @@ impl Redis {
         if self.url.database != 0 {
             socket.send(Request::Required, &[b"SELECT", self.url.database.to_string().as_bytes()], cx);
         }
-        // The role does not show whether writes work, because a follower of `dht` forwards them. This key never exists.
+        // Test whether the server accepts writes by deleting a key that never exists. Checking the server's role would
+        // not be enough, because a `dht` follower accepts writes and forwards them.
         socket.send(
             Request::TrialWrite,
             &[b"DEL", format!("{}trial-write", self.url.key_prefix()).as_bytes()],
@@ -158,7 +159,7 @@ impl Redis {
 fn log_in(socket: &mut Socket<Request>, login: &Login, request: Request, cx: &mut impl Context) {
     match (&login.user[..], &login.password[..]) {
         ([], []) => {}
-        // Like redis-cli, take the only word of `redis://WORD@HOST` for a password.
+        // Like redis-cli, treat `WORD` in `redis://WORD@HOST` as a password.
         ([], password) | (password, []) => socket.send(request, &[b"AUTH", password], cx),
         (user, password) => socket.send(request, &[b"AUTH", user, password], cx),
     }

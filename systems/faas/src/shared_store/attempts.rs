@@ -1,7 +1,8 @@
 //! The attempts that this core holds, and the reports about them that the store has not confirmed yet.
 //!
-//! A report is repeated until the store confirms it, so results outlast an outage. Their number is bounded by the room
-//! of the workers, because no tasks are claimed while reports are left over.
+//! A report is repeated until the store confirms it, so results outlast an outage. The workers' capacity bounds the
+//! number of reports, because a request to the store (an *exchange*) claims new tasks only if it includes all pending
+//! reports.
 
 use super::script::{Operation, Reply, STEP};
 use super::session::{Session, Ticket};
@@ -115,13 +116,13 @@ impl Attempts {
         }
     }
 
-    /// Withdraws the requests to resume of workers that have left during an outage. Such a request would take the attempt
-    /// from the worker's new service.
+    /// Withdraws each `Resume` request whose worker has disconnected during an outage. That worker may have moved to
+    /// another service, and the request would take the attempt away from that service.
     pub(super) fn drop_stale_resumes(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
         self.sent = 0;
         for (attempt, report) in core::mem::take(&mut self.reports) {
             if matches!(report, Report::Event(LeaseEvent::Resume(_))) && !dispatcher.is_resuming(attempt) {
-                // The store may have granted the request just before the outage.
+                // The store may have granted the request just before the outage, so report that the worker has left.
                 self.report(LeaseEvent::Detached(attempt), dispatcher, now);
             } else {
                 self.reports.push_back((attempt, report));

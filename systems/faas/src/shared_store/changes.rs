@@ -28,7 +28,8 @@ impl Receipt {
     pub(crate) fn ids(self, chosen: &[Option<Uuid>]) -> Vec<Uuid> {
         let Uuid(bits) = self.0;
         let mut rng = Seed::new((bits >> 64) as u64).stream("batch");
-        // The seed has only 60 random bits, so the other half of the receipt is mixed in below the UUID's variant.
+        // The seed, which is the upper half of the receipt, has only 60 random bits. Mix the lower half into each ID
+        // too, except for the two bits that hold the UUID variant.
         let mut draw = || Uuid(Uuid::random(&mut rng).0 ^ (bits & ((1 << 62) - 1)));
         chosen.iter().map(|id| id.unwrap_or_else(&mut draw)).collect()
     }

@@ -1,8 +1,9 @@
 //! The exchange with the store, which commits reports, claims tasks and renews this core's lease in one round trip.
 //!
 //! Only one exchange is in flight, so batches grow with the load. Exchanges are numbered, and each names the last one
-//! whose reply this core has processed. If the store remembers another number, the two sides compare their attempts.
-//! That one mechanism covers lost replies, missed notices, an expired lease, and a store that has lost writes.
+//! whose reply this core has processed. If the store remembers another number, the core compares the attempts that it
+//! holds with those that the store has recorded for it. That one mechanism covers lost replies, missed notices, an
+//! expired lease, and a store that has lost writes.
 
 use super::attempts::Attempts;
 use super::offers::{Backlog, Offer, Offers};
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 /// a dead service has left.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A lease lasts for this many intervals between renewals.
+/// The number of times that a lease is renewed within its duration.
 const RENEWALS: u32 = 3;
 
 /// The counts in the published list of workers lag by at most this time.
@@ -38,7 +39,8 @@ struct Request {
     acknowledged: u64,
     lease: u64,
     idle_lease: u64,
-    /// How much longer this core leaves expired leases alone. After an outage, the others need time to reconnect.
+    /// The time until this core may reclaim the tasks of expired leases. After an outage, the other dispatchers need
+    /// time to reconnect and renew their leases.
     patience: u64,
     is_store_full: bool,
     kinds: String,
@@ -58,7 +60,7 @@ pub(super) struct Exchange {
     pub ticket: Ticket,
     /// While an exchange is in flight, the kinds of workers for which it claims tasks.
     in_flight: Option<Vec<WorkerKind>>,
-    /// A kind that has no entry may have ready tasks.
+    /// The known state of the store's queue for each kind of worker. If a kind has no entry, tasks may be ready for it.
     pub backlogs: BTreeMap<WorkerKind, Backlog>,
     pub reserve: Reserve,
     connected_at: Instant,
@@ -167,7 +169,8 @@ impl Exchange {
         self.ticket = session.run(attempts.write_batch(operation, config));
         self.sent_at = now;
         session.work_due = None;
-        // The backlogs are set now rather than with the reply, so that a notice that overtakes the reply is not lost.
+        // Mark the backlogs as empty now. A notice of new tasks can arrive before the reply, and marking them when the
+        // reply arrives would erase the effect of that notice.
         self.backlogs = offers.by_kind.keys().map(|kind| ((*kind).clone(), Backlog::Empty)).collect();
         self.in_flight = Some(self.backlogs.keys().cloned().collect());
     }

@@ -8,7 +8,8 @@ use machine::Instant;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Tasks are claimed as a reserve only if their function has run on this core within this time.
+/// Tasks beyond the workers' free slots (the *reserve*) are claimed only if their function has run on this core within
+/// this time.
 const RECENT: Duration = Duration::from_secs(1);
 
 /// The room of all workers of one kind.
@@ -38,12 +39,14 @@ pub(super) struct Offers<'a> {
 }
 
 impl<'a> Offers<'a> {
-    /// `in_transit` is the number of tasks that use room although no worker has them.
+    /// Computes the offers. `in_transit` is the number of tasks that are being loaded from the store or whose results
+    /// are being uploaded. They count against the workers' room, although no worker has them.
     pub(super) fn new(dispatcher: &'a Dispatcher, reserve: Reserve, in_transit: usize, now: Instant) -> Self {
         let recent = dispatcher.store.functions.iter().filter(|(_, function)| function.used + RECENT > now);
         let run_times = recent.filter_map(|(id, function)| Some((id, function.run_us?))).collect();
         let mut offers = Self { by_kind: BTreeMap::new(), run_times, short_us: reserve.short_us() };
-        // Assuming the slowest of the short functions avoids claiming tasks that the workers would return.
+        // Assume that every task is as slow as the slowest short function. A lower estimate could claim more tasks than
+        // the workers can take.
         let run_us = offers.short().map(|(_, run_us)| *run_us).max();
         for (worker, _) in dispatcher.workers() {
             let offer = offers.by_kind.entry(worker.kind()).or_default();

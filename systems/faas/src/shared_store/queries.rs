@@ -9,8 +9,9 @@ use crate::tasks::{Outcome, StateName, TaskResult, TaskState, Times, at_concurre
 use crate::uuid::Uuid;
 
 impl Operation {
-    /// The reply has a [`StoredTask`] for each task that has ended or is unknown, followed by 1 if its value was left
-    /// out because of `inline_max`. The other results count as fetched.
+    /// Reads results. The reply has a [`StoredTask`] for each task that has ended or is unknown, and also for
+    /// unfinished tasks if `with_unfinished` is set. A row ends with 1 if its value was left out because of
+    /// `inline_max`. Results whose values are included count as fetched.
     pub(crate) fn results(ids: &[Uuid], with_unfinished: bool, inline_max: Option<u64>) -> Self {
         Self::new("results").joined(ids).flag(with_unfinished).joined(inline_max)
     }
@@ -20,12 +21,14 @@ impl Operation {
         Self::new("status").text(id)
     }
 
-    /// The reply is an [`Output`]. If it belongs to `attempt`, or that is 0, the text before `offset` is left out.
+    /// The reply is an [`Output`]. The text before `offset` is left out if `attempt` is 0 or is the attempt that
+    /// printed the output.
     pub(crate) fn output(id: Uuid, attempt: u64, offset: u64) -> Self {
         Self::new("output").text(id).text(attempt).text(offset)
     }
 
-    /// The reply is `unknown`, or `ok`, a row as in [`Listing::Groups`], and the IDs of the page.
+    /// The reply is `unknown` if the group does not exist. Otherwise it consists of `ok`, a row as in
+    /// [`Listing::Groups`], and the task IDs on the requested page.
     pub(crate) fn group(name: &str, offset: usize, limit: usize) -> Self {
         Self::new("group").text(name).text(offset).text(limit)
     }

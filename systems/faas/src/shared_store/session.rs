@@ -53,7 +53,7 @@ pub(crate) struct Totals {
     pub data_bytes: u64,
 }
 
-/// Chunks of large data are read by plain commands, because a script would copy them twice.
+/// How a request is sent. Chunks of large data are read by plain commands, because a script would copy them twice.
 #[derive(Clone, Copy, Debug)]
 enum Via {
     Script,
@@ -171,7 +171,8 @@ impl Session {
                 redis::Event::Reply(value) => return Some(self.on_reply(Some(value), now)),
                 redis::Event::Failed => return Some(self.on_reply(None, now)),
                 redis::Event::Message(payload) => {
-                    // A core gets its own notices earlier, with the reply.
+                    // Skip the messages that this core's own requests have published, because the replies to those
+                    // requests carry the same notices.
                     if let Some((sender, notices)) = payload.split_at_checked(self.caller.len())
                         && sender != self.caller.as_bytes()
                     {

@@ -42,7 +42,8 @@ pub(super) fn encode_kinds<'a>(kinds: impl Iterator<Item = &'a WorkerKind>) -> S
     serde_json::to_string(&kinds.collect::<Vec<_>>()).unwrap_or_default()
 }
 
-/// Reads a route and the kinds of all workers. If no worker can run its tasks, returns the route and the reason.
+/// Reads a *route* (the protocol version, Python version and label that a task needs) and the kinds of all workers. If
+/// no worker meets those needs, returns the route and the reason.
 pub(super) fn explain_route(mut reply: Reply) -> Option<(String, String)> {
     let route = reply.text();
     let (version, python, label): (u16, String, String) = serde_json::from_str(&route).ok()?;

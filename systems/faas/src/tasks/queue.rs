@@ -42,8 +42,9 @@ impl Tasks {
         self.by_id.insert(id, key);
     }
 
-    /// Restores a task during recovery. It may exist already, from the log of an earlier number of cores. Since then,
-    /// the task may have left its group, or it may have been evicted and a client may have reused its ID.
+    /// Restores a task during recovery. The task may already have been restored from an older log, written when the
+    /// service had a different number of cores. Since that log was written, the task may have left its group, or it may
+    /// have been evicted and a client may have reused its ID.
     pub(crate) fn recover_task(&mut self, id: Uuid, call: Call, accepted: u64) {
         match self.get(id) {
             Some(task) if task.times.accepted != accepted => self.remove(id),
@@ -57,7 +58,8 @@ impl Tasks {
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
         let next = self.lines.len() as u32;
         let group = *self.lines.entry(call.function).or_insert(next);
-        // Older workers cannot run tasks with inputs, which must therefore not block the other tasks of their function.
+        // Older workers cannot run tasks with inputs. Such tasks get a separate queue group, so that they do not block
+        // the other tasks of their function.
         let item = self.queue.add(2 * group + u32::from(call.has_inputs()), key.to_bits());
         if call.options.priority != 0 {
             self.queue.prioritize(item, call.options.priority);
@@ -65,8 +67,9 @@ impl Tasks {
         item
     }
 
-    /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called, unless it is already leased. A held
-    /// task is a dead item of the queue. That state is otherwise unused, because a task without attempts left ends.
+    /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called, unless it is already leased. The
+    /// queue stores a held task in its `Dead` state. That state is free for this purpose, because a task that has used
+    /// up its attempts leaves the queue.
     pub(crate) fn hold(&mut self, id: Uuid) {
         if let Some(item) = self.queue_key(id)
             && !matches!(self.queue.state(item), Some(State::Leased(_)))

@@ -107,7 +107,8 @@ pub(crate) struct Task {
     /// The number of attempts that were started, including the one that a worker holds now.
     pub attempts: u32,
     pub last_attempt: LastAttempt,
-    /// The state of the attempt before that, which becomes the latest again if the latest is returned unstarted.
+    /// The state of the attempt before the latest. It is restored to `last_attempt` if the latest attempt is returned
+    /// unstarted.
     pub previous_attempt: LastAttempt,
     /// The number of retries that were scheduled after exceptions.
     pub retried: u16,

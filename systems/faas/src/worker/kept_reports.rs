@@ -40,7 +40,7 @@ impl KeptReport {
         self.frame = Blob::from(frame);
     }
 
-    /// Sends the report behind its data. A small report without data overtakes any long transfers.
+    /// Sends the report's data, and then the report. A small report without data overtakes any long transfers.
     pub(super) fn send(&mut self, conn: ConnId, sender: &mut FrameSender, cx: &mut impl Context) {
         self.is_sent = true;
         if self.frame.len() < BLOB_MIN && self.data.is_empty() {

@@ -5,7 +5,7 @@
 pub(super) struct OutputStream {
     /// The position in the slot's file up to which bytes have been received.
     pub received: u64,
-    /// The offset of `pending` in the decoded text, which is longer than the file if that has invalid UTF-8.
+    /// The offset of `pending` in the decoded text. That text is longer than the file if the file has invalid UTF-8.
     offset: u64,
     pending: Vec<u8>,
     /// The zygote has not finished answering the last request.

@@ -104,8 +104,8 @@ impl SlotPool {
         self.waiting.len() + self.slots.iter().map(|slot| slot.sent.len()).sum::<usize>()
     }
 
-    /// Returns how many tasks the pool may hold. This is one task per place, plus `window` more while run times are
-    /// short on average.
+    /// Returns how many tasks the pool may hold. This is one task for each configured slot and each blocked task (see
+    /// `sizing`), plus `window` more while run times are short on average.
     pub(super) fn capacity(&self, window: usize) -> usize {
         let slots =
             self.places().saturating_sub(self.slots.iter().filter(|slot| !slot.is_reliable()).count());
@@ -173,7 +173,8 @@ impl SlotPool {
         self.send_inputs(at, cx);
     }
 
-    /// Writes the inputs of a slot's last task until the connection is congested. Together they may exceed its buffer.
+    /// Writes the inputs of a slot's last task until the connection is congested. The inputs cannot all be written at
+    /// once, because they may exceed the connection's buffer.
     fn send_inputs(&mut self, at: usize, cx: &mut impl Context) {
         let slot = &mut self.slots[at];
         while slot.inputs_left > 0

@@ -224,7 +224,7 @@ impl<C> Worker<C> {
         self.pool.relay.on_service_lost(cx);
         self.pool.rewind_output();
         self.incoming = IncomingTask::default();
-        // Log ever fewer of an address's consecutive failures, to avoid flooding the log.
+        // Log consecutive failures of an address at doubling intervals, to avoid flooding the log.
         if failures.is_power_of_two() {
             (self.pool.config.log_line)(&format!("{why} ({address}); trying again"));
         }

@@ -317,7 +317,7 @@ impl ServiceConnection {
         self.takes_extensions().then(|| cx.dial(dial))
     }
 
-    /// Sends the number of tasks that have freed their place, if it has changed.
+    /// Sends the number of tasks that are blocked waiting for other tasks, if that number has changed.
     pub(super) fn send_blocked(&mut self, count: u32, cx: &mut impl Context) {
         if let Some(conn) = self.conn()
             && self.takes_extensions()

@@ -37,7 +37,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of functions that a slot caches. The cache is cleared when it is full.
 const FUNCTIONS_MAX: usize = 1024;
 
-/// The maximum number of tasks that free their place while they wait for other tasks. Each keeps a process.
+/// A task that waits for other tasks keeps its process, but lets another task run in its place. This is the maximum
+/// number of waiting tasks that are replaced in this way.
 pub(super) const BLOCKED_MAX: usize = 256;
 
 /// A task that the service has assigned to this worker.
@@ -125,7 +126,8 @@ pub(super) enum TaskEnd {
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     pub stage: Stage,
-    /// The launch number of the current process.
+    /// The launch number, which identifies the current process. The worker increments it for each process that it
+    /// starts.
     pub launch: u64,
     /// The secret that the process must send in its first record.
     pub secret: [u8; 16],

@@ -52,7 +52,8 @@ pub(super) struct Hello {
 pub(super) struct RelayHello {
     pub slot: Hello,
     pub task: Uuid,
-    /// The slot exits after this task. A child process of the task cannot promise that.
+    /// Whether the slot exits after this task. A child process of the task never sets this flag, because it cannot make
+    /// the slot exit.
     pub retires: bool,
     /// The connection carries the IDs of submitted tasks instead of requests.
     pub lists_children: bool,

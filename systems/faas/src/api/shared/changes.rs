@@ -15,13 +15,15 @@ use web::Request;
 /// The scope of the limits, as an error message names it.
 const LIMIT_SCOPE: &str = "for the whole store";
 
-/// The maximum number of inputs of all calls in a request. The store serves nobody else while it links them.
+/// The maximum number of inputs of all calls in a request. The store serves no other request while it records these
+/// dependencies.
 const INPUTS_MAX: usize = 200_000;
 
 /// The maximum size of the decoded calls of a request. By default, `dht` disconnects a client that sends 48 MiB at once.
 const CALLS_BYTES_MAX: usize = 46 * 1024 * 1024;
 
-/// The maximum length of a function's name, which the script reads with every batch of its tasks.
+/// The maximum length of a function's name, in bytes. The store's Lua script reads the name for every batch of the
+/// function's tasks.
 const NAME_BYTES_MAX: usize = 64 * 1024;
 
 /// A change that has been sent to the store.

@@ -1,5 +1,7 @@
 //! Long polls on the shared store. A wait reads its tasks once at the start, again after each notice about one of them,
 //! and a last time at its deadline. It is registered before the first read, so it misses no notice.
+//!
+//! A *notice* is a message that the store publishes, for example when a task has ended or has new output.
 
 use crate::api::{output, responses};
 use crate::config::Config;
@@ -118,7 +120,7 @@ pub(super) struct Waits {
     deadlines: Timers,
     /// The waits that need a read.
     woken: BTreeSet<u64>,
-    /// The wait of each read in flight, and whether the read is its last.
+    /// For each read in flight, the number of its wait, and whether this is that wait's last read.
     reads: BTreeMap<Ticket, (u64, bool)>,
     last_number: u64,
     /// During shutdown, the deadline of all waits.

@@ -1,4 +1,6 @@
 //! An owner's side of a submission: receives a part, checks it, and accepts or discards it.
+//!
+//! A *part* consists of the submitted calls whose tasks one core owns. `api/submissions.rs` describes the protocol.
 
 use crate::api::Api;
 use crate::api::responses::{missing_data, refusal, unknown_function};
@@ -47,7 +49,7 @@ impl Api {
             if !store.functions.can_be_called(call.function) {
                 return Err(Refusal::Other(unknown_function(&self.config.compatibility, call.function)));
             }
-            // The log uses the same record to remove a task and to remove a function.
+            // A task must not have a function's ID, because the log's `Removed` record does not distinguish the two.
             if store.functions.get(*id).is_some() {
                 return Err(Refusal::Other(refusal(
                     400,

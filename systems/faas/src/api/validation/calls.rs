@@ -34,7 +34,8 @@ const INPUT_REPEATS_MAX: usize = 4;
 /// The longest name of a group, in bytes.
 const GROUP_NAME_MAX: usize = 255;
 
-/// The highest index and size of a group. JSON parsers that use floating point represent it exactly.
+/// The maximum index within a group, and the maximum size of a group. JSON parsers that use floating point represent
+/// all integers up to this value exactly.
 const GROUP_NUMBER_MAX: u64 = (1 << 53) - 1;
 
 /// The body of `POST /execute_function`.

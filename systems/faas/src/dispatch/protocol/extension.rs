@@ -47,7 +47,8 @@ pub enum Extension<'a> {
         attempt: (Uuid, u32),
         /// The index of the first input in this frame.
         first: u32,
-        /// Each input's pickle, and the hashes of its data. If the pickle is empty, the last data holds it.
+        /// Each input's pickle, and the hashes of its data. If the pickle is empty, the last hash identifies the data
+        /// that contains the pickle.
         inputs: Vec<(&'a [u8], &'a [[u8; 32]])>,
     },
     /// Kind 16, from the worker: new output of a running task.

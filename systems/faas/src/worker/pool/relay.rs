@@ -143,7 +143,8 @@ impl SlotPool {
         }
     }
 
-    /// Attaches a connection to its slot. Returns `false` if it is not from a running task, or is one too many.
+    /// Attaches a connection to its slot. Returns `false` if it is not from a running task, or if the slot already has
+    /// `CONNECTIONS_MAX` connections.
     fn admit(&mut self, conn: ConnId, hello: &RelayHello, cx: &mut impl Context) -> bool {
         let launch = hello.slot.launch;
         let Some(slot) = self.slots.iter_mut().find(|slot| slot.launch == launch) else { return false };

@@ -1,8 +1,9 @@
 //! Grows and shrinks the pool.
 //!
-//! The configured number of slots limits the tasks that run at once. The pool needs more processes than that in two
-//! cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. And a process serves
-//! only one set of environment variables, because imported modules remember the variables that they have read.
+//! A task needs a *place* to run, and there is one place for each configured slot. The pool needs more processes than
+//! places in two cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. And a
+//! process serves only one set of environment variables, because imported modules remember the variables that they have
+//! read.
 
 use super::SlotPool;
 use crate::worker::slot::{BLOCKED_MAX, KillReason, Slot, Stage};
