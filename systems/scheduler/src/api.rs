@@ -42,7 +42,7 @@ const UPDATE_EVERY: Duration = Duration::from_millis(250);
 /// The event stream that updates open pages.
 const UPDATES: u16 = 1;
 
-/// The routes of all topics.
+/// The route tables of all features. See the module `routes`.
 const TABLES: &[&[TopicRoute]] = &[
     files::ROUTES,
     listing::ROUTES,
@@ -55,7 +55,8 @@ const TABLES: &[&[TopicRoute]] = &[
 
 const METRICS: Ticket = Ticket(1);
 
-/// The ticket of the work that handlers pass to the thread pool, and the limit above which requests get status 503.
+/// The ticket of the computations that handlers pass to the thread pool, and the maximum number of computations in
+/// progress. Further requests get status 503.
 pub(crate) const COMPUTATION: Ticket = Ticket(2);
 const COMPUTATIONS_MAX: usize = 32;
 

@@ -29,7 +29,8 @@ use writes::Write;
 /// While this many chunks are being read or written, HTTP requests for chunks get status 503 and offers are ignored.
 const BUSY_MAX: usize = 192;
 
-/// The maximum number of chunks that wait for the link to one node. A node that asks for more has given up on the oldest.
+/// The maximum number of chunks that wait for the link to one node. If that node requests more, it has already given up
+/// on its oldest request.
 const OUTGOING_MAX: usize = 2 * FETCHES_MAX;
 
 /// This node's view of a member of the cluster.

@@ -1,8 +1,8 @@
 //! Streams a job's output files as HTTP responses, for both the nodes and the client page.
 //!
-//! The owner supplies the chunks. A download asks for its next chunk only when the connection has room, so it holds a few
-//! chunks at most. If a download fails after its response has begun, the connection is reset, so that the client cannot
-//! mistake a part for the whole.
+//! The *owner*, which is the node's API or the client page, supplies the chunks. A download asks for its next chunk
+//! only when the connection has room, so it holds a few chunks at most. If a download fails after its response has
+//! begun, the connection is reset, so that the client cannot mistake a part for the whole.
 
 use crate::file_set::{Digest, Download, Manifest, Reader, relative_path};
 use machine::{Blob, BlockingWork, ConnId, Context, DisconnectReason, Parcel, Ticket};

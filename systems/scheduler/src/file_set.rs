@@ -34,7 +34,7 @@ use sha2::{Digest as _, Sha256};
 /// The maximum size of a chunk, in bytes.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of chunks in a set, which makes 256 GiB. It bounds the size of a manifest.
+/// The maximum number of chunks in a set, which allows up to 256 GiB. It bounds the size of a manifest.
 pub(crate) const SET_CHUNKS_MAX: usize = 256 << 10;
 
 /// A SHA-256 digest, which names a chunk or a file set. Its text form has 64 hexadecimal digits.

@@ -28,13 +28,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const ASSIGNING_MAX: usize = 1024;
 
 /// The maximum number of jobs that the leader skips one by one in a pass over the queue, because no worker can take
-/// them. Beyond it, the leader skips all jobs with the same demand at once, so that they never block other jobs.
+/// them. Beyond this limit, the leader skips all jobs with the same *demand* (size and required labels) at once, so
+/// that they never block other jobs.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(600);
 
-/// The bounds of the interval between checks for expired results. Between them, the interval is the results' lifetime.
+/// The interval between checks for expired results is the result TTL, clamped to this range.
 const PURGE_EVERY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,7 +21,8 @@ pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 /// The shortest timeout of a worker, which is also the default. It is long enough for an election.
 const STOP_AFTER: Duration = Duration::from_millis(1000);
 
-/// The age up to which a confirmation does not shorten a lease. It uses half of the margin between the two times above.
+/// A confirmation that is at most this old does not shorten a lease. The value is half of the margin between
+/// `STOP_AFTER` and `LEASE`.
 const CONFIRMATION_LASTS: Duration = Duration::from_millis(250);
 
 /// The maximum number of unacknowledged heartbeats that are tracked. Older ones no longer matter.
@@ -44,19 +45,20 @@ impl WorkerTimeout {
         grace.min(self.0.saturating_sub(STOP_AFTER))
     }
 
-    /// Returns the silence after which a job with this grace period is certain to have been killed.
+    /// Returns how long a worker must be silent before a job with this grace period is certain to have been killed.
     pub(crate) fn lost_after(self, grace: Duration) -> Duration {
         LEASE + (self.0.saturating_sub(STOP_AFTER) + self.limit_grace(grace)) * 21 / 20
     }
 }
 
-/// The leader's evidence that no other leader had been elected by some time.
+/// Tracks the latest time at which this leader is certain not to have been replaced.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
     /// For each node, when the leader sent the last request that the node has confirmed.
     asked_at: BTreeMap<u16, Instant>,
-    /// The last time at which no job depended on the leader's leases. A later assignment is committed only if the
-    /// leader had not been replaced by then, so this time counts as confirmed.
+    /// The last time at which no job depended on the leader's leases. This time counts as confirmed. If the leader had
+    /// already been replaced at this time, none of its later assignments can commit, so no job can run under its
+    /// leases.
     pub(crate) unneeded_at: Option<Instant>,
 }
 

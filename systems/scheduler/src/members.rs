@@ -101,8 +101,9 @@ impl ListedNode {
     }
 }
 
-/// Returns the value of `key_check` in a request to join. It lets the cluster refuse a node with the wrong key before the
-/// node is listed. It grants no access, because links verify the key themselves.
+/// Returns the value of `key_check` in a request to join. The value lets the cluster refuse a node that has the wrong
+/// key before adding it to the list. The value grants no access, because the links between nodes verify the key
+/// themselves.
 #[must_use]
 pub fn key_check(key: Option<&Key>) -> String {
     key.map_or_else(String::new, |key| {

@@ -49,7 +49,8 @@ pub enum Message {
         cluster: Option<consensus::ClusterId>,
         json: String,
     },
-    /// Follows a part of bulk data, with the total number of bytes that were sent.
+    /// Sent after each part of bulk data, for flow control. It carries the total number of bytes sent so far. See
+    /// `node/bulk.rs`.
     BulkMark(u64),
     /// Echoes a `BulkMark`.
     BulkAck(u64),

@@ -24,7 +24,7 @@ pub struct Scheduler<C = Config> {
 }
 
 impl<C> Scheduler<C> {
-    /// Replaces the tokens that requests need, to add read-only tokens or a limit on failed logins.
+    /// Replaces the accepted tokens. Use this to add read-only tokens or a limit on failed logins.
     pub fn set_tokens(&mut self, tokens: web::Tokens) {
         self.api.server.set_tokens(tokens);
     }

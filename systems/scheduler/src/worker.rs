@@ -287,7 +287,8 @@ impl Worker {
         }
         let result = run.result()?;
         if run.was_stopped() && is_own {
-            // The result would end the job. It is reported as a late result once the leader has reclaimed the job.
+            // The worker itself stopped this program, so the result must not end the job. It is reported as a late
+            // result once the leader has reclaimed the job.
             return None;
         }
         let is_done = run.stop_reason == Some(StopReason::Shutdown)

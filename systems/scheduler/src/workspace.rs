@@ -30,7 +30,7 @@ type AttemptId = (JobId, u32);
 #[derive(Debug)]
 pub(crate) struct Workspaces {
     parent: Box<str>,
-    /// The user IDs that remain before the range of `Settings::job_users` is used again.
+    /// Yields the user ID for each new workspace, by cycling through `Settings::job_users`.
     users: core::iter::Cycle<Range<u32>>,
     rng: Rng,
     all: BTreeMap<AttemptId, Workspace>,
@@ -78,7 +78,8 @@ impl Workspaces {
         command.dir = Some(path.as_str().into());
         command.env.push((PREPARED.into(), owner.map(|user| user.to_string()).unwrap_or_default().into()));
         command.env.push(("JOB_DIR".into(), path.as_str().into()));
-        // This option resolves the path inside the sandbox, in case another job has replaced the directory by a link.
+        // The `DIRECTORY` option resolves the path inside the sandbox, in case another job has replaced the directory
+        // by a link.
         if child_options::get(command, DIRECTORY).is_none() {
             command.env.push((DIRECTORY.into(), path.as_str().into()));
         }
@@ -92,8 +93,8 @@ impl Workspaces {
         }
     }
 
-    /// Starts to store the outputs of an attempt that has ended. Returns whether that is complete, and then records any
-    /// problem in the result.
+    /// Starts to store the outputs of an attempt that has ended. Returns `true` once that is complete, after recording
+    /// any problem in `result`.
     pub(crate) fn finish(&mut self, id: AttemptId, result: &mut JobResult) -> bool {
         let Some(workspace) = self.all.get_mut(&id) else { return true };
         workspace.has_succeeded.get_or_insert(result.is_success());
@@ -119,7 +120,7 @@ impl Workspaces {
             workspace.abandon_upload(chunks);
             let env = vec![(DISCARD.into(), "".into())];
             cx.spawn(Command { dir: Some(workspace.path.as_str().into()), env, ..Command::default() });
-            // Closing a large log frees its blocks, which takes time.
+            // Closing a large log file frees its disk blocks, which is slow, so it runs on the thread pool.
             let close = move || {
                 drop(workspace);
                 Phase::Ended(None)

@@ -85,7 +85,8 @@ fn manifest(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     Ok(Answer::ok(json!(download::JobFiles { manifest: manifest.clone(), ended_ms })))
 }
 
-/// With `probe`, the client has sent no chunks, and sends them only if this request fails.
+/// Turns an upload into a file set. With the parameter `probe`, the client tests whether the set is already stored. It
+/// has then sent no chunks, and uploads them only if this request fails.
 fn seal(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let upload = call.parameter("upload").parse().map_err(|_| malformed())?;
     let set = Digest::parse(call.parameter("set")).ok_or_else(malformed)?;

@@ -1,4 +1,5 @@
-//! The JSON routes of topics. A topic lists its routes in a table, and handles each with a plain function.
+//! The JSON routes of *topics*, which are features such as schedules, secrets and files. A topic lists its routes in a
+//! table, and handles each with a plain function.
 //!
 //! A handler runs once this node has applied everything that was committed before the request, so its reads are
 //! linearizable. It either replies, or proposes operations whose reply goes to the client.
@@ -125,7 +126,8 @@ impl Answer {
 /// A request that is waiting for the Raft group. The node's request timeout bounds each wait.
 pub(super) enum PendingCall {
     Reading(Handler, Call),
-    /// An operation has been proposed, and these operations follow it. The reply, if any, replaces the last one.
+    /// An operation has been proposed. The fields are the operations that remain to be proposed, and an optional reply
+    /// that the client gets instead of the last operation's reply.
     Proposing(IntoIter<Operation>, Option<Reply>),
 }
 

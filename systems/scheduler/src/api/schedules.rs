@@ -6,7 +6,7 @@ use crate::schedule::{Occurrence, Timetable};
 use crate::state_machine::{DefinitionChange, DefinitionFile, JobStore, Operation, Reply, Schedule};
 use serde_json::{Value, json};
 
-/// The default numbers of schedules in a list and of upcoming times, and the maximum of both.
+/// The default number of schedules in a list, the default number of upcoming times, and the maximum for both.
 const LIST: usize = 100;
 const UPCOMING: usize = 5;
 const LIST_MAX: usize = 1000;
@@ -132,7 +132,7 @@ fn run_schedule(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     Ok(propose(DefinitionChange::RunSchedule { key, id: schedule.id.to_string(), now }))
 }
 
-/// Starts a run of a schedule, or else of a job, or else of a whole file.
+/// Starts a run. The name is looked up first as a schedule, then as a job, and then as a file of definitions.
 fn run(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let name = call.parameter("name");
     let store = node.store();
@@ -172,7 +172,8 @@ fn find_schedule<'a>(name: &str, store: &'a JobStore) -> Result<Option<&'a Sched
     Ok(schedule.map(AsRef::as_ref))
 }
 
-/// Resolves `FILE:NAME`, or a `NAME` that only one file defines, to the two names.
+/// Returns the file's name and the definition's name for `FILE:NAME`. A bare `NAME` is accepted if only one file
+/// defines it.
 fn resolve<'a>(
     name: &'a str,
     store: &'a JobStore,

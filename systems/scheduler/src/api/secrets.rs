@@ -9,7 +9,8 @@ use crate::state_machine::{Operation, Reply};
 use serde_json::{Value, json};
 use web::Method;
 
-/// The maximum size of a value in bytes. A job's command leaves this much room below the kernel's limit.
+/// The maximum size of a value in bytes. The size limit of a job's command is this far below the kernel's limit, which
+/// leaves room for the value.
 const VALUE_BYTES_MAX: usize = 16 * 1024;
 
 pub(super) const ROUTES: &[TopicRoute] = &[

@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 /// The ticket of the blocking work that checks received chunks.
 pub(crate) const CHECKS: Ticket = Ticket(u64::from_be_bytes(*b"chunks  "));
 
-/// The maximum number of chunks that are between their request to another node and their fsync.
+/// The maximum number of concurrent fetches. A fetch lasts from the request to another node until the chunk is fsynced.
 pub(super) const FETCHES_MAX: usize = 4;
 
 /// Another node is asked if the source has sent nothing for this long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Chunks leave this many bytes of the disk free, or a tenth of a smaller disk. The Raft log needs the space, even to
-/// delete files.
+/// The disk space that chunks must leave free, in bytes. It is capped at a tenth of the disk. The Raft log needs this
+/// space, because even deleting files requires a log entry.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// The result of [`Copies::obtain`].
@@ -175,7 +175,7 @@ impl Copies {
             && let Some(digest) = self.queue.pop_front()
             && let Some(task) = self.tasks.get_mut(&digest)
         {
-            // The digest spreads the requests over the nodes.
+            // Prefer the known source. Rank the other nodes by bytes of the digest, which spreads the requests evenly.
             let rank = |peer: &u16| (Some(*peer) != task.source, digest.0.0[usize::from(*peer) % 32]);
             if let Some(from) = reachable().filter(|peer| !task.asked.contains_key(peer)).min_by_key(rank) {
                 task.asked.insert(from, false);

@@ -14,7 +14,7 @@ const SCAN_MAX: usize = 16_384;
 /// The pause before the chunks that could not be fetched or stored are tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// Chunks are identified here by the index of the log entry that added them to the catalog.
+/// The progress of the repair. Chunks are identified here by the index of the log entry that added them to the catalog.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
     /// The chunks up to this index have been compared with the disk's contents.

@@ -1,8 +1,10 @@
 //! Deletes the chunks that the catalog does not list.
 //!
-//! A node first chooses candidates, then proposes a `Sweep`, and deletes the candidates after it has applied that entry.
-//! Any write that has counted one of these copies is by then in the catalog, or must count again in the new epoch. A
-//! chunk that is offered meanwhile stops being a candidate.
+//! A chunk that is still being written is not in the catalog either, and its writer may have counted this node's copy
+//! towards a majority. A node therefore first chooses candidates, then proposes a `Sweep`, and deletes them only after
+//! it has applied that entry. By then, either the chunk is in the catalog, or its writer must count the copies again,
+//! because the entry begins a new epoch (see `state_machine/files.rs`). A chunk that a writer offers in the meantime
+//! stops being a candidate.
 
 use super::copies::Copies;
 use crate::file_set::Digest;
@@ -12,11 +14,10 @@ use core::time::Duration;
 use machine::{Context, Instant};
 use std::collections::BTreeSet;
 
-/// The bounds of the interval between searches for garbage. Between them, the interval is the lifetime of results.
+/// The interval between searches for garbage is the result TTL, clamped to this range.
 const SEARCH_EVERY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// The bounds of the time that a client has between uploading inputs and using them. Between them, the time is the
-/// lifetime of results.
+/// How long uploaded inputs are kept if no job uses them. The time is the result TTL, clamped to this range.
 const UNUSED_KEPT_FOR: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(3600)];
 
 /// The maximum number of deletions per tick. Reads and writes wait behind them.

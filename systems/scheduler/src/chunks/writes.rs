@@ -1,7 +1,8 @@
 //! Writes a chunk to a majority of the nodes, and then to the catalog.
 //!
-//! The writer offers the chunk to every member, including itself. Each fetches the chunk unless it has an intact copy, and
-//! replies after the fsync. Replies count only within one epoch of the catalog, so a new epoch starts a new round.
+//! The writer offers the chunk to every member, including itself. Each fetches the chunk unless it has an intact copy,
+//! and replies after the fsync. A sweep for garbage may delete those copies, and begins a new *epoch* of the catalog.
+//! When the epoch changes, the writer therefore discards the replies and starts a new *round* of offers.
 
 use super::copies::Outcome;
 use super::{Caller, ChunkStore, Failure, Member};
@@ -17,7 +18,7 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 /// The timeout of a client's write. It is shorter than the client page's timeout for one node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The timeout of a worker's write. It is long, because the job fails afterwards.
+/// The timeout of a worker's write. It is long, because a timeout fails the job.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
@@ -135,7 +136,8 @@ impl ChunkStore {
         }
     }
 
-    /// Fails the write whose bytes were wrong. Any other write repeats its offer.
+    /// Handles this node's failure to obtain an offered chunk. If the write's own bytes do not match the digest, the
+    /// write fails. Otherwise it repeats its offer.
     pub(super) fn on_offer_failed(&mut self, round: u64, outcome: &Outcome) {
         if let Some(write) = self.write_in_round(round) {
             write.is_mismatch = write.is_supplied && matches!(outcome, Outcome::Mismatch);

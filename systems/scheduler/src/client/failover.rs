@@ -231,7 +231,8 @@ impl<P> Failover<P> {
             return self.try_next(exchange, cx);
         }
         // A redirect means that another node has the job's output. The node that responded is healthy, so the preferred
-        // node does not change. The client gets the redirect if this page has tried all its nodes and does not know that one.
+        // node does not change. The redirect is passed on to the client if every known node has been tried and the
+        // redirect points to none of them.
         let is_unknown = || exchange.tried >= self.nodes.len() && !self.may_reach(&body);
         if status == 307 && !is_unknown() && exchange.request.only_node.is_none() {
             let preferred = self.preferred;

@@ -86,7 +86,7 @@ pub struct ClientPage {
 }
 
 impl ClientPage {
-    /// Replaces the tokens that requests need, to add read-only tokens or a limit on failed logins.
+    /// Replaces the accepted tokens. Use this to add read-only tokens or a limit on failed logins.
     pub fn set_tokens(&mut self, tokens: web::Tokens) {
         self.server.set_tokens(tokens);
     }

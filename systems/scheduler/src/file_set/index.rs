@@ -114,8 +114,8 @@ pub(crate) fn is_within(path: &Path, roots: &[PathBuf]) -> bool {
     roots.iter().any(|root| path.starts_with(root))
 }
 
-/// Whether the link at `path` points to a place inside the set. `..` may only begin the target, because after another
-/// component it could climb from the target of a second link.
+/// Whether the link at `path` points to a place inside the set. `..` is allowed only at the start of the target. In a
+/// target such as `a/..`, `a` could itself be a link, so the text alone would not show where `..` leads.
 pub(super) fn stays_inside(path: &Path, target: &Path) -> bool {
     let parts = target.components().filter(|part| *part != Component::CurDir);
     let climbs = parts.clone().take_while(|part| *part == Component::ParentDir).count();

@@ -1,7 +1,8 @@
 //! Walks files and directories in sorted order, and cuts them into chunks.
 //!
 //! A node may be able to read more than the job whose outputs it packs. The walk therefore opens each name relative to
-//! an open directory, never follows a symbolic link, and checks the owner of the opened file, which may be a hard link.
+//! an open directory, never follows a symbolic link, and checks the owner of each opened file. The last check catches a
+//! hard link to another user's file.
 
 use super::index::{DEPTH_MAX, MODE_BITS, PATH_BYTES_MAX, is_storable, stays_inside};
 use super::{CHUNK_BYTES_MAX, Digest, Entry, EntryKind, Manifest, SET_CHUNKS_MAX, relative_path};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 /// The maximum number of entries in one directory. Their names are sorted in memory.
 const DIRECTORY_ENTRIES_MAX: usize = 1_000_000;
 
-/// `NONBLOCK` keeps a FIFO from blocking the call.
+/// The flags for opening an entry. Without `NONBLOCK`, opening a FIFO would block.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
 const SPECIAL: &str = "it is not a regular file, a directory or a symbolic link";

@@ -37,7 +37,8 @@ pub struct Reader {
     next_index: usize,
     /// The current data chunk and its number.
     data: Option<(usize, Blob)>,
-    /// The chunk and offset at which the last file ended. Files must not overlap, so one chunk yields a bounded output.
+    /// The chunk and offset at which the last file ended. The next file must not begin before this position. Otherwise
+    /// many files could share the same bytes, and one chunk could yield unbounded output.
     position: (usize, usize),
     file: Option<Remainder>,
     entries: u64,

@@ -1,7 +1,7 @@
 //! Writes the entries of a file set into a directory.
 //!
-//! Every name is created relative to an open directory, and no symbolic link is followed. Neither a link in the set nor
-//! a process that changes the directory meanwhile can therefore redirect a write.
+//! Every name is created relative to an open directory, and no symbolic link is followed. A write therefore cannot be
+//! redirected, either by a link in the set or by a process that changes the directory concurrently.
 
 use super::{Entry, EntryKind, Sink};
 use rustix::fs::{AtFlags, Mode, OFlags, fchmod, mkdirat, openat, renameat, symlinkat, unlinkat};
@@ -31,7 +31,7 @@ pub struct Unpacker {
     root: Arc<File>,
     /// The subdirectory of `root` that receives the entries.
     prefix: PathBuf,
-    /// The user and group of new files, unless they belong to this process.
+    /// The user and group ID of new files. With `None`, they belong to this process's user.
     owner: Option<u32>,
     on_clash: OnClash,
     /// The directory of the last entry, and its path.

@@ -43,8 +43,9 @@ impl JobSpec {
         env.extend(options.directory.as_deref().map(|directory| (DIRECTORY.into(), directory.into())));
         let mut limits = vec![Limit::Isolated];
         if !options.soft_limits {
-            // The job may use the CPUs that it declared, rounded up, for its time limit and its grace period. A second is
-            // added, so that a job can reach this limit only by using more CPUs than it declared.
+            // The CPU time limit is the number of declared CPUs, rounded up, times the sum of the time limit and the
+            // grace period. A second is added, so that a job can reach this limit only by using more CPUs than it
+            // declared.
             let time_ms = self.timeout_ms.saturating_add(options.grace().as_millis() as u64);
             let cpu = Duration::from_millis(time_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
             limits.push(Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20));

@@ -1,4 +1,5 @@
-//! The options of a job for which [`JobSpec`] has no field, because its layout is released and stored.
+//! The job options that have no field in [`JobSpec`]. That struct cannot gain fields, because released versions have
+//! stored it on disk.
 //!
 //! They are stored as one JSON object in the [`option`](JobSpec::option) named `options`. A job that uses none of them
 //! has no such entry, and pays nothing for them.
@@ -26,7 +27,7 @@ const DIRECTORY_BYTES_MAX: usize = 4095;
 const GRACE_S: f64 = 10.0;
 const GRACE_MAX_S: f64 = 3600.0;
 
-/// The fields have the names that they have in a submission. A new field must have an empty default.
+/// A job's options, with the same field names as in a submission's JSON. A new field must have an empty default.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(default)]
 pub(crate) struct JobOptions {

@@ -63,8 +63,8 @@ impl JobSpec {
         spec
     }
 
-    /// Returns the specification that an element of this array has while no worker holds it. It has the options and
-    /// limits, but not the program and its input, which are stored once with the array.
+    /// Returns the specification that is stored for an element of this array while the element has no worker. It has
+    /// the options and limits, but not the program and its input, which are stored once with the array.
     pub(crate) fn idle_element(&self, array: JobId) -> Self {
         let mut spec = Self {
             program: String::new(),

@@ -49,7 +49,7 @@ impl<'a> Webhook<'a> {
     }
 }
 
-/// Validates a field `notify`, and encrypts it if it is a URL.
+/// Validates the value of a `notify` field, and encrypts it if it is a URL.
 pub(crate) fn seal_webhook(key: Option<&Key>, notify: &mut String) -> Result<(), String> {
     Webhook::of(notify).check()?;
     if let Webhook::Url(url) = Webhook::of(notify) {

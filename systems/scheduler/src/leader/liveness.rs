@@ -34,7 +34,8 @@ impl Leader {
         }
     }
 
-    /// Returns why the job's last attempt cannot be running even though its worker has not reported its end.
+    /// If the job's last attempt is certain to have stopped, although its worker has not reported that, returns the
+    /// reason.
     fn dead_reason(&self, now: Instant, job: &Job, number: u16, store: &JobStore) -> Option<String> {
         let worker = self.workers.get(&number);
         if worker.is_some_and(|worker| worker.heartbeat.boot_id != job.worker_boot_id) {
@@ -43,7 +44,8 @@ impl Leader {
         if self.exited_at(number, job.worker_boot_id).is_some_and(|at| now.since(at) >= KILL_WITHIN) {
             return Some(format!("worker {number}: its connection ended, and its process has exited"));
         }
-        // A worker that this leader has never reached may hold a lease from the previous leader.
+        // A worker that this leader has never reached may hold a lease from the previous leader, so its silence is
+        // measured from when this node became the leader.
         let silence = now.since(worker.map_or(self.since, |worker| worker.heartbeat_at));
         // The first comparison avoids parsing the options of every job in every step.
         let is_over = silence >= LEASE

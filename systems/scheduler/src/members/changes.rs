@@ -100,7 +100,8 @@ impl MemberList {
         }
     }
 
-    /// Adds a node of the same kind as the member `old`, which leaves when the new node has joined. Returns the new ID.
+    /// Adds a node of the same kind as the member `old`. The old member leaves once the new node has joined. Returns
+    /// the new ID.
     pub(crate) fn replace(&mut self, old: u16, new: &NewNode) -> Result<u16, Refusal> {
         let member = self
             .get(old)
@@ -114,8 +115,8 @@ impl MemberList {
         Ok(id)
     }
 
-    /// Returns why the cluster would stop working without the member `id` and the members that are leaving, if it would.
-    /// `is_up` returns whether a member is a reachable voter.
+    /// Checks whether the cluster can work without the member `id` and the members that are already leaving. If it
+    /// cannot, returns the reason. `is_up` returns whether a member is a reachable voter.
     pub(crate) fn removal_risk(&self, id: u16, is_up: impl Fn(u16) -> bool) -> Option<String> {
         let others = self.nodes.iter().filter(|node| node.id != id && node.plan != Plan::Leave);
         let voters = others.filter(|node| node.has_joined || is_up(node.id));
@@ -135,7 +136,8 @@ impl MemberList {
     }
 }
 
-/// Returns the ID of a member that uses an address of `new`, if both describe the same node.
+/// Handles a request to add `new` at an address that the member `node` already uses. Returns the member's ID if both
+/// describe the same node, and a conflict otherwise.
 fn same_member(node: &ListedNode, new: &NewNode) -> Result<u16, Refusal> {
     let http = &node.location.http.0;
     let link_port = node.location.link.as_ref().map(|link| port(&link.0));

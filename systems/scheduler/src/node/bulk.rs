@@ -39,7 +39,7 @@ impl Node {
     }
 
     pub(super) fn on_bulk_ack(&mut self, from: NodeId, mark: u64) {
-        // A larger mark was sent by an earlier process of this node.
+        // Ignore a mark beyond the bytes sent so far. This node must have sent that mark before it restarted.
         if let Some(peer) = self.peers.get_mut(&from.0).filter(|peer| mark <= peer.bulk.sent) {
             peer.bulk.acknowledged = peer.bulk.acknowledged.max(mark);
         }

@@ -1,16 +1,17 @@
 //! The cluster's time, which is the median of the nodes' wall clocks.
 //!
-//! Schedules and the timestamps of log entries use this time. A wrong clock on a minority of the nodes therefore starts
-//! no run and expires no result, even if it is the leader's clock.
+//! Schedules and the timestamps of log entries use this time. A wrong clock on a minority of the nodes therefore cannot
+//! start a run or expire a result, even if it is the leader's clock.
 
 use super::Node;
 use core::time::Duration;
 use machine::Now;
 
-/// A peer's clock reading only breaks ties after this long. Peers send one with each heartbeat.
+/// Once a peer's clock reading is this old, it is used only to break ties. Peers send a reading with each heartbeat.
 const READING_TTL: Duration = Duration::from_secs(3);
 
-/// A node uses its own clock if that is this close to the median, because the delays of messages blur the median.
+/// A node uses its own clock if it is within this distance of the median, because message delays make the median
+/// imprecise.
 const TOLERANCE_MS: u64 = 500;
 
 impl Node {
@@ -30,11 +31,12 @@ impl Node {
             return None;
         }
         if readings.len().is_multiple_of(2) {
-            // The last reading of a silent peer breaks the tie, so that its failure does not let a wrong clock win.
+            // An even number of readings has no single median. Add the most recent stale reading as a tie-breaker, so
+            // that a wrong clock does not become the median just because a peer has failed.
             readings.extend(known.filter(|(age, _)| *age >= READING_TTL).min().map(|(_, at_ms)| at_ms));
         }
         readings.sort_unstable();
-        // Of two middle readings, the earlier is the safer, because a late run can be caught up.
+        // If there are still two middle readings, use the earlier. A slow clock is safer, because it only delays runs.
         let median_ms = readings[(readings.len() - 1) / 2];
         Some(if own_ms.abs_diff(median_ms) <= TOLERANCE_MS { own_ms } else { median_ms })
     }

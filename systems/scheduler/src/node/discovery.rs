@@ -165,7 +165,8 @@ impl Node {
             }
             return;
         }
-        // A node without data trusts only a working cluster, because a single node may be left over from an earlier one.
+        // A node without data trusts the sender only if the sender has a leader. A sender without a leader may be left
+        // over from an earlier cluster.
         let is_trusted = cluster.is_some() && (ours.is_some() || has_leader);
         if is_trusted && list.version > self.member_list().version {
             self.adopt_members(list, cx);
@@ -180,8 +181,8 @@ impl Node {
         }
     }
 
-    /// Stops this node if it has founded a new cluster, although a working cluster still lists it. This happens when all
-    /// founders of a cluster that has grown restart with empty disks.
+    /// Stops this node if it has founded a new cluster, although a working cluster still lists it. This happens if a
+    /// cluster has gained members, and all of its founders then restart with empty disks.
     fn refuse_second_cluster(&mut self, from: NodeId, theirs: &MemberList, cx: &mut impl Cx) {
         let ours = self.member_list();
         let is_expected =

@@ -8,8 +8,8 @@ use crate::state_machine::Operation;
 use machine::{Instant, NodeId};
 
 /// The chunks that must have been copied before the members may change. The goal stays fixed while a change waits, so
-/// that new uploads cannot delay it forever. Later chunks are on a majority of the current members, which is enough for
-/// one change.
+/// that new uploads cannot delay it forever. Chunks that are uploaded later are stored on a majority of the current
+/// members, so they survive one membership change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CopyGoal {
     /// The version of the member list for which the goal was set.

@@ -12,8 +12,8 @@ use core::time::Duration;
 use machine::{Instant, NodeId};
 use serde_json::Value;
 
-/// A step that has had no effect is repeated after this interval. It is longer than a failed transfer of the leadership,
-/// during which the leader accepts no proposals.
+/// A step that has had no effect is repeated after this interval. The interval is longer than the time that a
+/// leadership transfer takes to fail, because the leader accepts no proposals during a transfer.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -33,7 +33,8 @@ impl Reconfiguration {
 
 impl Node {
     pub(super) fn on_members_changed(&mut self, previous: &MemberList, now: Instant) {
-        // A new leader has applied all earlier entries before it acts, so only the current leader has to wait.
+        // The current leader must wait for its unapplied entries, which may assign jobs to a leaving node. A node that
+        // becomes the leader later need not wait, because it applies all earlier entries before it acts.
         let changed_at = if self.is_leader() { self.raft.last_index() } else { self.store.applied() };
         self.reconfiguration =
             Reconfiguration { changed_at, next_step_at: now, busy_until: now + REPEAT_AFTER };
@@ -48,7 +49,8 @@ impl Node {
     }
 
     pub(super) fn update_roster(&mut self) {
-        // A roster would keep a new cluster from being founded.
+        // Setting a roster (the Raft group's list of admitted nodes) declares that the cluster exists. With the initial
+        // list, the cluster may still have to be founded.
         if self.member_list().version == 0 {
             return;
         }
@@ -125,7 +127,8 @@ impl Node {
         if let Some(risk) = risk.filter(|_| was_voter) {
             return Some(format!("cannot leave yet, because {risk}"));
         }
-        // Other leaving nodes still vote, so the dead ones among them must leave first.
+        // The remaining voters need a live majority. They include the other leaving nodes, so any of those that are
+        // dead may have to be removed first.
         if 2 * voters.iter().filter(|voter| self.is_up(voter.0, now)).count() <= voters.len() {
             return Some("waits until a majority of the other voters is alive".into());
         }

@@ -1,4 +1,6 @@
 //! The leader's timer for schedules. It proposes the steps that are due, one log entry at a time.
+//!
+//! A *step* advances one schedule to the present, and starts the runs that are due. See `schedule/position.rs`.
 
 use super::Node;
 use crate::state_machine::{DefinitionChange, Operation};
@@ -12,7 +14,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(5);
 /// The minimum interval between two searches for queued occurrences that can start.
 const QUEUES_EVERY: Duration = Duration::from_millis(100);
 
-/// The longest wait of the timer. The node's ticks notice a step of the wall clock much sooner.
+/// The longest wait of the timer. If the wall clock jumps, the node's regular ticks detect that much sooner.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
-//! The leader delivers the outbox. Each webhook has at most one request in flight and its own backoff, so it receives
-//! its notifications in order, and a dead webhook delays no other.
+//! The leader sends the pending notifications (the *outbox*) to their webhooks. Each webhook has at most one request in
+//! flight and its own backoff, so it receives its notifications in order, and a dead webhook delays no other.
 
 use super::Node;
 use crate::job::secrets::Webhook;
@@ -24,7 +24,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
-/// A notification is dropped if a request for it fails when it is this old.
+/// Once a notification is this old, it is dropped after the next failed delivery.
 const AGE_MAX_MS: u64 = 24 * 3600 * 1000;
 
 /// The interval at which waiting webhooks are checked while the outbox does not change.

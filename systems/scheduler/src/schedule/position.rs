@@ -1,8 +1,10 @@
-//! A schedule's position in time, and the step that takes it to the present.
+//! A schedule's *position* is the time up to which its occurrences have been processed. A *step* moves the position to
+//! the present, and returns the occurrences that are due.
 //!
 //! A position that only moved forward would prevent repeated runs, but a clock that was a year ahead for a moment would
-//! then silence the schedule for a year. A position therefore follows the clock back after a large step. It remembers
-//! the periods whose occurrences it has handed out, and never returns an occurrence in those periods again.
+//! then silence the schedule for a year. A position is therefore rewound when the clock jumps far back. To prevent
+//! repeated runs, it remembers the periods whose occurrences it has handed out, and never returns an occurrence in
+//! those periods again.
 
 use super::spec::{MissedPolicy, ScheduleSpec};
 use super::timetable::{DAY_MS, Timetable};
@@ -11,7 +13,8 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of occurrences that one step starts. Older occurrences are reported as missed.
 pub(crate) const CATCH_UP_MAX: usize = 100;
 
-/// A position follows a clock that is more than this far behind it. After a smaller step, it waits for the clock.
+/// A position is rewound if the clock is more than this far behind it. After a smaller jump, the position waits for the
+/// clock to catch up.
 pub(crate) const REWIND_AFTER_MS: u64 = 5 * 60 * 1000;
 
 /// The maximum number of handled periods, and of rewinds, that a position remembers.
@@ -52,8 +55,8 @@ pub(crate) struct Position {
     pub(crate) due_ms: u64,
     /// The sorted, disjoint periods whose occurrences have been handed out.
     handled: Vec<Period>,
-    /// The times from which the position was rewound. If the clock returns to such a time, the step back was the
-    /// error, and the occurrences in between were not missed.
+    /// The times from which the position was rewound. If the clock later jumps forward to such a time, its backward
+    /// jump was an error. The occurrences that the forward jump skips are then not reported as missed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     rewound_from: Vec<u64>,
 }

@@ -18,7 +18,7 @@ pub(crate) enum OverlapPolicy {
     Replace,
 }
 
-/// Which of the occurrences that the cluster could not start in time are started late.
+/// The policy for occurrences that the cluster could not start in time. It selects which of them are started late.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum MissedPolicy {
@@ -33,7 +33,7 @@ pub(crate) enum MissedPolicy {
 pub(crate) struct ScheduleSpec {
     pub(crate) cron: String,
     pub(crate) timezone: String,
-    /// The jobs to run, apart from their prerequisites. `None` selects all jobs of the file.
+    /// The jobs to run. Their prerequisites are included automatically. `None` selects all jobs of the file.
     pub(crate) jobs: Option<Vec<String>>,
     /// Whether a run also includes the jobs that depend on `jobs`.
     pub(crate) dependents: bool,

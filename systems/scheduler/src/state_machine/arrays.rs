@@ -12,7 +12,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of an array's elements that are queued and ready. A later job waits behind no more than these.
+/// The maximum number of an array's elements that are queued and ready. A job that is submitted later therefore waits
+/// behind at most this many of them.
 const READY_MAX: usize = 8;
 
 /// The maximum number of an array's elements that are queued, running, or waiting for a retry.
@@ -224,7 +225,7 @@ impl JobStore {
             });
             if self.job(owner).is_some_and(|job| job.state.is_final()) {
                 self.change(at, owner, |job| job.reopen(at, "one of its jobs was retried"));
-                // The other elements stay as they are.
+                // Reopening the array has rewound its cursor. Clear the cursor, so that only this element is retried.
                 self.set_cursor(owner, None);
             }
         }

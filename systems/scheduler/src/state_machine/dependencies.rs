@@ -99,7 +99,8 @@ impl JobStore {
             let Some(prerequisite) = self.job(id) else { continue };
             unmet.add(prerequisite.state, is_any, 1);
             self.graph.edges.insert((id, job.id), is_any);
-            // The jobs of a run are removed together, so they need not pin each other.
+            // Pinning keeps the prerequisite from being removed. That is unnecessary within a run, whose jobs are
+            // removed together.
             if !is_in_run {
                 self.pin(id, 1);
             }

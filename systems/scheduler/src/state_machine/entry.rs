@@ -27,7 +27,7 @@ pub struct Origin {
     pub number: u64,
 }
 
-/// A change to the jobs. This enum is released and stored in logs, so it cannot gain variants.
+/// A change to the jobs. This enum cannot gain variants, because released versions have stored it in their logs.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Submitted {

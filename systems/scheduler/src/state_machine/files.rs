@@ -1,9 +1,9 @@
 //! The catalog of stored files. It lists the chunks of each file set, and never contains their bytes.
 //!
 //! A chunk enters the catalog after a majority of the nodes have stored it. Until then, it looks like garbage to those
-//! nodes. *Epochs* resolve this race without clocks. A node deletes chunks only after it has applied its own `Sweep`,
-//! which begins a new epoch. `Append` is ignored unless the copies were counted in the current epoch, and its proposer
-//! then counts them again.
+//! nodes, and they might delete it. *Epochs* resolve this race without clocks. A node deletes chunks only after it has
+//! applied its own `Sweep`, which begins a new epoch. An `Append` carries the epoch in which its proposer counted the
+//! copies. If that epoch is over, the `Append` is ignored, and the proposer counts the copies again.
 
 use super::{AppliedEntry, JobStore, Reply};
 use crate::file_set::{Digest, Manifest, SET_CHUNKS_MAX};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// An upload is dropped if it gains no chunk for this long.
 const UPLOAD_IDLE_MS: u64 = 15 * 60 * 1000;
 
-/// The maximum number of chunks in all sets and uploads, which makes 2 TiB. It bounds the catalog's memory.
+/// The maximum number of chunks in all sets and uploads, which allows up to 2 TiB. It bounds the catalog's memory.
 const REFERENCES_MAX: usize = 2 << 20;
 
 /// The maximum number of chunks in one part of a snapshot.
@@ -49,7 +49,7 @@ pub(crate) enum FileOperation {
         chunk: UploadedChunk,
         epoch: u64,
     },
-    /// Turns a client's upload into a set. If the set exists, it is only protected from the next sweeps.
+    /// Turns a client's upload into a set. If the set already exists, this only renews its protection from sweeps.
     Seal {
         upload: u64,
         set: Digest,

@@ -66,8 +66,8 @@ impl JobStore {
         self.accepted.len()
     }
 
-    /// Returns the newest job with this name, or else with this name and an extension, because `submit` names a job
-    /// after its file.
+    /// Returns the newest job with this name. If there is none, looks for this name followed by a file extension,
+    /// because `submit` names a job after its file.
     pub(super) fn newest_named(&self, name: &str) -> Option<JobId> {
         let start = |suffix: char| (format!("{name}{suffix}"), 0, JobId(0));
         let exact = self.named.range(..start('\0')).next_back().filter(|(known, ..)| known == name);
@@ -108,7 +108,7 @@ impl JobStore {
         }
     }
 
-    /// Returns the number of jobs that wait for other jobs: dependents, and arrays.
+    /// Returns the number of jobs that wait for other jobs. These include dependent jobs and arrays.
     pub(crate) fn blocked_count(&self) -> usize {
         self.blocked
     }
@@ -205,8 +205,9 @@ impl JobStore {
     pub(super) fn begin_entry(&mut self, index: u64, at_ms: u64) -> AppliedEntry {
         debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
-        // The entries before the first operation may come from a release whose clock never decreased. They must get
-        // the same times again, because the times decide which jobs a purge removes.
+        // Until the log has had an `Operation`, its entries may come from an older release, in which the store's clock
+        // never went back. Replaying them must produce the same times, because the times decide which jobs a purge
+        // removes.
         let may_rewind = !self.topics.origins.is_empty();
         if at_ms > self.now_ms || (may_rewind && self.now_ms - at_ms > REWIND_AFTER_MS) {
             self.now_ms = at_ms;
@@ -279,7 +280,8 @@ impl JobStore {
         result
     }
 
-    /// Makes a change that decides which indexes these jobs belong in, without modifying the jobs.
+    /// Runs `change` and updates the indexes for these jobs. Use this for a change that does not modify the jobs
+    /// themselves, but affects which indexes they belong in.
     pub(super) fn reindex<T>(&mut self, ids: &[JobId], change: impl FnOnce(&mut Self) -> T) {
         let jobs: Vec<Arc<Job>> = ids.iter().filter_map(|id| self.jobs.get(id).cloned()).collect();
         jobs.iter().for_each(|job| self.unindex(job));

@@ -8,8 +8,8 @@ use super::{JobStore, Operation, Origin, Reply};
 use serde::Deserialize as _;
 use serde_json::json;
 
-/// The prefix of entries and snapshot parts that hold JSON. An archive starts with UTF-8 text or with numbers and their
-/// padding, so it cannot start with these bytes.
+/// The prefix of entries and snapshot parts that hold JSON. Other entries and parts hold rkyv archives. An archive
+/// starts with UTF-8 text or with numbers and their padding, so it cannot start with these bytes.
 pub(super) const TAG: &[u8] = b"\xfe\xfe\xfe\xfejson";
 
 /// The maximum size of an operation as JSON, in bytes. With its header, it fits into a Raft entry.
@@ -46,12 +46,13 @@ impl OperationEntry {
 }
 
 impl JobStore {
-    /// Applies the entry at `index`, as [`apply`](Self::apply) does for the other kind of entry.
+    /// Applies the entry at `index`, as [`apply`](Self::apply) does for an `Entry`.
     pub(crate) fn apply_operation(&mut self, index: u64, entry: OperationEntry) -> Reply {
         let at = self.begin_entry(index, entry.at_ms);
         let reply = match self.topics.origins.insert(entry.origin) {
             true => self.dispatch(at, entry.operation),
-            // A request sees this reply only if its node received the first entry as part of a snapshot.
+            // This entry is a duplicate, and the original has normally answered the request. The client sees this reply
+            // only if its node skipped the original by installing a snapshot.
             false => Reply::error(503, "the request was processed, but this node has lost the response"),
         };
         self.finish_entry(at);

@@ -104,7 +104,7 @@ impl Outbox {
 }
 
 impl JobStore {
-    /// Queues a notification for a field `notify`, or else for the default webhook if there is one.
+    /// Queues a notification for the webhook `notify`. If that is `None`, uses the default webhook, if one is set.
     fn notify(&mut self, notify: Option<&str>, body: Value) {
         let webhook =
             notify.or_else(|| self.topics.secrets.contains(DEFAULT_WEBHOOK).then_some(DEFAULT_WEBHOOK));

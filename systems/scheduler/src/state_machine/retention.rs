@@ -31,14 +31,15 @@ const FAILED_RUN_EXTRA_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The approximate maximum size of failed runs, in bytes. The oldest are removed.
 const FAILED_RUN_BYTES_MAX: usize = 256 << 20;
 
-/// Above this size of pinned jobs, ended arrays are removed early. If there are none, further pinned results lose most
-/// of their output. At twice the size, new runs, arrays and dependents are refused.
+/// When pinned jobs exceed this many bytes, ended arrays are removed early. If there is no ended array, new results of
+/// pinned jobs lose most of their output. At twice this size, new runs, arrays and dependent jobs are refused.
 pub(super) const PINNED_BYTES_MAX: usize = 512 << 20;
 
 /// The maximum size that unfinished arrays will have once all their elements are stored, without output.
 const PLANNED_BYTES_MAX: usize = 512 << 20;
 
-/// The number of expired elements that one entry removes. Removing a whole array at once could cost an election.
+/// The number of expired elements that one entry removes. Removing a whole array at once could stall the leader for
+/// long enough to cause an election.
 const SWEPT_PER_ENTRY: usize = 16;
 const SWEPT_PER_PURGE: usize = 10_000;
 
@@ -65,7 +66,7 @@ pub(super) struct Retention {
     pinned_bytes: usize,
     /// The removable jobs that are arrays.
     arrays: BTreeSet<(u64, JobId)>,
-    /// The number of dependents that pin a run, or a job that is in no run.
+    /// The number of dependents that pin each run. A job that is in no run has its own entry.
     pins: BTreeMap<JobId, u32>,
 }
 
@@ -102,7 +103,8 @@ impl JobStore {
         Err(Reply::error(429, format!("{what} would take more than {} MiB; try again later", limit >> 20)))
     }
 
-    /// Returns the time from which an ended job's TTL counts, and whether its run failed, or `None` if it is pinned.
+    /// Returns the time from which an ended job's TTL counts, and whether its run failed. Returns `None` if the job is
+    /// pinned.
     fn expiry(&self, job: &Job) -> Option<(u64, bool)> {
         let run = job.run();
         if job.element().is_some() || self.retention.pins.contains_key(&run.unwrap_or(job.id)) {
@@ -132,7 +134,8 @@ impl JobStore {
         assert!(update(&mut class.jobs), "job {} changed its class without being reindexed", job.id);
     }
 
-    /// Returns the ID and the jobs of a job's run, or else only the job.
+    /// Returns the ID and the jobs of the run that contains this job. A job that is in no run is treated as a run of
+    /// one.
     fn unit_of(&self, id: JobId) -> (JobId, Arc<[JobId]>) {
         let run = self.job(id).and_then(|job| self.run(job.run()?));
         run.map_or_else(|| (id, [id].into()), |run| (run.id, Arc::clone(&run.jobs)))
@@ -159,7 +162,7 @@ impl JobStore {
             let Some(&(_, oldest)) = self.retention.arrays.first() else { return Some(result.shortened()) };
             self.remove_unit(oldest);
         }
-        // An element frees at least 1 KiB.
+        // Removing an element frees at least 1 KiB, so remove one element for each KiB of the result.
         self.sweep(result.text_bytes() >> 10);
         None
     }

@@ -13,7 +13,8 @@ use wire::cluster_auth::Key;
 /// The maximum number of secrets. Further names are refused.
 const SECRETS_MAX: usize = 1000;
 
-/// The secret that contains the URL of the cluster's default webhook. No job can request it, because of the space.
+/// The secret that contains the URL of the cluster's default webhook. No job can request it, because the names that
+/// jobs use cannot contain a space.
 pub(crate) const DEFAULT_WEBHOOK: &str = "default webhook";
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -68,7 +69,7 @@ impl Secrets {
         self.check_webhook(options.notify.as_deref())
     }
 
-    /// Checks that the secret is set, if a field `notify` names one.
+    /// If `notify` names a secret, checks that the secret is set.
     pub(crate) fn check_webhook(&self, notify: Option<&str>) -> Result<(), String> {
         let Some(Webhook::Secret(name)) = notify.map(Webhook::of) else { return Ok(()) };
         self.get(name).map(drop)
@@ -82,7 +83,7 @@ impl Secrets {
         })
     }
 
-    /// Returns the URL that a stored field `notify` refers to.
+    /// Returns the URL that a stored `notify` field refers to.
     pub(crate) fn reveal_webhook(&self, key: Option<&Key>, notify: &str) -> Result<String, String> {
         let Webhook::Sealed(sealed) = Webhook::of(notify) else { return self.reveal(key, notify) };
         cipher::open(key, SEALED, sealed).ok_or_else(|| {

@@ -33,7 +33,8 @@ pub(crate) struct Topics {
     pub(super) definitions: Definitions,
 }
 
-/// A change for which the released [`Change`](super::Change) has no variant.
+/// A change to the replicated state. New kinds of changes go here, because the stored format of
+/// [`Change`](super::Change) cannot gain variants.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub(crate) enum Operation {
     /// Submits an array, or a job with prerequisites, inputs or secrets.

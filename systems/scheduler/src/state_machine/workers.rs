@@ -6,7 +6,7 @@ use crate::lease::WorkerTimeout;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The settings of one start of a worker.
+/// A worker's settings, which are valid until it restarts.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Profile {
     pub(crate) boot_id: u64,
@@ -21,7 +21,8 @@ pub(crate) struct Profile {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) worker: u16,
-    /// The boot ID of the profile to replace. It keeps a delayed proposal of an earlier start from taking effect.
+    /// The boot ID of the profile to replace. This check keeps a delayed proposal from before the worker's restart from
+    /// taking effect.
     pub(crate) replaces: Option<u64>,
     pub(crate) profile: Profile,
 }

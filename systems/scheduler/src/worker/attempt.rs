@@ -204,7 +204,7 @@ impl Attempt {
     }
 
     /// Sends SIGTERM, and SIGKILL once `kill_at` has passed. The caller repeats the call until the process has ended.
-    /// The first reason and the earliest time count.
+    /// The reason from the first call is kept. A later call can bring `kill_at` forward, but cannot postpone it.
     pub(super) fn stop(&mut self, reason: StopReason, kill_at: Instant, cx: &mut impl Context) {
         let Some(process) = self.process.filter(|_| self.is_running()) else { return };
         if self.stop_reason.is_none() {

@@ -1,5 +1,5 @@
 //! Replaces the values of secrets in a program's output. A value may be split between reads, so output that could be
-//! the beginning of a value is held back until the next bytes decide it.
+//! the beginning of a value is held back until the next bytes show whether it matches.
 
 use core::fmt;
 use std::borrow::Cow;
@@ -15,7 +15,8 @@ const LINE_BYTES_MIN: usize = 8;
 pub(super) struct Mask {
     /// The texts to replace, in sorted order. None is empty.
     texts: Vec<Vec<u8>>,
-    /// The undecided bytes, which are fewer than the longest text has.
+    /// The bytes that are held back because they may begin a secret. They are always shorter than the longest of
+    /// `texts`.
     held: Vec<u8>,
     /// The number of held bytes that belong to the last replacement. Another text may begin within them.
     covered: usize,

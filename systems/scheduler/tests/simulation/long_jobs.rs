@@ -15,7 +15,8 @@ use wire::cluster_auth::Key;
 const SEEDS: u64 = 1;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A program that never ends by itself. It prints `TERM` for a signal, and then exits with status 0 if it is polite.
+/// A program that never ends by itself. It prints `TERM` for a signal, and then exits with status 0 if `is_polite` is
+/// set.
 struct Program {
     is_polite: bool,
     /// The reference count shows whether the process exists.
@@ -121,7 +122,8 @@ impl Cluster {
         self.ask("POST", "jobs", job)["id"].as_str().and_then(JobId::parse).expect("the response has an ID")
     }
 
-    /// Starts a webhook, and returns the bodies that it receives. It fails the first request, and hangs on other paths.
+    /// Starts a webhook, and returns the bodies that it receives. The webhook fails its first request, and never
+    /// responds on any path other than `/default`.
     fn start_receiver(&mut self) -> Rc<RefCell<Vec<Value>>> {
         let requests = Rc::new(RefCell::new(Vec::<Value>::new()));
         let received = requests.clone();

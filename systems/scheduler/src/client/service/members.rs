@@ -39,8 +39,9 @@ impl KnownNodes {
         is_due
     }
 
-    /// Reads a response to `GET /api/v1/nodes`. If the members have changed, returns the nodes to use. The configured nodes
-    /// always remain, because they may be other addresses of members, but they come last unless they are listed.
+    /// Reads a response to `GET /api/v1/nodes`. If the members have changed, returns the nodes to use. The configured
+    /// nodes are always included, because they may be alternative addresses of members. Those that the response does
+    /// not list come last.
     fn update(&mut self, body: &[u8]) -> Option<Vec<NamedNode>> {
         let listing: Value = serde_json::from_slice(body).ok()?;
         self.version = listing["version"].as_u64().filter(|version| *version > self.version)?;

@@ -165,7 +165,7 @@ impl ClientPage {
             outgoing.fields.push(("idempotency-key".to_owned(), key.into_bytes()));
         }
         if outgoing.target.starts_with("/api/v1/nodes") {
-            // The members may be changing, and the request may remove the last node that this page knows.
+            // Refresh the members now, because this request may remove the last node that this page knows.
             self.refresh_members(Duration::ZERO, cx);
         }
         self.failover.send(outgoing, cx);

@@ -76,8 +76,8 @@ impl DefinitionFile {
         parts
     }
 
-    /// Returns the named jobs, optionally with all jobs that depend on them, and with all prerequisites of the result.
-    /// `None` selects all jobs.
+    /// Returns the named jobs, or all jobs if `names` is `None`. With `with_dependents`, the jobs that depend on them
+    /// are added. Finally, the prerequisites of all selected jobs are added.
     pub(super) fn select(&self, names: Option<&[String]>, with_dependents: bool) -> Vec<(&String, &JobSpec)> {
         let Some(names) = names else {
             return self.jobs.iter().map(|(name, job)| (name, &job.spec)).collect();

@@ -17,8 +17,8 @@ use std::sync::Arc;
 /// The maximum number of queued occurrences, and of unfinished runs, of one schedule. Further occurrences are skipped.
 const BACKLOG_MAX: usize = CATCH_UP_MAX;
 
-/// A log entry ends after the step that brings it to this many calendar searches and jobs. This keeps nodes responsive
-/// when thousands of schedules are due at once.
+/// The leader stops adding steps to a log entry once their cost reaches this limit. The cost is the number of calendar
+/// searches plus the number of jobs. The limit keeps nodes responsive when thousands of schedules are due at once.
 const ENTRY_COST_MAX: usize = 200;
 
 const BY_USER: &str = "a user requested it";
@@ -31,7 +31,8 @@ pub(crate) struct ScheduleStep {
 }
 
 impl JobStore {
-    /// Computes the steps for the leader's next entry. Looking at the queues takes time for each schedule that has one.
+    /// Computes the steps for the leader's next entry. With `with_queues`, it also looks for queued occurrences that
+    /// can now start. That search is optional, because it visits every schedule that has a queue.
     pub(crate) fn plan_steps(&self, now_ms: u64, with_queues: bool) -> Vec<ScheduleStep> {
         let definitions = self.definitions();
         let queued = with_queues.then(|| definitions.schedules.with_queue()).into_iter().flatten();
@@ -84,7 +85,8 @@ impl JobStore {
         is_late: bool,
     ) {
         let spec = self.definitions().spec_of(schedule);
-        // The runs of a catch-up would otherwise skip or replace each other.
+        // When a schedule catches up on all missed occurrences, they are due at once. Queue them, because they would
+        // otherwise skip or replace each other.
         let must_queue = is_late && spec.missed == MissedPolicy::All && spec.overlap != OverlapPolicy::Allow;
         let policy = if must_queue { OverlapPolicy::Queue } else { spec.overlap };
         let active: Vec<JobId> = self.active_runs(schedule).collect();
