@@ -162,7 +162,8 @@ impl AdminPort {
         let requester = Requester { core: cx.shard().core, conn };
         match Route::of(method, target) {
             Route::Page => {
-                // Without applications, the page must not request `/apps`, for which a remote reader needs a token.
+                // The attribute makes the page request `/apps`. It is omitted if there are no applications, because a remote
+                // visitor would then be asked for a token needlessly.
                 let body = if controller.settings.applications.is_some() {
                     "<body data-applications>"
                 } else {
@@ -276,7 +277,8 @@ fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
         .ok_or_else(|| (503, "The application is starting".to_owned()))
 }
 
-/// Returns why `/healthz` fails. One broken application must not make a monitor restart the balancer for all of them.
+/// Returns why `/healthz` fails, or `None` if it passes. Unless `app` selects one application, the check fails only if all
+/// applications are down. Otherwise one broken application could make a monitor restart the whole balancer.
 fn health_problem(controller: &mut Controller, app: Option<&str>) -> Result<Option<String>, Refusal> {
     let only_redirects = match app {
         _ if controller.settings.applications.is_none() => {

@@ -339,10 +339,11 @@ pub struct Settings {
     pub replica_variables: Vec<(Box<str>, Box<str>)>,
     /// The directory for the Unix sockets of processes whose command contains `{socket}`. A socket is named `ID.sock`.
     pub socket_directory: Option<Box<str>>,
-    /// Whether `/bin/bash` exists. It starts the processes that have variables which `/bin/sh` may drop.
+    /// Whether `/bin/bash` exists. Bash is used to start a process that has an environment variable with a name such as
+    /// `server.port`, because `/bin/sh` may drop that variable.
     pub has_bash: bool,
-    /// How long WebSockets to a replaced version may stay open. The default is [`Timeouts::drain`]. Requests get the
-    /// longer of the two timeouts.
+    /// How long WebSockets to a replaced version may stay open. The default is [`Timeouts::drain`]. Ordinary requests to that
+    /// version may run for this timeout or the drain timeout, whichever is longer.
     pub websocket_drain: Option<Duration>,
     /// The applications. With `None`, all requests go to the replicas that these settings describe. A reload must not
     /// change the value back to `None`.

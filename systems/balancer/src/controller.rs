@@ -1,4 +1,5 @@
-//! The control plane on core 0. It owns the applications and their pools, and passes each event to the right pool.
+//! The control plane on core 0. It owns the applications and their pools, and passes each event to the right pool. A *pool*
+//! holds the replicas of one version of one application.
 //!
 //! An event marks its pool as changed, and [`Controller::execute_actions`] visits only the changed pools. Connections,
 //! children and deadlines are indexed, so the cost of a request or a health check does not depend on the number of
@@ -31,7 +32,7 @@ use std::net::IpAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Running,
-    /// A new process waits for the state.
+    /// A hot upgrade has begun, and the new process waits for this process to export its state.
     Upgrading,
     /// A new process has the state, but may still fail to start.
     Exported,
@@ -47,7 +48,7 @@ struct Process {
     replica: ReplicaInstance,
     /// The assigned port, or 0 if the process listens on a Unix socket.
     port: u16,
-    /// Whether the host has files for the process.
+    /// Whether the state directory has files for the process, such as the FIFO for its output.
     has_files: bool,
 }
 
@@ -133,7 +134,8 @@ impl Controller {
             }
             self.update_applications(!self.deploys.is_waiting(), cx);
         }
-        // Authorities limit failed validations, and frequent deploys would use up that limit.
+        // A reload retries failed certificate orders, unless the reload is part of a deploy. Certificate authorities limit
+        // the number of failed validations, and frequent deploys would use up that limit.
         if !self.deploys.is_waiting()
             && let Some(certificates) = &settings.https.source
         {
@@ -264,7 +266,8 @@ impl Controller {
                 }
                 ContainerEvent::Died(id, _) => replica.container.as_ref() == Some(id),
             };
-            // A search is cheap compared with starting or stopping a container.
+            // Containers are not indexed, because searching all pools is cheap compared with starting or stopping a
+            // container.
             let owner = self.pools.iter().find(|(_, pool)| pool.registry.replicas().iter().any(is_affected));
             let owner = owner.map(|(id, _)| *id);
             match (event, owner.and_then(|id| self.pool_mut(id))) {

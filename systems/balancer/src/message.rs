@@ -43,7 +43,7 @@ impl<C: machine::Context<Message = Message>> Context for C {}
 pub enum PoolChange {
     /// The pool exists, but gets no requests yet.
     Open { app: String, version: u32 },
-    /// The pool gets its application's requests, except for `share` in 10,000, which go to the pool `canary`.
+    /// The pool gets its application's requests, except that `share` out of every 10,000 go to the pool `canary`.
     Activate { canary: Option<u32>, share: u32 },
     /// Whether any replica is serving or expected to serve soon. If so, requests wait for a replica instead of failing.
     /// Until the first such message arrives, a core assumes true.

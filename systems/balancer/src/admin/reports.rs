@@ -102,7 +102,7 @@ pub(super) fn replicas(
         "held_back": registry.held_back(),
         "rings": algorithms,
     });
-    // An application has these values in `/apps`.
+    // If the pool belongs to an application, `/apps` reports these values instead.
     if pool.app.is_empty() {
         report["statuses"] = json!(totals.statuses_of(""));
         report["restarts"] = json!(registry.restarts);

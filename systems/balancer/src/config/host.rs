@@ -65,7 +65,8 @@ impl Run {
 pub struct OutputQuery {
     /// The maximum number of lines.
     pub lines: usize,
-    /// Selects only the lines that were added since an earlier result had this [`Output::next`].
+    /// The [`Output::next`] of an earlier result. If it is set, only lines that were added after that result are
+    /// selected.
     pub after: Option<String>,
     /// Selects only the lines of this version.
     pub version: Option<u32>,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The number of earlier versions that are kept for rollbacks.
 const PREVIOUS_MAX: usize = 10;
 
-/// The unit of a canary's share. A share of this value is all requests.
+/// The share that stands for all requests. A canary is a new version that gets only a fraction of this share.
 pub(crate) const WHOLE_SHARE: u32 = 10_000;
 
 /// One application, as the configuration describes it now.
@@ -94,7 +94,8 @@ pub(crate) struct Version {
     /// The time of the deploy, in Unix seconds.
     pub(crate) created_at: u64,
     pub(crate) code: Code,
-    /// The check belongs to the version, because a new version may have a path that the old one lacks.
+    /// Each version has its own health check, because a new version may be checked at a path that the old one does not
+    /// serve.
     pub(crate) health_check: HealthCheck,
 }
 
@@ -157,12 +158,13 @@ impl Version {
         Self { number, created_at: now.millis() / 1000, code: Code::of(app), health_check }
     }
 
-    /// Whether a deploy would record anything different.
+    /// Whether the configured code or health check differs from this version's.
     pub(crate) fn differs_from(&self, app: &Application) -> bool {
         self.code != Code::of(app) || self.health_check != app.settings.config.health.check
     }
 
-    /// Takes the changes from the configuration that need no new process: the health check and static addresses.
+    /// Adopts the configured health check and static addresses, which can change without starting a process. Does nothing
+    /// if the configuration also changes the code in any other way.
     pub(crate) fn follow(&mut self, app: &Application) {
         let code = Code::of(app);
         if code == self.code
@@ -176,7 +178,7 @@ impl Version {
         }
     }
 
-    /// Returns the current settings with the recorded ones in their place.
+    /// Returns a copy of `current` in which the settings that this version has recorded replace the configured ones.
     pub(crate) fn applied_to(&self, current: &Settings) -> Settings {
         let mut settings = current.clone();
         settings.config.driver = self.code.driver(&current.config.driver);

@@ -51,7 +51,7 @@ impl App {
         settings
     }
 
-    /// Whether the configuration describes something that is neither active nor the canary.
+    /// Whether the configuration differs from both the active version and the canary.
     pub(crate) fn is_changed(&self) -> bool {
         self.history.serving().all(|version| version.differs_from(&self.configured))
     }
@@ -106,7 +106,8 @@ impl Controller {
         }
     }
 
-    /// Lets an application that has only redirected so far start with the command that it is now configured with.
+    /// Handles an application that used to redirect all requests and now needs replicas. If it has had no deploy, its
+    /// first version has never run, so that version is replaced with one made from the current configuration.
     fn discard_unused_version(&mut self, configured: &Application, cx: &mut impl Context) {
         if let Some(app) = self.apps.get_mut(&configured.name)
             && app.configured.only_redirects()

@@ -44,7 +44,7 @@ struct WaitingDeploy {
     app: Box<str>,
     order: Order,
     requester: Requester,
-    /// The reload adds the application, and so starts its first version.
+    /// Whether the application is new. If so, the reload itself adds the application and starts its first version.
     is_new: bool,
 }
 
@@ -220,7 +220,8 @@ impl Controller {
         let version = next.canary.as_ref().map_or(&next.active, |canary| &canary.version).clone();
         let mut settings = app.settings_of(&version);
         settings.config.replicas = settings.config.replicas.max(1);
-        // Some gRPC servers reset every request that is not a call, so their preface has to suffice.
+        // Some gRPC servers reset every request that is not a gRPC call. An HTTP/2 candidate without a health path
+        // therefore only has to send its connection preface, whereas an HTTP/1.1 candidate must answer a request.
         settings.checks_http2_preface = settings.replica_http2;
         if version.health_check == HealthCheck::Connect && !settings.replica_http2 {
             settings.config.health.check = first_request(&app.configured.route);
@@ -256,7 +257,8 @@ impl Controller {
             }
             (Ok(()), _) => match operation.order {
                 Order::Scale(count) if !self.is_stopping => {
-                    // `/add` and `/rm` may have changed the number, even if the saved scale is the same as before.
+                    // Scale the pool even if the saved scale is unchanged, because `/add` and `/rm` may have changed
+                    // the actual number of replicas.
                     if let Some(pool) = self.pools.get_mut(&app.active) {
                         pool.registry.scale(count, cx.now());
                     }
@@ -272,7 +274,8 @@ impl Controller {
         }
     }
 
-    /// Continues the operation that waits for a changed pool. Returns when to call this again if nothing changes.
+    /// Continues the application's operation if it is waiting for the pool `id`, which has changed. Returns the time
+    /// at which this method must be called again even if the pool does not change.
     pub(super) fn continue_operation(
         &mut self,
         name: &str,

@@ -34,8 +34,8 @@ pub(super) struct Save {
 #[derive(Debug, Default)]
 pub(super) struct HostCalls {
     pending: usize,
-    /// Only the first save is in progress, so an older value never overwrites a newer one. Each operation or reload adds
-    /// at most one entry for an application.
+    /// The queued saves. They run one at a time and in order, so an older value never overwrites a newer one. Each
+    /// operation or reload adds at most one entry for an application.
     saves: VecDeque<Save>,
 }
 

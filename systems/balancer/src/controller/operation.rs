@@ -33,9 +33,10 @@ pub(super) enum Stage {
     /// The current history is being saved before a deploy. Otherwise, a restart after a failed first deploy would take
     /// the broken version from the configuration.
     Reserving { next: History },
-    /// The candidate is starting. Static replicas may fail their checks until `patient_until`.
+    /// The candidate, which is the new version, is starting without traffic. Static replicas may fail their checks
+    /// until `patient_until`.
     Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
-    /// The candidate has failed. Its output is complete when its replicas have stopped.
+    /// The candidate has failed. The response waits until its replicas have stopped, so that their output is complete.
     Failing { why: String },
     /// The next history is being saved.
     Committing,

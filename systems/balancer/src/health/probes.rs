@@ -172,7 +172,8 @@ impl Probes {
                 let host = host.as_deref().map_or_else(|| at.to_string(), str::to_owned);
                 match ClientRequest::get(path).header("Host", host).header("Connection", "close").to_bytes() {
                     Ok(bytes) => cx.write(conn, &bytes),
-                    // The options refuse such a path or host. Without a request, the check fails.
+                    // The path or the host is invalid, which the option parser normally prevents. No request is
+                    // sent, so the check fails.
                     Err(_) => cx.close_write(conn),
                 }
                 ProbeKind::Http(Box::new(HttpProbe {

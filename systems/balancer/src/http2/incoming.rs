@@ -8,8 +8,9 @@ use wire::http::{Framing, chunk};
 /// A buffer up to this capacity is kept for the next message. A larger one is freed.
 const BUFFER_KEPT_MAX: usize = 4096;
 
-/// An unread chunk below this size is merged with the next frame. Otherwise the framing of one-byte chunks could make the
-/// buffer six times as large as the window.
+/// If the last chunk in the buffer is unread and smaller than this, the next frame's data is merged into it. A one-byte
+/// chunk takes six bytes with its framing, so without merging, the buffer could grow to six times the flow-control
+/// window.
 const SMALL_CHUNK: usize = 128;
 
 #[derive(Debug, Default)]
@@ -42,8 +43,8 @@ impl Incoming {
         self.needs_delivery = true;
     }
 
-    /// Moves the received frames into the buffer, whose size the stream's window bounds. Frames are not left in `h2`,
-    /// because it closes a connection on which many small frames are waiting.
+    /// Moves the received frames into the buffer. The stream's flow-control window limits the size of that buffer. Frames
+    /// are not left in `h2`, because it closes a connection on which many small frames are waiting.
     pub(super) fn receive(&mut self, task: &mut Context<'_>) -> Result<(), h2::Error> {
         let Some(body) = &mut self.body else { return Ok(()) };
         loop {
@@ -107,7 +108,8 @@ impl Incoming {
     }
 }
 
-/// Appends `data` after a chunk of `previous` bytes, and returns the size of the chunk that now ends the buffer.
+/// Appends `data` as a new chunk, or merges it into a small previous chunk. `previous` is the payload size of that
+/// previous chunk. Returns the payload size of the chunk that now ends the buffer.
 fn append_chunk(buffer: &mut Vec<u8>, previous: usize, data: &[u8]) -> usize {
     if (1..SMALL_CHUNK).contains(&previous) {
         let head_length = chunk::head(previous).as_bytes().len();

@@ -1,4 +1,4 @@
-//! The bounds on the memory, time and work that one HTTP/2 connection can use.
+//! The bounds on the memory, time and work that one HTTP/2 connection, called a *session*, can use.
 
 use std::time::Duration;
 use wire::http::Limits;
@@ -21,11 +21,13 @@ pub(super) const UNSENT_MAX: usize = 128 * 1024;
 /// further ones are dropped.
 pub(super) const INTERIM_MAX: u8 = 16;
 
-/// How long a session without requests stays open, if it leads to a replica or has sent GOAWAY.
+/// How long a session without requests stays open. This applies to sessions with replicas, and to client sessions on
+/// which the balancer has sent GOAWAY.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
-/// How long the rest of a request is discarded after its response, before the stream is reset with NO_ERROR. If that
-/// reset arrives together with the response, curl 7.88 reports an error instead of the response.
+/// If a client is still sending its request after the response has ended, the data is discarded for this long. Only
+/// then is the stream reset with NO_ERROR, because curl 7.88 reports an error if that reset arrives together with the
+/// response.
 pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A stream that the service has closed is reset if the client accepts none of its remaining output for this long.
@@ -36,8 +38,9 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const RESETS_MAX: u32 = 500;
 pub(super) const RESET_PERIOD: Duration = Duration::from_secs(10);
 
-/// `h2` may keep a reset stream queued until the client opens its window. A session is therefore closed gracefully
-/// after this many resets, and abruptly after twice as many.
+/// The limit on resets over a session's lifetime. `h2` may keep each reset stream in memory until the client opens its
+/// flow-control window. A session is therefore closed gracefully after this many resets, and abruptly after twice as
+/// many.
 pub(super) const LIFETIME_RESETS_MAX: u32 = 10_000;
 
 /// A client is disconnected if it opens this many streams while it reads nothing.

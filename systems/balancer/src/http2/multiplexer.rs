@@ -1,4 +1,4 @@
-//! The sessions and streams of one core. This file polls sessions, times them out and ends them.
+//! The sessions (HTTP/2 connections) and streams of one core. This file polls sessions, times them out and ends them.
 
 use super::limits::STALL_TIMEOUT;
 use super::session::{Peer, Session};
@@ -54,8 +54,9 @@ pub(super) struct Multiplexer {
     pub(super) transport: Transport,
     pub(super) counters: Counters,
     pub(super) is_shutting_down: bool,
-    /// The receiver of the service's `ClientsGone` message, which stops the replicas. The message waits for the last
-    /// client session, because a request may still be on its way when GOAWAY is sent.
+    /// The destination of the service's `ClientsGone` message, while that message is held back. The message lets core 0
+    /// stop the replicas. It is sent only after the last client session has closed, because a request may still arrive
+    /// after GOAWAY.
     pub(super) report_clients_gone_to: Option<machine::Peer>,
     /// Whether the service has completed its shutdown. The runtime is notified when the last client has gone.
     pub(super) is_service_done: bool,
@@ -87,7 +88,8 @@ impl Multiplexer {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.received_at = cx.now();
         input.consume(self.poll_session(conn, input.bytes(), cx));
-        // `h2` stops reading when it cannot write an acknowledgement, which bounds floods of PING and SETTINGS.
+        // `h2` leaves input unread when it cannot write an acknowledgement. Pausing the connection then limits the
+        // memory that a flood of PING or SETTINGS frames can use.
         if !input.bytes().is_empty() {
             cx.pause(conn);
         }

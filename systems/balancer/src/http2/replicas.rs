@@ -1,8 +1,9 @@
 //! Sends the service's requests to HTTP/2 replicas, and receives their responses.
 //!
-//! Each stream occupies one place in a session, even while the service keeps it in its pool. A request therefore never
-//! waits behind the replica's limit on concurrent streams. A request that the replica refuses without processing it is
-//! sent again, whatever its method (RFC 9113 section 8.7).
+//! A replica limits the number of concurrent streams on each session (HTTP/2 connection). This module counts a stream
+//! towards that limit even while the stream is idle in the service's pool, so a request never has to wait for room in
+//! its session. A request that the replica refuses without processing it is sent again, whatever its method (RFC 9113
+//! section 8.7).
 
 use super::PROTOCOL;
 use super::heads::{self, Malformed};
@@ -40,8 +41,9 @@ impl Multiplexer {
         id
     }
 
-    /// Returns a session that has room for another stream. Each refusal halves the number of streams that may be ahead
-    /// of a request, because some replicas accept only the first few requests of each connection.
+    /// Returns a session that has room for another stream. `refusals` is the number of times that the request was
+    /// refused. Each refusal halves the number of streams that the chosen session may have, because some replicas
+    /// accept only the first few requests of each connection.
     fn find_or_dial_session(
         &mut self,
         to: &Target,
@@ -176,7 +178,8 @@ impl Stream {
             Outcome::Partial { need: _ } => return Ok(()),
             Outcome::Fault(_) => return Err(Malformed.into()),
         };
-        // A handle can queue only one request while cancelled streams still count towards the replica's limit.
+        // Cancelled streams may still count towards the replica's limit, and `h2` then queues the request. Each
+        // `SendRequest` handle can queue only one request, so every request uses its own clone.
         let (response, body) = sender.clone().send_request(request, framing == Framing::None)?;
         call.exchange = Exchange::AwaitingHead(response);
         call.replay = Some(Vec::new());
@@ -195,7 +198,8 @@ impl Stream {
         Ok(self.outgoing.send_body(start)?)
     }
 
-    /// Marks the request as unsent. Returns false if it was not kept.
+    /// Puts the request back into the output buffer, to be sent again. Returns false if no copy of the request was
+    /// kept.
     fn rewind(&mut self) -> bool {
         let Role::Replica(call) = &mut self.role else { return false };
         let Some(replay) = call.replay.take() else { return false };

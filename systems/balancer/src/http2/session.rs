@@ -48,7 +48,8 @@ impl Peer {
         let mut builder = client::Builder::new();
         builder
             .enable_push(false)
-            // The limit rises when the replica's SETTINGS arrive, which shows that it speaks HTTP/2.
+            // The limit stays 0 until the replica's SETTINGS arrive, so a higher limit shows that the replica
+            // speaks HTTP/2.
             .initial_max_send_streams(0)
             .initial_window_size(REPLICA_WINDOW)
             .initial_connection_window_size(session_window(REPLICA_WINDOW))

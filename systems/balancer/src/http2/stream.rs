@@ -62,7 +62,8 @@ pub(super) struct Call {
     /// The reason why the stream's session could not be established.
     pub(super) dial_failure: Option<DisconnectReason>,
     pub(super) exchange: Exchange,
-    /// The request as sent so far, unless it is too long to be sent again or has been answered.
+    /// A copy of the request bytes sent so far, for sending them again. It is dropped when it grows too long or the
+    /// response begins.
     pub(super) replay: Option<Vec<u8>>,
     pub(super) refusals: u8,
 }

@@ -19,7 +19,7 @@ pub(crate) fn version_labels(app: &str, version: u32) -> String {
     if app.is_empty() { String::new() } else { format!("app=\"{app}\",version=\"{version}\",") }
 }
 
-/// Returns the name of a counter of responses, up to the status.
+/// Returns the part of a response counter's name that precedes the value of the `status` label.
 fn status_prefix(app: &str) -> String {
     format!("balancer_app_responses_total{{app=\"{app}\",status=\"")
 }

@@ -50,8 +50,9 @@ impl App {
         }
     }
 
-    /// Returns the canary's pool if a request with this key belongs to the canary's share. The key decides, so that a
-    /// client stays with one version. A path does not decide, because one popular path could exceed any share.
+    /// Returns the canary's pool if a request with this key belongs to the canary's share. The choice depends on the
+    /// key, so that a client stays with one version. If the key is the path, the choice is random instead, because
+    /// one popular path could give the canary far more than its share.
     pub(super) fn canary_for(&self, key: Key, rng: &mut Rng) -> Option<PoolId> {
         let (pool, share) = self.canary?;
         let draw = if self.settings.config.key == KeyFrom::Path { rng.next_u64() } else { key.hash };

@@ -20,7 +20,7 @@ pub(super) struct OwnResponse<'a> {
     status: u16,
     content_type: &'static str,
     body: Cow<'a, [u8]>,
-    /// Replaces the header that the status has by default.
+    /// An additional header. It replaces the status's default header, such as `Retry-After: 1` for status 503.
     header: Option<(&'static str, &'a str)>,
 }
 
@@ -139,7 +139,7 @@ impl Proxy {
         self.scratch.clear();
         let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
         writer.known("Content-Type", content_type);
-        // The admin page's security policy would block the inline styles of error pages.
+        // Error pages for proxied requests get no security headers, because that policy would block their inline styles.
         if !client.is_traffic {
             page_headers(content_type).iter().for_each(|&(name, value)| writer.known(name, value));
         }
@@ -161,7 +161,8 @@ impl Proxy {
             let rules = &app.settings.rules.response_headers;
             let mut head = HeadEditor::new(&mut self.scratch);
             head.apply(rules, None);
-            // A cache must not serve a page to other clients, or keep an error because a rule sets `Cache-Control`.
+            // Keep the error out of caches. A cache could otherwise serve the HTML page to clients that expect JSON, or store
+            // the error because a header rule has set `Cache-Control`.
             if status >= 400 && (client.prefers_html || !rules.is_empty()) {
                 head.set("Cache-Control", "no-store");
             }

@@ -13,8 +13,9 @@ impl Proxy {
     pub(super) fn place(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
-        // The pool is chosen again for each attempt, so a waiting request follows a deploy. The active version takes over if
-        // the canary is down, or if the request has already failed twice.
+        // The pool is chosen again for each attempt, so a request that waits during a deploy goes to the new version. A
+        // request for the canary goes to the active version if the canary is down, or if the request has already failed
+        // twice.
         let canary = app.canary_for(client.key, &mut self.rng);
         let canary = canary.filter(|pool| client.attempts < 2 && self.pools[*pool].view.is_serving());
         let Some(pool) = canary.or(app.active) else {

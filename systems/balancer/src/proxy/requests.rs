@@ -105,7 +105,8 @@ impl Proxy {
                 false
             }
             Outcome::Fault(fault) => {
-                // A browser with too many cookies ends up here.
+                // Browsers can cause this error too, by sending too many cookies, so look for `Accept` in the raw
+                // head.
                 client.prefers_html =
                     client.is_traffic && values_in(input.bytes(), "accept").next().is_some_and(prefers_html);
                 input.consume(input.bytes().len());

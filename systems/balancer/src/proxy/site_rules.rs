@@ -67,7 +67,7 @@ impl Proxy {
 
     fn request_token(&mut self, conn: ConnId, bucket: Bucket, cx: &mut impl Context) {
         let owner = bucket.owner(cx.shard().cores);
-        // During a shutdown, the owner may have stopped already.
+        // During a shutdown, this core uses a bucket of its own, because the owning core may have stopped already.
         if owner == cx.shard().core || self.is_shutting_down {
             let wait_ns = self.buckets.take(bucket, cx.now());
             return self.admit_or_refuse(conn, wait_ns, cx);
@@ -95,7 +95,8 @@ impl Proxy {
             && let Some(client) = self.clients.get_mut(conn)
             && client.is_waiting(ticket)
         {
-            // The request continues as a new one, so that a wait for a replica gets the queue timeout.
+            // Leave the `Queued` phase. If the request must now wait for a replica, it then gets the full queue timeout
+            // instead of keeping the deadline for the token.
             client.phase = Phase::Idle;
             self.admit_or_refuse(conn, wait_ns, cx);
         }

@@ -54,8 +54,9 @@ impl ReplicaRegistry {
         check
     }
 
-    /// Returns the TLS settings for a replica, or `None` for plain HTTP. The certificate must name the host as it was
-    /// configured, or `localhost` for a process, or the address of a container.
+    /// Returns the TLS settings for a replica, or `None` for plain HTTP. The name that the certificate must contain depends
+    /// on the driver: the configured host for a static replica, `localhost` for a process, and the IP address for a
+    /// container.
     pub(crate) fn tls_of(&self, instance: ReplicaInstance) -> Option<Tls> {
         self.has_tls.then(|| {
             let replica = self.find(instance).map(|index| &self.replicas[index]);

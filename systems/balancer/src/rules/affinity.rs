@@ -115,8 +115,9 @@ impl Affinity {
         Key::of_text(&self.id.to_le_bytes())
     }
 
-    /// Returns the cookie for another replica. A process or container keeps its name across restarts. A static replica
-    /// keeps only its address, because its name depends on the order of the addresses.
+    /// Returns the cookie for another replica. The cookie identifies a process or container by its name, which survives
+    /// restarts. It identifies a static replica by its address, because that replica's name depends on the order of the
+    /// addresses.
     pub(crate) fn moved_to(self, replica: &ReplicaView, driver: &Driver) -> Self {
         let identity =
             if matches!(driver, Driver::Static(_)) { &replica.address_text } else { &replica.name };

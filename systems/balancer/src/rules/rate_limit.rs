@@ -1,8 +1,9 @@
 //! Token buckets that limit each client's requests.
 //!
-//! A client's connections may be spread over the cores in any way, so a share of the limit for each core would be too
-//! strict for one connection, and a whole limit for each core too lenient for many. Instead, each bucket belongs to one
-//! core, which the other cores ask by message. The limit is therefore exact.
+//! A client's connections may be spread over the cores in any way. Dividing the limit among the cores would be too
+//! strict for a client with one connection. Giving each core the whole limit would be too lenient for a client with
+//! many. Instead, each bucket belongs to one core, and the other cores request tokens from it by message. The limit is
+//! therefore exact.
 //!
 //! A bucket is stored as the time at which it will be full again (the generic cell rate algorithm). A full bucket needs
 //! no entry, so entries become free without a timer.
@@ -46,7 +47,8 @@ impl RateLimit {
     }
 }
 
-/// Describes the bucket of one client of one application. Its owner needs no other settings.
+/// Describes the bucket of one client of one application. It includes the limit, so the core that owns the bucket does
+/// not have to look up the application's settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bucket {
     pub(crate) id: u64,

@@ -8,9 +8,10 @@ use std::str::FromStr;
 use wire::http::{RequestHead, is_host};
 
 const STATUSES: [u16; 5] = [301, 302, 303, 307, 308];
-/// Unlike 301, this status makes clients keep the method and the body.
+/// Unlike 301, status 308 makes clients keep the method and the body.
 const DEFAULT_STATUS: u16 = 308;
-/// No top-level domain has these names, so a host that ends with one is a path without its leading slash.
+/// These extensions are not top-level domains. If a rule's host ends with one, the operator has meant a path and omitted
+/// its leading slash.
 const FILE_EXTENSIONS: [&str; 6] = [".htm", ".html", ".pdf", ".php", ".txt", ".xml"];
 
 /// A redirect, written as `[FROM] TO [STATUS]`.
@@ -121,7 +122,8 @@ impl Redirect {
         host.is_empty() || route.hosts.is_empty() || route.hosts.iter().any(|pattern| is_match(pattern))
     }
 
-    /// Whether the rule would redirect its own target again, because `own` is the target's route among `all` routes.
+    /// Whether the rule causes a redirect loop. It does if its target matches the rule again and is routed to the same
+    /// application. `own` is that application's route, and `all` yields the routes of all applications.
     #[must_use]
     pub fn loops_in<'a>(&self, own: &Route, all: impl Iterator<Item = &'a Route>) -> bool {
         let to = &self.to;
@@ -137,7 +139,7 @@ impl Redirect {
             && all.filter(has_target).max_by_key(|route| route.path.len()) == Some(own)
     }
 
-    /// Whether the rule matches all paths of a host that have this prefix.
+    /// Whether the rule matches every path under `prefix` on `host`.
     pub(super) fn covers(&self, host: &str, prefix: &str) -> bool {
         !self.from.is_exact && self.from.rest_of(host, prefix).is_some()
     }

@@ -183,7 +183,8 @@ fn only_healthy_and_saved_versions_get_requests_and_no_request_fails() {
             disk.is_full.store(fills_disk && !is_deploy, Ordering::Relaxed);
             let order = post(&mut sim, 5001, "localhost", &format!("/apps/shop/{action}"));
             if is_deploy {
-                // The simulator leaves the requested reload to the test. The disk fills while the candidate starts.
+                // A deploy requests a reload, which the simulator does not perform, so the test does. If
+                // `fills_disk` is set, the disk then becomes full while the new version is starting.
                 sim.run_for(Duration::from_millis(100));
                 sim.reload(configured(port));
                 sim.run_for(Duration::from_millis(100));

@@ -6,7 +6,8 @@ use sim::for_seeds;
 
 #[test]
 fn http2_frames_cannot_smuggle_a_request() {
-    // Each run of seven zeros chooses a valid request, so this shows that the oracle sees the replica's input.
+    // Each run of seven zero bytes makes `check` send one valid request. Counting all ten shows that `check`
+    // really sees the replica's input.
     assert_eq!(check(&[0; 70]), 10);
     for_seeds(300, |seed| {
         let mut input = [0; 400];

@@ -90,7 +90,7 @@ fn a_cookie_keeps_its_replica_until_that_replica_leaves() {
         };
         let requests: Vec<String> = first.iter().map(with_cookie).collect();
 
-        // Another process has lost replica 0 and gained three others.
+        // Send the cookies to a second balancer, which lacks replica 0 and has three new replicas.
         let mut sim = start(seed + 1, sticky(1..6));
         for (before, after) in first.iter().zip(exchange(&mut sim, &requests)) {
             let has_moved = values(before, "Replica") != values(&after, "Replica");
