@@ -155,7 +155,8 @@ impl Serve {
             const WHY: &str = "a replicated node syncs every write to disk";
             match self.limits.durability {
                 None | Some(Durability::Sync) => {}
-                // Nearly every redis.conf has `appendfsync everysec`, and a stronger guarantee breaks nothing.
+                // For a redis.conf, this is only a warning. Nearly every such file has `appendfsync everysec`, and a stronger
+                // guarantee breaks nothing.
                 Some(_) if self.redis.redis_files.is_some() => {
                     logs::say(
                         Level::Warn,
@@ -224,7 +225,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let count = reactor::core_count(&cores);
     doctor::before_start(count, args.limits.max_clients as usize)?;
     let announce = args.limits.cluster_announce;
-    // Cluster clients address nodes by their TCP ports.
+    // Cluster mode requires TCP, because cluster clients address nodes by their ports.
     let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none() || args.replication.shard.is_some())
         && args.ports.has_tcp();
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };

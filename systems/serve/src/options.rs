@@ -240,7 +240,7 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
     let matches = command.clone().ignore_errors(true).try_get_matches().ok();
     let line = matches.as_ref().and_then(ArgMatches::subcommand).and_then(|(name, matches)| {
         let file = matches.try_get_one::<PathBuf>("config").ok()??;
-        // An error in a section has its line already.
+        // The message of an error in an `[app.NAME]` section already has a line number.
         if error.sentence.starts_with(&format!("{} (line", file.display())) {
             return None;
         }

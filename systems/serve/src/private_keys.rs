@@ -1,8 +1,8 @@
 //! Chooses the paths that a sandbox must hide, so that jobs and functions cannot read TLS keys.
 //!
-//! A sandbox hides a file by mounting over it. A renewal renames a new file into place or changes a symbolic link, and
-//! the mount does not cover the new file. A mount over the key's directory does, so that directory is hidden too, unless
-//! it has other files that programs may need.
+//! A sandbox hides a file by mounting over it. A certificate renewal renames a new file into place or changes a symbolic
+//! link, and the mount does not cover the new file. The key's whole directory is therefore hidden too, unless it has
+//! other files that programs may need.
 
 use crate::logs::{self, Level};
 use reactor::supervisor::Isolation;
@@ -28,7 +28,8 @@ pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
             continue;
         }
         hidden.push(key.clone());
-        // File permissions already protect this key from other users. That avoids a mount, which a container may forbid.
+        // If sandboxed programs run as other users, file permissions already protect this key. Its directory is then not
+        // hidden, because that would need a mount, which a container may forbid.
         if has_users && key.metadata().is_ok_and(|file| file.mode() & OTHERS_MODE_BITS == 0) {
             continue;
         }
@@ -60,7 +61,8 @@ fn has_only_certificates(folder: &Path) -> bool {
         // certbot adds a README, and Kubernetes keeps the versions of a secret in directories such as `..data`.
         is_pem || name == "readme" || name.starts_with("..")
     };
-    // The working directories of sandboxed programs will be created in the temporary directory.
+    // The temporary directory must stay visible, because the working directories of sandboxed programs will be created
+    // in it.
     let is_temporary = std::env::temp_dir().canonicalize().is_ok_and(|temporary| temporary == folder);
     !is_temporary
         && fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(belongs)))

@@ -46,7 +46,8 @@ impl SecurityOptions {
     ) -> Result<(u16, Security), ExitError> {
         let mut config = self.tls.config()?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
-        // Loading the operating system's authorities in each of 60 processes would slow down every start without TLS.
+        // Outgoing TLS is set up only if a TLS option is given. It loads the operating system's certificate authorities,
+        // which would slow down the start of each of up to 60 processes.
         if self.tls.has_tls() || self.dial.is_given() {
             config.dial = Some(self.dial.config()?);
         }

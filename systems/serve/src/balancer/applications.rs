@@ -13,10 +13,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 impl Serve {
-    /// Returns the settings with those of all applications. `running` names the applications that run a version already.
+    /// Returns the top-level settings, which contain the settings of each application. `running` names the applications
+    /// that already run a version.
     ///
-    /// A missing directory or env file is an error only if the application has no version to run instead. Otherwise a
-    /// broken release of one application would prevent a restart, and the deploys of all others.
+    /// A missing directory or env file is an error only if the application has no running or saved version to use
+    /// instead. If it were always an error, one broken application would keep the balancer from restarting and from
+    /// deploying the others.
     pub(super) fn all_settings(
         &self,
         (traffic, admin): (SocketAddr, SocketAddr),
@@ -68,7 +70,7 @@ impl Serve {
 
     fn read_replica_files(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
         let driver = &settings.config.driver;
-        // An earlier version may use sockets even if the configured command does not.
+        // Set the socket directory even if the configured command does not need it, because an earlier version may.
         let sockets = state.socket_directory();
         settings.socket_directory = if driver.has_sockets() { Some(sockets?) } else { sockets.ok() };
         if let (Some(path), Driver::Process { .. }) = (&self.replica.replica_directory, driver) {
@@ -86,7 +88,8 @@ impl Serve {
     }
 }
 
-/// Resolves the symbolic links in the replicas' directory, also in the words of the command that begin with it.
+/// Resolves the symbolic links in the path of the replicas' directory, so that a version keeps its directory if a link
+/// changes later. Words of the command that begin with that path get the resolved path too.
 fn pin_directory(settings: &mut Settings) -> Result<(), ExitError> {
     let (Some(directory), Driver::Process { command, .. }) =
         (&mut settings.replica_directory, &mut settings.config.driver)

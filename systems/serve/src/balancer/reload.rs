@@ -65,7 +65,8 @@ impl Reloader {
         }
         let mut first = self.first.clone();
         if let Some(sections) = &mut args.sections {
-            // Applications take their replica options with each deploy, but they all keep the first Docker Engine.
+            // With applications, changed replica options need no restart, because the next deploy applies them. Only the Docker
+            // Engine's options keep their values from start-up.
             first.replica = ReplicaOptions { engine: first.replica.engine.clone(), ..args.replica.clone() };
             sections
                 .iter_mut()
@@ -130,7 +131,8 @@ impl Reloader {
     }
 }
 
-/// Returns the names of the applications that run a version. An application that only redirects has none to fall back on.
+/// Returns the names of the applications that run a version. Applications that only redirect are omitted, because they have no
+/// running version to fall back on if their next configuration is broken.
 fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
     let apps = settings.applications.as_ref()?.iter();
     Some(

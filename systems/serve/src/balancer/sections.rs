@@ -47,7 +47,8 @@ fn section_keys() -> BTreeSet<String> {
         "slots512-pair",
         "start-batch",
     ];
-    // All applications share the Docker Engine, and the other options apply before a request's host is known.
+    // A section cannot set these keys. All applications share the Docker Engine, and the listed limits and
+    // timeouts apply before a request's host is known.
     let server_wide =
         ["docker-network", "docker-socket", "head-max", "head-timeout", "headers-max", "idle-timeout"];
     let command = groups.into_iter().fold(Command::new("app"), |command, add| add(command));
@@ -91,7 +92,8 @@ impl Serve {
         route.hosts = if host.iter().any(|host| &**host == "*") { Vec::new() } else { host };
         route.path = path.unwrap_or_default();
         route.strips_path = strip_path.unwrap_or(false);
-        // A top-level rule may be meant for another application.
+        // Only the section's own redirects are checked, because an inherited top-level rule may be meant for
+        // another application.
         if matches.contains_id("redirect") && !args.rules.redirects().all(|rule| rule.applies_to(&route)) {
             return Err(place.error_at(
                 "redirect",
@@ -116,7 +118,8 @@ impl Serve {
 }
 
 impl ReplicaOptions {
-    /// Drops the top-level choice of replicas if the section makes its own.
+    /// Clears the inherited options that select a driver, if the section has its own command, addresses or
+    /// image.
     fn forget_other_drivers(&mut self, section: &ArgMatches) {
         if ["replica_command", "replica_address", "docker_image"].iter().any(|id| section.contains_id(id)) {
             self.driver = None;

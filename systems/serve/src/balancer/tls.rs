@@ -56,7 +56,8 @@ impl Serve {
         Plan::new(&self.acme, hosts, files, self.common.listen, || self.state_directory())
     }
 
-    /// Replaces the runtime's advice to choose a higher port, which a certificate authority would not connect to.
+    /// Rewrites the error for a privileged port if ACME is enabled. The runtime advises choosing a higher port, but a
+    /// certificate authority would not connect to that port.
     pub(super) fn with_port_advice(&self, bound: ExitError) -> ExitError {
         if !self.acme.is_enabled() || !bound.sentence.contains("CAP_NET_BIND_SERVICE") {
             return bound;
@@ -94,7 +95,8 @@ impl Serve {
         if self.http2 {
             config.protocols.insert(0, "h2".into());
         }
-        // Any earlier version of an application may use TLS, so applications can always dial with it.
+        // With applications, outgoing TLS is always set up, because an earlier version may use it even if the configured
+        // one does not.
         if self.sections.is_some() || self.has_replica_tls()? {
             config.dial = Some(self.dial.config()?);
         } else if self.dial.is_given() {

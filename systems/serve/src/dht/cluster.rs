@@ -149,7 +149,7 @@ impl Report {
     fn collect(nodes: &mut Nodes<'_>, shard: Option<&str>) -> Result<Self, ExitError> {
         match (nodes.shard_map()?, shard) {
             (Some(map), Some(name)) => {
-                // The error is temporary, so that `--wait` waits for a shard that is being founded.
+                // Report an unknown shard as a temporary error, so that `--wait` waits for a shard that is being created.
                 let shard = find_shard(&map, name).map_err(|error| ExitError::unreadable(error.sentence))?;
                 nodes.of_shard(shard).status().map(Self::Shard)
             }

@@ -156,7 +156,7 @@ impl PortOptions {
     ) -> Result<Listeners, ExitError> {
         ports.check("--listen", listen, guard)?;
         let bind_at = |name, port, guard| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
-        // `--join` assumes the default link port, so a picked RESP port is usable only if that port is free too.
+        // `--join` derives a node's link port from its RESP port, so a RESP port is picked only if the derived port is free too.
         let with_link_port = |port| {
             if let (None, Some(link_port)) = (link_port, link_port_of(port)) {
                 bind_at("link", link_port, Guard::Key(true))?;

@@ -102,7 +102,8 @@ impl Loading {
 
     fn authenticate(&self, session: &mut Session, user: &[u8], password: &[u8]) -> Result<(), &'static str> {
         if !self.users.accepts(user, password) {
-            // The data of a replicated node may contain further users.
+            // A replicated node cannot know yet that the login is wrong, because the data that it is loading may define more
+            // users.
             return Err(if self.is_replica { LOADING } else { WRONGPASS });
         }
         session.is_authenticated = true;
@@ -207,7 +208,8 @@ impl StandIn for Loading {
             if name == b"POST" || name == b"HOST:" {
                 return false;
             }
-            // A Sentinel never loads data, so its clients do not expect `LOADING`. They do try the next address after a lost connection.
+            // Disconnect Sentinel clients, which makes them try their next address. They do not expect `LOADING`, because a real
+            // Sentinel never loads data.
             if self.is_replica && matches!(&name[..], b"SENTINEL" | b"SUBSCRIBE" | b"PSUBSCRIBE") {
                 return false;
             }

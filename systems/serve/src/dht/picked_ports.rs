@@ -11,7 +11,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// The number of free ports to try. An attempt fails if another program takes the port first, or has its link port.
+/// The number of free ports to try. An attempt fails if another program takes the port first. For a RESP port, it also fails if
+/// the corresponding port for links between nodes is in use.
 const ATTEMPTS_MAX: usize = 10;
 
 /// The file has one line of `NAME PORT` for each port.
@@ -42,7 +43,7 @@ impl PickedPorts {
         let previous = self.ports.get(name).copied();
         let mut candidates =
             previous.into_iter().chain(free_ports::find(listen, range.clone()).take(ATTEMPTS_MAX));
-        // If no candidate works, the last attempt provides the error.
+        // If no candidate works, try the first port of the range, to get an error that can be reported.
         let at = candidates.find_map(|port| bind(port).ok()).map_or_else(|| bind(range.start), Ok)?;
         self.has_changed |= self.ports.insert(name.to_owned(), at.port()) != Some(at.port());
         Ok(at)

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// Options that take a single comma-separated list instead of being repeated.
 const COMMA_LISTS: &[&str] = &["client-output-buffer-limit", "cores", "health-status"];
 
-/// The name of the table that holds the sections, and the only program that has them.
+/// The name of the TOML table that holds the `[app.NAME]` sections. Only `PROGRAM_WITH_SECTIONS` accepts them.
 pub(super) const SECTIONS: &str = "app";
 const PROGRAM_WITH_SECTIONS: &str = "balancer";
 
@@ -183,7 +183,7 @@ fn unknown(command: &Command, subcommand: &str, name: &str, lines: &Lines) -> St
     format!("there is no option {name:?}{line}{nearest}")
 }
 
-/// Returns the end of a message with the similar option that clap suggests when it rejects this command line.
+/// Returns `; did you mean NAME?` if clap rejects `args` and suggests a similar option. Otherwise returns an empty string.
 pub(crate) fn suggestion(command: &Command, args: &[&str]) -> String {
     let refused = command.clone().try_get_matches_from(args).err();
     let nearest = refused.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg));

@@ -62,7 +62,8 @@ impl JobSettings {
     }
 }
 
-/// Identifies the running kernel, the PID namespace and the user. /proc may hide the processes of other users.
+/// Returns a text that is equal for two nodes only if they see the same process IDs. It identifies the running kernel,
+/// the PID namespace and the user. The user matters because `/proc` may hide the processes of other users.
 fn pid_space() -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let namespace = fs::read_link("/proc/self/ns/pid").ok()?;

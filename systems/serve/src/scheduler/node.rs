@@ -92,7 +92,8 @@ impl NodeOptions {
                 "node {id} of --cluster must be started with: scheduler {subcommand}"
             )));
         }
-        // At a restart, an unknown name may belong to a node that has been removed.
+        // At the first start, all host names must resolve. At a restart, only this node's name must, because the other entries
+        // may belong to nodes that have been removed.
         let is_new = !self.common.data.as_deref().is_some_and(join::has_data);
         let mut needed = self.cluster.iter().filter(|node| is_new || node.id == id);
         match needed.find_map(|node| node.unresolved.as_ref()) {

@@ -248,7 +248,8 @@ fn nodes(args: &Up, ports: &mut Ports, directory: &DataDirectory) -> Result<Vec<
     let workers = (0..args.workers).map(|worker| first.map(|first| first.saturating_add(2 + worker)));
     let wanted = std::iter::once(first).chain(workers).chain([fixed(args.log_port, 3003)]);
     let kind = |id| if id == args.workers + 2 { NodeKind::Log } else { NodeKind::Server };
-    // A removed node stays in `--cluster`, but another node may have taken its ports.
+    // A removed node must still be listed in `--cluster`. It gets free ports, because another node may have taken its old
+    // ones.
     let mut assign =
         |id, port: Option<u16>| ports.fixed_or_free(port.filter(|_| !directory.is_removed(id, kind(id))));
     let http = (1..).zip(wanted).map(|(id, port)| assign(id, port)).collect::<Result<Vec<_>, _>>()?;
@@ -368,7 +369,8 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         std::process::id()
     );
     let _ = READY.set(line);
-    // The page has no certificates with which to dial nodes that require TLS.
+    // If nodes require TLS, the page keeps to the nodes that `up` has started, because it has no certificates with which to
+    // dial other members.
     let follows_members = !bound.requires_tls();
     serve(common, config, all_tokens, follows_members, bound.into_addresses(), Some(supervisor))
 }

@@ -87,7 +87,8 @@ impl Drop for Program {
     }
 }
 
-/// Returns a port that no other test takes while this process runs. The range and the claim are those of `scripts/clients/_ports.py`.
+/// Returns a port that no other test takes while this process runs. The port is claimed by binding an abstract Unix socket that
+/// is named after it. `scripts/clients/_ports.py` uses the same range and the same socket names.
 pub(crate) fn free_port() -> u16 {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").expect("this is Linux");
     let ephemeral: u16 =

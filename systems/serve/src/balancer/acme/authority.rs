@@ -124,8 +124,9 @@ impl Authority {
     }
 }
 
-/// The first call records the response to the challenge. The second call asks for the validation, because by then the
-/// response is stored and the cores serve it.
+/// Advances the HTTP-01 challenge, which takes two calls. The first call records the response to the challenge. The
+/// second call asks the authority to validate it, because only by then is the response stored and served by the
+/// cores.
 async fn advance_challenge(order: &mut Order, pending: &mut PendingOrder) -> Result<(), Failure> {
     if pending.is_submitted || order.state().status != OrderStatus::Pending {
         return Ok(());

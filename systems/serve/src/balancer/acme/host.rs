@@ -1,4 +1,5 @@
-//! One host's certificate, and the step that brings it closer to the next one.
+//! One host's certificate, and the steps that obtain or renew it. The `acme` module describes how an order is split
+//! into steps.
 
 use super::authority::Authority;
 use super::schedule::{self, Failure, Millis, Progress, SECOND};
@@ -29,7 +30,8 @@ impl Host {
             Self { name: name.into(), certificate, progress: Progress::default(), is_retry_requested: false };
         if host.needs_certificate() {
             host.progress = store.progress(name);
-            // Another process may be in the middle of a step. The first step rereads the back-off under the lock.
+            // The stored back-off may be provisional, because another process may be in the middle of a step. Ignoring
+            // it here is safe, because this process's first step reads it again under the lock.
             host.progress.skip_back_off();
         }
         host
@@ -64,7 +66,8 @@ impl Host {
     pub(super) fn step(&mut self, authority: &Authority) {
         let failures = self.progress.failures;
         if let Err(why) = self.step_under_lock(authority) {
-            // The stored count cannot grow while the disk fails.
+            // The step may have loaded the stored failure count, which cannot grow while writes fail. Restore the
+            // count from memory, so that the back-off still grows.
             self.progress.failures = failures;
             self.fail(Failure::Temporary(why), 0);
         }

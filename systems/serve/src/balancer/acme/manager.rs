@@ -31,7 +31,8 @@ struct State {
     authority: Option<Arc<Authority>>,
     hosts: BTreeMap<String, Host>,
     unavailable: BTreeMap<String, &'static str>,
-    /// The thread applies this request between steps, because the result of a running step would overwrite it.
+    /// Whether failing hosts should be retried now. The thread ends their back-off between steps, because the result of a
+    /// running step would overwrite a change that was made during the step.
     is_retry_requested: bool,
     is_stopped: bool,
 }

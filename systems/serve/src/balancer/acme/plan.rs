@@ -29,7 +29,8 @@ pub(in crate::balancer) struct Plan {
 }
 
 impl Plan {
-    /// Sorts the `hosts`, which are in lower case, and logs why any of them gets no automatic certificate.
+    /// Decides which of the `hosts` get automatic certificates, and logs the reason for each host that does not. The
+    /// names must be in lower case.
     pub(in crate::balancer) fn new(
         options: &AcmeOptions,
         hosts: BTreeSet<String>,

@@ -12,7 +12,8 @@ pub(super) const SECOND: Millis = 1000;
 const TEMPORARY_DELAY: Millis = 2 * SECOND;
 /// The first delay after a refusal. It is longer, because authorities limit the number of failed validations.
 const REFUSAL_DELAY: Millis = 30 * SECOND;
-/// Limits the two delays to about 17 minutes and about 4 hours.
+/// The delay doubles with each failure, at most this many times. It thus reaches about 17 minutes for temporary
+/// failures, and about 4 hours for refusals.
 const DOUBLINGS_MAX: u32 = 9;
 /// The delays are shortened so that this many attempts fit into the last third of a certificate's lifetime.
 const RENEWAL_ATTEMPTS_MIN: i64 = 10;
@@ -53,7 +54,8 @@ pub(super) struct Progress {
     pub(super) order: Option<PendingOrder>,
     /// No step is taken during this period. If the clock is set back to before its start, the pause is over too.
     pause: Range<Millis>,
-    /// The end of the part of the pause that the authority has demanded.
+    /// The time until which the authority's `Retry-After` header forbids requests. This part of the pause is never
+    /// skipped.
     retry_after: Millis,
 }
 
@@ -111,7 +113,7 @@ impl Progress {
         self.order = order;
     }
 
-    /// Extends the pause that has just been scheduled to the delay in a `Retry-After` header.
+    /// Makes the pause that has just been scheduled last at least `delay`, which comes from a `Retry-After` header.
     pub(super) fn wait_at_least(&mut self, delay: Millis) {
         self.retry_after = self.pause.start + delay.min(RETRY_AFTER_MAX);
         self.pause.end = self.pause.end.max(self.retry_after);

@@ -1,7 +1,8 @@
 //! Stores the recent output of each application in two files, with one JSON object per line.
 //!
-//! A full file replaces the older one. A position consists of a file's inode number and an offset, so it stays valid
-//! when that file is renamed, and in another process.
+//! When the current file is full, it is renamed to replace the older file. A reader's position consists of a file's
+//! inode number and an offset, so the position stays valid after that rename, and can be used by another balancer
+//! process.
 
 use crate::balancer::access_log::lock;
 use crate::logs::{self, Level};
@@ -19,7 +20,8 @@ const FILE_MAX: u64 = 2 << 20;
 #[derive(Debug)]
 pub(super) struct OutputLog {
     directory: PathBuf,
-    /// This lock keeps two threads from rotating the same file, and a reader from opening one file twice.
+    /// This lock keeps two threads from rotating the same file. A reader holds it while opening both files, because
+    /// a rotation in between would make it open the same file twice.
     rotation: Mutex<()>,
     warning: Once,
 }

@@ -42,7 +42,8 @@ impl<'a> Nodes<'a> {
     pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, ExitError> {
         self.first_answer(|nodes, address| match nodes.call(address, &["SHARDING", "STATUS"], TIMEOUT)? {
             Ok(map) => Ok(Some(map)),
-            // The other command has the better error message if the node is loading or needs a password.
+            // The node may also have refused because it is loading or needs a password. `ask` sends `REPLICATION STATUS`, and
+            // turns those cases into clear errors.
             Err(_) => nodes.ask(address).map(|_| None),
         })
     }
@@ -104,7 +105,7 @@ impl<'a> Nodes<'a> {
         if first.is_from_leader() {
             return Ok(first);
         }
-        // A node that is cut off from the others does not know that they have a leader, so all members are candidates.
+        // Ask all other members, because the first node may be cut off from them and not know that they have a leader.
         let mut others: Vec<_> = first.members.iter().filter(|member| member.node != first.node).collect();
         others.sort_by_key(|member| (first.leader != Some(member.node), !member.reachable));
         for member in others {

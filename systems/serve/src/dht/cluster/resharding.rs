@@ -195,7 +195,8 @@ fn watch(nodes: &mut Nodes<'_>, id: u64) -> Result<Operation, ExitError> {
                     .iter()
                     .filter(|running| running.id == id)
                     .for_each(|running| progress.show(running));
-                // A node that is cut off from the coordinator would never report the end.
+                // If this node knows no leader of the coordinating shard, poll another node. This one may be cut off, and would
+                // then never report the end of the operation.
                 if map.named(&map.coordinator).is_none_or(|shard| shard.leader.is_none()) {
                     nodes.prefer_next();
                 }

@@ -134,7 +134,7 @@ impl Status {
         }
     }
 
-    /// `shard` is the name by which the operator has selected these members.
+    /// Formats the status as a table. If the operator has selected a shard, `shard` is its name, which appears in the title.
     pub(super) fn table(&self, shard: Option<&str>) -> String {
         if self.members.is_empty() {
             return "The node has no cluster.".to_owned();

@@ -101,7 +101,8 @@ impl Connection {
         Ok(self.call(&[b"SHARDING", b"STATUS"], json::<ShardMap>)?.ok().filter(|map| map.shards.len() > 1))
     }
 
-    /// Whether the connection reaches only a share of the keys. It fails if the same node has another port that reaches all shards.
+    /// Returns whether the server is in cluster mode, in which the connection reaches only some of the keys. Fails for the
+    /// cluster client port of a sharded dht, because the same node's ordinary port reaches all shards.
     pub(super) fn check_cluster_mode(&mut self) -> Result<bool, ExitError> {
         let mode = self.call(&[b"INFO", b"server"], |reply| match reply {
             Reply::Bulk(text) => Some(String::from_utf8_lossy(text).contains("_mode:cluster")),
@@ -109,7 +110,7 @@ impl Connection {
         })?;
         let is_cluster = match mode {
             Some(is_cluster) => is_cluster,
-            // HELLO needs no permission, but old servers lack it.
+            // INFO was refused, so try HELLO, which needs no permission. It is only the fallback, because old servers lack it.
             None => self.call(&[b"HELLO", b"2"], |reply| match reply {
                 Reply::Array(fields) => fields.iter().any(|field| matches!(field, Reply::Bulk(b"cluster"))),
                 _ => false,

@@ -58,8 +58,9 @@ pub struct Options {
 
 /// Imports the input, and writes a summary to standard error.
 ///
-/// # Errors Status 5 if the input is unreadable, truncated or damaged. In that case, no key has been changed. The status is also
-/// 5 if the connection to the server is lost, or if anything was left out or refused.
+/// # Errors
+/// Status 5 if the input is unreadable, truncated or damaged. In that case, no key has been changed. The status is also 5 if
+/// the connection to the server is lost, or if anything was left out or refused.
 pub fn run(options: &Options) -> Result<(), ExitError> {
     let access = Access::new(&[&options.to], options.auth_file.as_deref(), &options.dial)?;
     let connect = || Connection::open(&options.to, &access);

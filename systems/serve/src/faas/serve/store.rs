@@ -92,7 +92,8 @@ impl StoreOptions {
                 use --store-password-file, or put the URL in RINGWISE_STORE";
             logs::say(Level::Warn, warning);
         }
-        // This is no error, because the Python client and workers read the same environment variables.
+        // This is only a warning, because the TLS options may come from environment variables that are meant for the Python
+        // client or for workers.
         if self.dial.is_given() && !url.is_tls() {
             logs::say(
                 Level::Warn,

@@ -30,8 +30,8 @@ fn keep_for_dialling(settings: &mut [Setting]) {
     }
 }
 
-/// Removes the settings that would have no effect in Redis, and returns their names. A file that names its certificate with `tls-cert`
-/// follows the rules of the command line instead.
+/// Removes the TLS settings that would have no effect in Redis, and returns their names. Redis's rules are not applied to a file
+/// that uses dht's own option `tls-cert`. Its settings mean the same as on the command line.
 ///
 /// # Errors
 /// Returns a message if TLS is on, and a setting is missing or unsupported.

@@ -102,7 +102,8 @@ pub(in crate::scheduler) fn apply(args: &Apply) -> Result<(), ExitError> {
 
 fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {
     let given = args.name.as_deref().or_else(|| Some(document.top.get("name")?.text()));
-    // The name of a pipe, such as /dev/fd/63, would be the same for unrelated files.
+    // Only a regular file provides a default name. The name of a pipe, such as /dev/fd/63, would be the same for
+    // unrelated inputs.
     let stem = args.file.file_stem().filter(|_| args.file.is_file()).map(|stem| stem.to_string_lossy());
     let name = given.or(stem.as_deref()).ok_or("the input has no name")?;
     check_name(name).map(|()| name.to_owned())

@@ -148,7 +148,7 @@ fn detect_user_column(file: &Path, text: &str, accounts: &[Account<'_>]) -> bool
     let may_be_user = |(word, rest): (&str, &str)| {
         !word.contains(['/', '=', '$']) && !rest.is_empty() && !rest.starts_with(['-', '>'])
     };
-    // Some accounts, such as `mail` and `sync`, have the names of common commands.
+    // Accounts such as `mail` and `sync` are no evidence of a user column, because common commands have the same names.
     let is_user = |(word, _): (&str, &str)| {
         accounts.iter().any(|account| account.name == word)
             && !["backup", "lp", "mail", "man", "sync", "halt", "shutdown"].contains(&word)

@@ -143,7 +143,7 @@ pub(super) fn upload(server: &Server, base: &Path, paths: &[PathBuf]) -> Result<
 
 /// Sends all chunks, and returns the ID of their set.
 fn send_chunks(server: &Server, upload: &str, packer: Packer) -> Result<String, ExitError> {
-    // An error replaces the packer, which stops all threads.
+    // A thread that fails replaces the packer with its error. The other threads then get no more chunks, and stop.
     let shared = Mutex::new(Ok(packer));
     let lock = || shared.lock().expect("no uploader panics");
     let send = || loop {

@@ -30,7 +30,8 @@ const AFTER_FILE: [&str; 19] = [
     "wait",
 ];
 
-/// If the command line is a `submit` with any other of its options after the file, inserts `--` before that option.
+/// Inserts `--` before the first option of `submit` that follows the file and is not in `AFTER_FILE`, so that the
+/// option goes to the job. The command lines of other subcommands are left unchanged.
 pub(in crate::scheduler) fn protect_job_arguments(program: &Command, words: &mut Vec<OsString>) {
     let is_submit = words.get(1).is_some_and(|word| word == "submit");
     let Some(submit) = program.find_subcommand("submit").filter(|_| is_submit) else { return };

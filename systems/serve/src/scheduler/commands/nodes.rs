@@ -157,8 +157,9 @@ fn wait_for_removal(server: &Server, reply: &Value) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Reports the progress of a node until `is_done` holds for it or it is no longer listed. Returns whether it is listed.
-/// `reply` is the response to the change. If `server` fails, which it does when it is removed, the other members are asked.
+/// Reports the progress of a node until `is_done` holds for it or it is no longer listed. Returns whether it is still
+/// listed. `reply` is the response to the change. If `server` stops responding, for example because it is the removed node,
+/// the other members are polled instead.
 fn watch(
     server: &Server,
     reply: &Value,

@@ -56,7 +56,8 @@ impl JoinOptions {
         !self.join.is_empty()
     }
 
-    /// These options are not refused with `--cluster`, because their variables may be set for another program.
+    /// Warns about the options that `--cluster` ignores. They are not errors, because they may come from environment
+    /// variables that are meant for another program.
     pub(super) fn warn_of_unused_options(&self) {
         if self.port.is_some() || self.link_port.is_some() || self.advertise.is_some() {
             logs::say(logs::Level::Warn, "--port, --link-port and --advertise are ignored with --cluster");

@@ -65,7 +65,7 @@ impl<W: Write> Export<'_, W> {
         {
             return Err(unreadable(error));
         }
-        // A scan of several shards visits every slot, even in an empty database.
+        // Skip an empty database, because a scan of several shards would still visit every slot.
         if self.source.server.call(&[b"DBSIZE"], |reply| matches!(reply, Reply::Integer(0)))? {
             return Ok(());
         }
@@ -124,8 +124,9 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
 
 /// Returns the databases that may have keys.
 fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
-    // A replicated node passes reads to its leader, but its INFO describes its own copy of the data, which may be incomplete.
-    // It also lacks the other shards. Only such a node knows this command, so NOPERM identifies it too.
+    // INFO lists the databases, but a replicated node's INFO covers only its own copy of one shard, which may be incomplete.
+    // Such a node passes reads to its leader, so all its databases are tried instead. Only a replicated node knows
+    // `REPLICATION STATUS`, so both a success and NOPERM identify it.
     if server
         .call(&[b"REPLICATION", b"STATUS"], error_text)?
         .is_some_and(|error| !error.starts_with("NOPERM"))

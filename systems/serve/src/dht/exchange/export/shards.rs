@@ -33,7 +33,8 @@ pub(super) fn copy(map: &ShardMap, access: &Access<'_>, output: impl Write) -> R
     file.finish().map_err(unwritable)
 }
 
-/// Connects to the leader of a shard, and checks that no slot has moved since `map`. A leader knows of an operation before it gives up a slot.
+/// Connects to the leader of a shard, and checks that no slot has moved since `map` was read. Asking the leader is enough,
+/// because it learns of a rebalance or a drain before it gives up a slot.
 fn connect(shard: &Shard, map: &ShardMap, access: &Access<'_>) -> Result<Connection, ExitError> {
     let mut problem = "it has no reachable leader".to_owned();
     for member in shard.candidates() {
@@ -49,7 +50,7 @@ fn connect(shard: &Shard, map: &ShardMap, access: &Access<'_>) -> Result<Connect
                 && current.named(&shard.name).is_some_and(|own| own.leader == Some(member.node))
         };
         let Some(current) = server.shard_map()?.filter(is_from_leader) else { continue };
-        // A leader may not have learned yet that the last operation has ended.
+        // Compare the IDs of operations, because this leader may still list an operation as running that `map` shows as ended.
         let newest = current.operation.as_ref().or(current.last_operation.as_ref());
         if map.operation.is_some()
             || newest.map(|known| known.id) > map.last_operation.as_ref().map(|last| last.id)

@@ -64,7 +64,8 @@ impl Replay {
         if is(0, "FUNCTION") {
             match words {
                 [_, _, .., code] if is(1, "LOAD") => load_library(&mut self.loader, code, report),
-                // A library that was left out cannot be deleted, and has already been reported.
+                // Errors are ignored. Deleting a library fails if the import has left it out, and that has already been
+                // reported.
                 [_, _, _] if is(1, "DELETE") => _ = self.loader.execute(words),
                 _ => self.loader.execute(words)?,
             }

@@ -195,7 +195,8 @@ impl<'a> Converter<'a> {
         Ok(false)
     }
 
-    /// Handles a line of another user. On a node of root, the command must not gain root's privileges.
+    /// Handles a line whose user is not the node's user. If the node runs as root, the command is wrapped in
+    /// `runuser`, so that it does not gain root's privileges. Otherwise this function only adds a warning.
     fn switch_user(&mut self, job: &mut Job<'a>, user: &'a str) {
         let own = &self.source.user;
         if own != "root" {

@@ -63,7 +63,8 @@ pub(super) fn job_names(entries: &[(&str, &str)]) -> Vec<String> {
     stems.iter().zip(entries).map(name).collect()
 }
 
-/// The standard library's hash may change between releases, which would rename jobs.
+/// Computes the FNV-1a hash. The standard library's hash is not used, because it may change between releases and so
+/// rename jobs.
 fn fnv1a(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
