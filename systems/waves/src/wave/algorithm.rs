@@ -32,7 +32,7 @@ pub enum WaveEvent {
     Sent(WaveId, UnitId, UnitId, MessageKind),
 }
 
-/// A wave's state for one edge.
+/// A wave's state for one edge, which is one unit's end of a link.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EdgeState {
     /// The number of algorithm messages sent over this edge. It saturates at `u16::MAX`.
@@ -119,7 +119,8 @@ pub(super) trait WaveAlgorithm: core::fmt::Debug + Send {
     /// Starts the wave at a unit. Does nothing if the unit is already taking part.
     fn start(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>);
 
-    /// Handles a message and its words, which a live unit has received over `edge`.
+    /// Handles a message that a live unit has received over `edge`. The words hold the message's variable-length
+    /// lists.
     fn receive(
         &mut self,
         local: LocalId,

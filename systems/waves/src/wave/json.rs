@@ -145,7 +145,8 @@ impl JsonCodec {
         object.to_string()
     }
 
-    /// Decodes a wave message and its words. Returns `None` if the value is not a valid wave message.
+    /// Decodes a wave message and the words of its variable-length lists. Returns `None` if the value is not a valid wave
+    /// message.
     pub(crate) fn read(
         &mut self,
         value: &Value,

@@ -22,7 +22,7 @@ pub enum MessageKind {
     Echo,
     /// The reply of a unit that started after the wave and takes no part in it.
     Late,
-    /// In Finn's algorithm, carries the new members of Inc, NInc and the given-up set.
+    /// In Finn's algorithm, carries the new members of Inc, NInc and the given-up set. `finn.rs` explains these sets.
     Sets,
     /// The sender is still waiting for others. Heartbeats do not count as messages of the algorithm.
     Heartbeat,

@@ -145,7 +145,7 @@ impl RunningWaves {
         true
     }
 
-    /// Handles a message and its words for a local unit.
+    /// Handles a message for a local unit. `words` holds the message's variable-length lists.
     pub fn receive(&mut self, message: &WaveMessage, words: &[Word], core: CoreState<'_>) {
         let (from, to) = (UnitId(message.from), UnitId(message.to));
         let Some(local) = core.partition.local(to) else { return self.dropped += 1 };
