@@ -41,7 +41,7 @@ impl Kind {
     }
 }
 
-/// Sets up a new Lua state, and returns the Lua function through which all scripts are called, which is `run` in `environment/sandbox.lua`.
+/// Sets up a new Lua state, and returns the function `run` of `environment/sandbox.lua`. All scripts are called through that function.
 pub(crate) fn install(lua: &Lua, kind: Kind, settings: &SharedSettings) -> Result<Function> {
     stack::install(lua)?;
     let globals = lua.globals();

@@ -13,7 +13,8 @@ use wire::resp::Version;
 
 const MEMORY_MAX_DEFAULT: usize = 1024 * 1024 * 1024;
 
-/// The time limit for the code of a library, which is about 30 ms of a simple loop. Redis allows 500 ms, but loading blocks a core.
+/// The time limit for loading a library, in calls of `Host::tick`. A simple loop reaches it after about 30 ms. Redis allows 500 ms, but
+/// this limit is lower because loading blocks a core.
 const LOAD_TICKS_MAX: u32 = 1000;
 
 /// The Lua states of one thread: one for scripts and one for functions. Each is created at its first use.

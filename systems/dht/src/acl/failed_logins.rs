@@ -1,4 +1,4 @@
-//! The key by which failed logins are counted.
+//! Identifies the address and the user name for which failed logins are counted.
 //!
 //! Failures are counted for each pair of an address and a user name, so a client cannot lock out another machine or another user. Names
 //! that do not exist are counted too, so that the limit does not reveal which users exist. Each core counts the failures of all cores.

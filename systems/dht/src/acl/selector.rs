@@ -22,7 +22,7 @@ pub(crate) struct RuleContext {
 }
 
 impl Default for RuleContext {
-    /// Grants no channels, and accepts any name.
+    /// Returns a context that grants no channels, and accepts any name of a command or category.
     fn default() -> Self {
         Self { grants_all_channels: false, check_name: |_| Ok(()) }
     }
@@ -153,7 +153,7 @@ impl Selector {
         self.has_all_channels || self.channels.iter().any(|pattern| glob_pattern::matches(pattern, channel))
     }
 
-    /// A pattern of PSUBSCRIBE must equal a pattern of the selector.
+    /// Whether PSUBSCRIBE may use the pattern `wanted`. It is compared literally with the selector's patterns, not matched against them.
     pub(crate) fn allows_channel_pattern(&self, wanted: &[u8]) -> bool {
         self.has_all_channels || self.channels.iter().any(|pattern| **pattern == *wanted)
     }

@@ -78,7 +78,7 @@ pub(crate) struct User {
     skips_sanitizing: bool,
     pub(crate) passwords: Vec<PasswordHash>,
     pub(crate) root: Selector,
-    /// The selectors in parentheses.
+    /// The additional selectors, which ACL rules write in parentheses.
     pub(crate) alternatives: Vec<Selector>,
 }
 

@@ -1,6 +1,7 @@
 //! The subcommands of ACL.
 //!
-//! The users are part of the stores, so the commands that read or change them are ordered, and replicated, like commands on keys.
+//! Each core's store has a copy of the users. Commands that read or change users are therefore ordered and replicated like commands on
+//! keys.
 
 use crate::acl::file;
 use crate::acl::selector::Selector;

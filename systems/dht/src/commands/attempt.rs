@@ -1,4 +1,4 @@
-//! The part of a blocking command that all such commands share.
+//! The logic that all blocking commands share.
 //!
 //! A blocking command is an ordinary function that is called again whenever one of its keys is ready. Each call is an [`Attempt`]. The
 //! function either [claims](Attempt::claim) the wait and then replies, or calls [`Attempt::block`].
@@ -21,7 +21,7 @@ pub(crate) enum Attempt<'a> {
         token: &'a WaitToken,
         /// Whether a key can be used on this core now.
         is_usable: &'a dyn Fn(&[u8]) -> bool,
-        /// Set to true when this attempt has taken the wait's token.
+        /// Set to true when this attempt has claimed the wait, so that no other core can end it.
         is_claimed: &'a mut bool,
     },
 }

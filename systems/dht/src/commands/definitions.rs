@@ -1,5 +1,5 @@
-//! The internal commands with which core 0 exchanges [definitions](crate::keyspace::definitions) with other shards. Their first argument is
-//! the number of a job, which they report when their effects are committed.
+//! The internal commands with which core 0 exchanges [definitions](crate::keyspace::definitions) with other shards. The first argument of
+//! each command is a job number. Once the command's effects are committed, core 0 receives that number in `Outbound::JobDone`.
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
@@ -36,7 +36,7 @@ fn run_job(
     keyspace: &mut Keyspace<'_>,
     job: impl FnOnce(&mut Keyspace<'_>) -> Result,
 ) -> Result {
-    // Core 0 repeats a job that is not reported.
+    // The job is skipped while changes are paused. Core 0 then receives no `JobDone`, and repeats the job later.
     if !keyspace.is_paused() {
         job(keyspace)?;
         keyspace.events().send_out(Outbound::JobDone(args.integer(1)? as u64));

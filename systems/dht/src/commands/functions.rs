@@ -1,7 +1,7 @@
 //! FCALL and FUNCTION. The engine runs the functions, because they call other commands.
 //!
-//! A cluster client sends FUNCTION LOAD, RESTORE and DELETE to every core or shard, although they share the libraries. For such a client,
-//! it is therefore not an error to load the same code again or to delete a library that is already gone.
+//! A cluster client sends FUNCTION LOAD, RESTORE and DELETE to every core or shard, although one request already changes the libraries of
+//! all of them. For such a client, it is therefore not an error to load the same code again or to delete a library that is already gone.
 
 use crate::commands::args::Args;
 use crate::commands::row::*;

@@ -200,7 +200,7 @@ fn idle_time(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>
 }
 
 fn reference_count(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    /// Redis shares one object among all keys that have one of these integers.
+    /// The integers for which Redis keeps one shared object, instead of one object per key.
     const SHARED: core::ops::Range<i64> = 0..10_000;
     describe_entry(args, keyspace, reply, |entry| {
         let number = wire::resp::integer(entry.as_bytes()).filter(|_| Type::of(entry) == Type::String);

@@ -122,7 +122,7 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
     }
 }
 
-/// Whether a request changes something that all shards share, so that the coordinator must execute it.
+/// Whether a request changes something that all shards share. Only one shard, the coordinator, may execute such a request.
 pub(crate) fn is_for_coordinator(command: &Command, words: &[&[u8]]) -> bool {
     match command.name.split_once('|') {
         Some(
@@ -141,7 +141,7 @@ pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
     matches!(command.name, "auth" | "hello") && words.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"))
 }
 
-/// Whether a channel or a pattern stands for Sentinel's events. The pattern `*` does so only for a client that has sent SENTINEL.
+/// Whether a channel or a pattern refers to Sentinel's events. The pattern `*` counts only if the client has sent a SENTINEL command.
 pub(crate) fn is_sentinel_topic(name: &[u8], is_sentinel_client: bool) -> bool {
     match name {
         b"*" => is_sentinel_client,

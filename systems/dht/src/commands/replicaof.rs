@@ -1,4 +1,4 @@
-//! Parses the commands that begin or end following a Redis server.
+//! Parses the commands that make this node start or stop replicating from a Redis server.
 
 use crate::commands::args::Args;
 use crate::commands::server_command::{RoleChange, ServerCommand};

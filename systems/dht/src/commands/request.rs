@@ -23,7 +23,8 @@ pub(crate) struct Request<'r> {
     pub(crate) database: u8,
     /// The slot of the key, if there is exactly one.
     pub(crate) slot: Slot,
-    /// The destination of the reply. Its ticket is valid only after a place for the reply has been reserved.
+    /// The destination of the reply. Its ticket, which identifies a place in the connection's reply queue, is valid only after that place
+    /// has been reserved.
     pub(crate) reply_to: ReplyTo,
     /// An earlier request of the same client had no reply yet when this one was read.
     pub(crate) is_pipelined: bool,

@@ -61,7 +61,7 @@ pub(crate) enum ProgramName {
     Function,
 }
 
-/// The stores that a command needs.
+/// The stores that a command needs. A store holds all keys of one core.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reach {
     /// The stores of all cores.

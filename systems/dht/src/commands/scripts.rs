@@ -40,7 +40,7 @@ const HELP: &[&str] = &[
     "    Returns this text.",
 ];
 
-/// Converts a digest that a client has sent, in either case.
+/// Parses a SHA-1 digest that a client has sent in upper or lower case.
 pub(crate) fn parse_sha(word: &[u8]) -> Option<Sha> {
     Sha::try_from(word).ok().map(|sha| sha.map(|digit| digit.to_ascii_lowercase()))
 }

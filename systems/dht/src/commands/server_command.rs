@@ -78,7 +78,7 @@ pub(crate) enum ServerCommand<'r> {
     },
 }
 
-/// A command that begins or ends following a Redis server.
+/// A command that makes this node start or stop replicating from a Redis server.
 #[derive(Debug)]
 pub(crate) enum RoleChange {
     Follow(Primary),
@@ -86,7 +86,7 @@ pub(crate) enum RoleChange {
     Promote,
     /// REPLICATION PROMOTE, which also accepts an incomplete copy.
     ForcePromotion,
-    /// The primary hands over its role, and has sent the stream with this ID up to `next_offset`.
+    /// The primary hands over its role to this node. It has sent the replication stream with this ID up to `next_offset`.
     TakeOver {
         id: Box<[u8]>,
         next_offset: u64,
@@ -110,7 +110,7 @@ pub(crate) enum AclCommand<'r> {
 /// A change of a replicated cluster that the operator requests.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterChange {
-    /// Makes this member the leader, or by default the voter with the longest log.
+    /// Makes this member the leader. With `None`, the voter with the longest log becomes the leader.
     Transfer(Option<u16>),
     Remove(u16),
     /// Starts a new cluster with this node as its only member, after the old cluster has lost its majority.
@@ -284,7 +284,7 @@ pub enum Query {
     SlowlogLen,
     ResetSlowlog,
     Latency(LatencyQuery),
-    /// The last survey of the keys, for the status page.
+    /// Requests the latest statistics about the keys, such as the largest and the most used keys, for the status page.
     KeySurvey,
     /// REPLICATION STATUS, which only core 0 answers.
     ClusterStatus,

@@ -122,7 +122,7 @@ fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     let key = args.key(1, keyspace);
     let options = SetOptions::parse(args, 2, Syntax::GetEx)?;
     get(args, keyspace, reply)?;
-    // As in Redis, a wrong time is an error only if the key exists.
+    // As in Redis, an invalid expiry time is an error only if the key exists.
     let Some(old_expiry) = keyspace.peek(key).map(|entry| entry.expiry) else { return Ok(()) };
     match options.expiry(args, keyspace.now_ms())? {
         Some(Expiry::At(expiry)) => keyspace.change_expiry(key, Some(expiry)),

@@ -134,7 +134,8 @@ const fn place_of(fingerprint: u64) -> usize {
     (fingerprint.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - PLACE_BITS)) as usize
 }
 
-/// An open-addressing table that maps fingerprints to command IDs, and the fingerprint of each command, indexed by ID.
+/// A pair of arrays. The first is an open-addressing table that maps fingerprints to command IDs. The second holds the fingerprint of each
+/// command, indexed by ID.
 static LOOK_UP: ([u16; 1 << PLACE_BITS], [u64; COUNT]) = {
     let (mut places, mut fingerprints) = ([EMPTY; 1 << PLACE_BITS], [0; COUNT]);
     let rows = &COMMANDS;

@@ -99,8 +99,8 @@ impl Users {
         table
     }
 
-    /// Returns the first plain-text credentials as a line. This node sends them to other nodes, which have the same
-    /// file.
+    /// Returns `user:password` for the first password that is not stored as a hash. This node uses that line to log in to other nodes,
+    /// which have the same `--auth-file`.
     pub(crate) fn first_line(&self) -> Option<Vec<u8>> {
         self.all
             .iter()
@@ -126,7 +126,7 @@ impl Users {
     }
 }
 
-/// Splits the credentials of a framed text login into a user name and a password. They have the line format of [`Users::read`].
+/// Splits a login of the framed text protocol into a user name and a password. The login has the line format of [`Users::read`].
 pub(crate) fn split_line(line: &[u8]) -> Option<(&str, &str)> {
     let found = auth::read(str::from_utf8(line).ok()?).ok()?;
     Some((found[0].name.unwrap_or(DEFAULT), found[0].secret))

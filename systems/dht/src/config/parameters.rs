@@ -183,7 +183,7 @@ pub(crate) fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) ->
 /// The maximum length of a core's SLOWLOG. An entry usually takes a few hundred bytes, and at most a few thousand.
 const SLOW_MAX: u32 = 65_536;
 
-/// Redis accepts no longer argument from a client that has not logged in.
+/// The maximum length of `masteruser` and `masterauth`, in bytes. Redis rejects longer arguments from a client that has not logged in.
 const CREDENTIAL_MAX: usize = 16 * 1024;
 
 /// Parameter names are truncated to this many bytes.

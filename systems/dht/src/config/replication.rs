@@ -25,7 +25,8 @@ pub struct Replication {
     pub host: Option<Box<str>>,
     /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
     pub(crate) tls_address: TlsAddress,
-    /// The link addresses of nodes whose cluster this node joins. If the list is empty, a node without a cluster creates one.
+    /// The `links` addresses of some nodes of the cluster to join. If the list is empty and this node is not in a cluster yet, it creates
+    /// one.
     pub join: Vec<Address>,
     /// The name of this node's shard, which must not be empty. A joining node creates the shard if the cluster has none with this name. With
     /// `None`, a node joins the shard of the node in `join`, and a new cluster's shard is named `main`.

@@ -14,7 +14,7 @@ use core::time::Duration;
 pub struct FullConfig {
     /// The part that a [`Dht`](crate::Dht) also has.
     pub base: Config,
-    /// The further settings.
+    /// The settings that `base` has no fields for.
     pub settings: Settings,
     /// The TLS settings of the client ports.
     pub tls: TlsSetup,
@@ -27,7 +27,7 @@ pub struct FullConfig {
 }
 
 impl FullConfig {
-    /// Combines the two parts.
+    /// Creates a configuration from `base` and `settings`.
     #[must_use]
     pub fn new(base: Config, settings: Settings) -> Self {
         Self {

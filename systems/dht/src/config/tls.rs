@@ -10,9 +10,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct TlsSetup {
     /// The port on which TLS clients are accepted. It is the port of [`Config::resp`] if there is no plain port.
     pub port: Option<u16>,
-    /// The address that TLS clients get for this node.
+    /// The address of this node that is announced to TLS clients.
     pub announced: TlsAddress,
-    /// The addresses that TLS clients get for the entries of [`Config::nodes`].
+    /// For each entry of [`Config::nodes`], the address that is announced to TLS clients.
     pub nodes: Vec<TlsAddress>,
     /// Whether requests are forwarded to static nodes over TLS.
     pub dials_nodes: bool,

@@ -22,14 +22,16 @@ pub(crate) fn apply(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
         effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
         table.free_some(usize::MAX);
     })?;
-    // Every released batch of slots outdates the whole index of field expiries, so that index is rebuilt only after the recovery.
+    // Free the removed data, but do not rebuild the index of field expiries until recovery has ended. The index would otherwise be rebuilt
+    // once for every batch of slots that has left the shard.
     while store.free_some_data() {}
     Some(())
 }
 
 /// Like [`apply`], on a running follower. Removed data is freed later, in steps.
 ///
-/// A leader has no per-core ports, so it always flushes a database on all cores at once. The slots of a flush can therefore be ignored.
+/// The slots that a flush lists are ignored here. A flush covers only some slots if it arrived at a per-core port, and a leader has no such
+/// ports.
 pub(crate) fn apply_on_follower(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
     apply_with(effects, store, |store, database, _| {
         if !store.databases.table(database).is_empty() {

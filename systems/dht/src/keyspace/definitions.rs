@@ -1,10 +1,11 @@
 //! Keeps the *definitions*, which are the users, the function libraries and the loaded scripts, equal on all shards.
 //!
-//! Only the coordinator changes users and libraries. It numbers each change, and sends its effects to the other shards after the commit.
-//! Whenever a shard links to the coordinator, both send all their definitions, and the higher number wins. The coordinator has the lower
-//! number only if `dht cluster recover` has lost its latest changes.
+//! Only one shard, the *coordinator*, changes users and libraries. Each change increments a version number, and its effects are sent to the
+//! other shards once they are committed. Whenever a shard connects to the coordinator, the two exchange all their definitions and keep
+//! those with the higher version. The coordinator has the lower version only if it lost its latest changes in a `dht cluster recover`.
 //!
-//! Any shard may load a script, because loads commute. Sets of scripts are merged, unless one of them has seen more SCRIPT FLUSH commands.
+//! Any shard may load a script, because the order of loads does not matter. Two shards merge their scripts if they have seen the same
+//! number of SCRIPT FLUSH commands. Otherwise the scripts of the shard that has seen more flushes win.
 //!
 //! An *update* is one byte for its [`Kind`], the sender's version, and effects. Installing an update twice has no further effect. Every
 //! method needs a keyspace with the stores of all cores.
@@ -26,7 +27,8 @@ enum Kind {
     Change = 1,
     /// All definitions of a shard that is not the coordinator.
     Copy = 2,
-    /// All definitions of the coordinator. They also replace those of the same version, because its configured users may have changed.
+    /// All definitions of the coordinator. They replace the receiver's definitions even if the versions are equal, because the users in the
+    /// coordinator's configuration can change without a new version.
     Original = 3,
 }
 
@@ -74,7 +76,8 @@ impl Keyspace<'_> {
     pub(crate) fn share_definitions(&mut self, to: ShardId) {
         let is_coordinator = self.journal.events.shard_role == ShardRole::Coordinator;
         if is_coordinator && self.programs().version.changes == 0 {
-            // Changes from before the second shard count as one, so that they outrank a coordinator that is later recovered without data.
+            // Changes were not counted while the cluster had only one shard. If there were any, start at version 2. These definitions then
+            // win if the coordinator is later recovered without its data and starts again at version 1.
             let has_changes = self.users().snapshot().is_some() || self.programs().libraries.iter().len() > 0;
             self.change_version(|version| version.changes = 1 + u64::from(has_changes));
         }
@@ -102,7 +105,7 @@ impl Keyspace<'_> {
         let own = self.programs().version.changes;
         let applies = match kind {
             Kind::Script => false,
-            // A shard that has missed an earlier change is about to receive all definitions.
+            // A shard that has missed an earlier change ignores this one, because it is about to receive all definitions.
             Kind::Change => own > 0 && sent.changes == own + 1,
             Kind::Copy => sent.changes > own,
             Kind::Original => sent.changes >= own,
@@ -116,7 +119,7 @@ impl Keyspace<'_> {
             self.change_version(|version| version.changes = sent.changes);
         }
         self.merge_scripts(sent.script_flushes, &effects)?;
-        // The sender may have no link to some of the other shards.
+        // The coordinator forwards the update, because the sender may have no link to some of the other shards.
         if self.journal.events.shard_role == ShardRole::Coordinator && self.journal.changes != changes_before
         {
             self.journal.events.send_out(Outbound::Definitions { to: None, update: update.into() });
@@ -124,7 +127,8 @@ impl Keyspace<'_> {
         Some(())
     }
 
-    /// Whether a handover of the leadership or CLIENT PAUSE forbids the server's own changes for now.
+    /// Whether the server must postpone changes that no client has requested. This is the case during a leadership handover or CLIENT
+    /// PAUSE.
     pub(crate) fn is_paused(&self) -> bool {
         self.journal.are_removals_suspended
     }

@@ -98,7 +98,8 @@ pub(crate) enum Effect<'a> {
     Upstream(&'a [u8]),
     /// Installs an archived [ownership](super::ownership).
     SetOwnership(&'a [u8]),
-    /// Applies another shard's effects to the current import, which has then received `total` bytes of effects.
+    /// Applies another shard's effects to the slots that are being imported. `total` is the number of bytes of effects that the import has
+    /// received, including these.
     Import {
         total: u64,
         effects: &'a [u8],

@@ -29,7 +29,7 @@ pub(crate) enum Event {
     Outbound(Outbound),
 }
 
-/// An event for the broadcaster on core 0.
+/// An event for the broadcaster, which runs on core 0 and sends messages to the other shards.
 #[derive(Debug)]
 pub(crate) enum Outbound {
     Publication {
@@ -102,7 +102,7 @@ impl Events {
         receivers
     }
 
-    /// Like [`publish`](Self::publish), and also for the subscribers on other shards, which are not counted.
+    /// Like [`publish`](Self::publish), but also sends the message to the other shards. Their subscribers are not counted in the result.
     pub(crate) fn publish_everywhere(&mut self, kind: TopicKind, channel: &[u8], message: &[u8]) -> usize {
         let receivers = self.publish(kind, channel, message);
         if self.shard_role != ShardRole::Alone {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The bytes that a key costs besides its name: reference counts, rounding, and a place in half-full nodes of both trees.
+/// The memory that a key needs besides its name, in bytes. It covers reference counts, the allocator's rounding, and an entry in each of
+/// the two B-trees, whose nodes are assumed to be half full.
 const KEY_OVERHEAD: usize = 120;
 
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
-/// Once this many invalidations are pending for one core, all keys of its clients are invalidated instead.
+/// Once this many invalidations are pending for one core, they are replaced by one invalidation of all keys for that core's clients.
 const PENDING_MAX: usize = 1 << 16;
 
 /// A client that has turned tracking on.
@@ -33,7 +33,7 @@ pub(crate) enum Invalidation {
 pub(crate) struct Invalidations {
     /// The number of cores of the node.
     pub(crate) cores: u16,
-    /// The cores whose clients have registered each broadcast prefix. Every core has a replica.
+    /// The cores whose clients have registered each broadcast prefix. Every core has a copy of this table.
     pub(crate) prefixes: Arc<Prefixes<CoreId>>,
     /// The client whose command is running, if it uses NOLOOP.
     pub(crate) writer: Option<Tracker>,
@@ -105,7 +105,8 @@ impl<M: Ord> Prefixes<M> {
         self.len() != count
     }
 
-    /// Returns the prefixes of a key with their members, longest first. Each search shortens the key, so unrelated prefixes cost little.
+    /// Returns the registered prefixes of a key with their members, longest first. Each look-up uses a shorter part of the key than the
+    /// previous one, so the number of look-ups is bounded by the key's length, however many prefixes are registered.
     pub(crate) fn matching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a BTreeSet<M>)> {
         let mut rest = Some(key);
         core::iter::from_fn(move || {

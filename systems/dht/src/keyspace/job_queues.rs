@@ -11,8 +11,8 @@ use crate::protocol::glob_pattern;
 use crate::values::list::End;
 use state::Slot;
 
-/// The grace period, counted in reviews, which are the periodic calls of `age_jobs`. A pop is not known to be committed until the job's
-/// second review, which leaves the client ten review intervals to receive the job.
+/// The grace period, counted in the periodic calls of `age_jobs`. A pop is known to be committed only by the second call after it, and its
+/// reply may be held back until then. The client has the remaining ten intervals to receive the job.
 const AGE_MAX: u8 = 12;
 
 impl Keyspace<'_> {
@@ -69,7 +69,8 @@ impl Keyspace<'_> {
     /// Requeues the pending jobs that earlier leaders popped. A job is dropped if its key now has another type.
     pub(crate) fn requeue_jobs(&mut self, is_unlocked: impl Fn(Slot) -> bool) {
         let term = self.journal.term;
-        // The term alone is not enough, because terms start again after the recovery from a lost majority.
+        // A job without an age was read from the log, so an earlier leader popped it. Comparing terms is not enough, because term numbers
+        // are reused after a cluster has been recovered from a lost majority.
         let inherited =
             self.stores[0].pending_jobs.select(|consumer, job| consumer.term != term || job.age.is_none());
         for (name, consumer) in inherited {

@@ -33,7 +33,8 @@ impl Keyspace<'_> {
 }
 
 impl Store {
-    /// Installs a new ownership. An import that ends is activated if its slots are now served, and is otherwise discarded.
+    /// Installs a new ownership. If that ends an import, the imported keys join this store, provided that the shard now serves their slots.
+    /// Otherwise they are discarded.
     pub(super) fn set_ownership(&mut self, new: Ownership) {
         let new = Arc::new(new);
         let old = replace(&mut self.ownership, new.clone());
@@ -121,7 +122,7 @@ impl Store {
         }
     }
 
-    /// Whether the snapshot of the node still lacks a part of its import.
+    /// Whether the node's snapshot has yet to copy some of the keys that were being imported when it began.
     pub(crate) fn is_copying_import(&self) -> bool {
         self.moving.import_copy.is_some()
             || self.moving.staging.as_ref().is_some_and(|staging| staging.snapshot.is_some())

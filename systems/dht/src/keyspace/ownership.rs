@@ -1,4 +1,5 @@
-//! The slots that a shard serves, and the batch of slots that it is receiving or has released.
+//! The slots that a shard serves, and the batch of slots that is moving to or from it. The target shard *imports* the keys of a batch. The
+//! source shard then *releases* the slots and stops serving them. Finally, the target *activates* the slots and starts serving them.
 //!
 //! Every change logs the whole new state as one effect, so the state is ordered with the data on every core, follower and snapshot. These
 //! types are stored on disk, so their layout never changes.
@@ -12,7 +13,7 @@ use state::Slot;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ownership {
-    /// Until a shard logs its ownership, the first shard has all slots, and any other shard has none.
+    /// Whether the shard has ever logged its ownership. Until then, the cluster's first shard has all slots, and any other shard has none.
     pub(crate) is_logged: bool,
     /// The slots that the shard does not serve. Its tables have no keys in them.
     pub(crate) absent: SlotRanges,
@@ -30,11 +31,12 @@ pub(crate) struct Import {
     pub(crate) move_id: u64,
     pub(crate) source: ShardId,
     pub(crate) slots: SlotRanges,
-    /// The source may release the slots at any moment, so their requests wait here instead of being redirected.
+    /// If true, the source may release the slots at any moment. Requests for these slots then wait on this shard instead of being
+    /// redirected.
     pub(crate) is_prepared: bool,
 }
 
-/// The release of a batch of slots. The source keeps it until the target has activated them.
+/// The record that a batch of slots was released. The source keeps this record until the target has activated the slots.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SlotRelease {
     pub(crate) target: ShardId,
@@ -42,7 +44,7 @@ pub(crate) struct SlotRelease {
     pub(crate) import: u64,
     /// The target is known to have committed this many bytes of the batch's effects.
     pub(crate) confirmed: u64,
-    /// All further effects of the batch.
+    /// The batch's effects after the first `confirmed` bytes.
     pub(crate) remainder: Vec<u8>,
 }
 

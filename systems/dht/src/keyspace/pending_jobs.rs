@@ -16,7 +16,8 @@ pub(super) struct Job {
     pub(super) database: u8,
     pub(super) end: End,
     pub(super) element: Box<[u8]>,
-    /// The number of reviews since this process popped the job, or `None` if the job was read from the log. It is not replicated.
+    /// The number of calls of `age_jobs` since this process popped the job, or `None` if the job was read from the log. The age is not
+    /// replicated.
     pub(super) age: Option<u8>,
 }
 
@@ -93,7 +94,8 @@ impl PendingJobs {
             .for_each(|(_, pending)| self.bytes -= pending.bytes);
     }
 
-    /// Adds the jobs of another shard. They get consumers of term 0, so that no client of this shard can confirm them.
+    /// Adds the jobs of another shard. Their `Consumer` gets the term 0, which matches no client of this shard, so no client can confirm
+    /// them by accident.
     pub(super) fn inherit(&mut self, other: Self) {
         for (key, pending) in other.keys {
             for (client, job) in (0..).zip(pending.jobs.into_values()) {

@@ -3,8 +3,8 @@
 use super::Keyspace;
 use state::{Entry, Slot};
 
-/// A page ends inside a slot only after it has visited this many keys of that slot. A position inside a slot is valid only for one table,
-/// so such a slot is scanned again from its start if it has moved or its leader has changed.
+/// A page of SCAN may end inside a slot only after it has visited this many keys of that slot. Ending there is avoided because a position
+/// inside a slot is valid only for one table. If the slot moves or the leader changes, the slot must be scanned again from its start.
 const WHOLE_SLOT_MAX: usize = 1000;
 
 /// The low bits of a position that a cursor omits. They are 0 unless a slot has millions of segments.
@@ -31,7 +31,7 @@ impl SlotCursor {
 }
 
 impl From<u64> for SlotCursor {
-    /// A scan that began before the cluster had several shards starts over.
+    /// Decodes a cursor. A cursor without `MARK` restarts the scan, because it dates from before the cluster had several shards.
     fn from(number: u64) -> Self {
         let number = if Self::is_marked(number) { number } else { 0 };
         Self {

@@ -78,7 +78,8 @@ pub(crate) struct Snapshot<O> {
     next: u64,
     /// The positions that were copied early, before the scan reached them.
     ahead: BTreeSet<u64>,
-    /// For each slot, one bit for each of the `sources` in which the slot is ignored. It is empty if no slot is ignored.
+    /// For each slot, a bit mask in which bit `n` means that the slot is ignored in `sources[n]`. The vector is empty if no slot is
+    /// ignored.
     skipped: Vec<u16>,
     /// The tables with the slots that have left the shard, by the position at which each slot starts.
     departed: BTreeMap<u64, Arc<Table>>,
@@ -147,7 +148,8 @@ impl<O: Output> Snapshot<O> {
         slots.slots().for_each(|slot| self.skipped[slot.index()] |= live);
     }
 
-    /// Keeps a table with slots that were removed from a database, if the snapshot needs it. The caller must then [skip](Self::skip) them.
+    /// Keeps `table` if the snapshot still needs it. The table holds slots that were removed from `database`. The caller must then
+    /// [skip](Self::skip) those slots.
     pub(super) fn adopt_slots(&mut self, database: u8, table: &Arc<Table>) {
         let Some(origin) = self.origin_of(database) else { return };
         let next = |slot: &Slot| table.occupied_from(Slot::new(slot.number() + 1)?);

@@ -29,7 +29,7 @@ const FREE_LATER_MIN: usize = 256 * 1024;
 const FREE_LATER_MAX: usize = 16;
 /// The number of segments of a removed table that one step frees. Each segment has at most 64 entries.
 const FREE_SEGMENTS: usize = 128;
-/// The number of keys of outdated indexes of field expiries that one step looks up.
+/// The number of keys that one step looks up while it rebuilds an index of field expiries.
 const REINDEXED_KEYS: usize = 256;
 
 /// Calls a closure with each snapshot of a store. This is a macro because the snapshots have different types.
@@ -94,7 +94,7 @@ pub(crate) struct Store {
 /// A store's part of the [slots that are moving](super::moving_slots) between shards.
 #[derive(Debug, Default)]
 pub(crate) struct Moving {
-    /// The copy of the slots that are being sent, and the attempt to which it belongs.
+    /// The copy of the slots that are being sent to another shard. `attempt` identifies the transfer for which the copy is made.
     pub(crate) outgoing: Option<Box<Snapshot<Effects>>>,
     pub(crate) attempt: u64,
     /// The keys of the current import.
@@ -102,7 +102,7 @@ pub(crate) struct Moving {
     /// The bytes of effects that the current import has received for all cores.
     pub(crate) imported_bytes: u64,
     pub(super) imported_bytes_at_snapshot: u64,
-    /// The staging store's part of the node's snapshot, if the import has ended before that part was complete.
+    /// The unfinished snapshot of a staging store whose import has ended. It is kept because it is a part of the node's snapshot.
     pub(super) import_copy: Option<Box<Snapshot<Effects>>>,
     /// The time of the last FLUSHDB or FLUSHALL. Only the first store records it.
     pub(crate) flushed_at: Option<WallTime>,
@@ -113,7 +113,8 @@ pub(crate) struct Moving {
 pub(super) struct Garbage {
     objects: Vec<Box<dyn Object>>,
     tables: Vec<Table>,
-    /// Indexes from before slots left or arrived. Their keys return to the store's indexes if they exist.
+    /// Indexes of field expiries that became outdated when slots left or arrived. Each of their keys that still exists is added to the
+    /// store's current index.
     indexes: Vec<FieldExpiries>,
 }
 

@@ -10,7 +10,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 /// A key is invalidated when it has this many clients. Otherwise a key that never changes would collect disconnected clients forever.
 const TRACKERS_MAX: usize = 1 << 16;
-/// The number of keys that one step of a sweep examines.
+/// The number of keys that one call of `sweep_some` examines.
 const SWEEP_KEYS: usize = 4096;
 
 /// The clients that track one key, in ascending order.
@@ -67,7 +67,8 @@ impl TrackedKeys {
         }
     }
 
-    /// Begins to invalidate all keys of slots that have left the shard. Slots that leave during a sweep share the next one.
+    /// Begins a sweep, which invalidates the tracked keys of slots that have left the shard. All slots that leave while a sweep is running
+    /// are combined into one further sweep.
     pub(crate) fn begin_sweep(&mut self, slots: &SlotRanges) {
         match self.sweeps.get_mut(1) {
             Some((waiting, _)) => *waiting = waiting.union(slots),

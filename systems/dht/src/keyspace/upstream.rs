@@ -53,7 +53,7 @@ impl Upstream {
         self.contents == Contents::Partial
     }
 
-    /// Records that a change of the primary was not applied.
+    /// Records that a write which the primary sent could not be applied.
     pub(crate) fn mark_outdated(&mut self) {
         if self.position().is_some() {
             self.contents = Contents::Outdated;

@@ -1,7 +1,7 @@
 //! The users of a store. Every store has the same users, because a command that changes them borrows all stores.
 //!
-//! A replicated node logs the changes, but not the users that its configuration defines. If no command has changed such a user, the
-//! operator can therefore still change its password by editing the configuration and restarting.
+//! A replicated node logs changes to the users, but does not log the users that its configuration defines. The operator can therefore
+//! change the password of a configured user by editing the configuration and restarting, unless a command has changed that user.
 
 use crate::acl::selector::RuleContext;
 use crate::acl::table::UserTable;
@@ -12,7 +12,8 @@ use std::sync::Arc;
 pub(crate) enum UserChange {
     /// Undoes all earlier changes, so that only the configured users exist.
     Reset,
-    /// Removes all users, and ignores those of the ACL file from now on. A `Set` of the default user must follow.
+    /// Removes all users, and ignores those of the ACL file from now on. A node without an ACL file keeps its configured users. A `Set` of
+    /// the default user must follow.
     Clear,
     Set(Arc<User>),
     Remove(Box<str>),
@@ -76,7 +77,8 @@ impl UserStore {
         [start].into_iter().chain(self.table.iter().cloned().map(UserChange::Set)).collect()
     }
 
-    /// Returns a store with exactly the described users. A user that is configured here with the same rules still counts as unchanged.
+    /// Returns a store with exactly the described users. If this node's configuration defines an identical user, the store reuses that
+    /// user, so that it is not logged as a change.
     pub(super) fn matching(&self, description: &[UserChange]) -> Self {
         let mut table = UserTable::default();
         for change in description {

@@ -14,8 +14,8 @@ impl Keyspace<'_> {
     pub(crate) fn change_users(&mut self, mut changes: Vec<UserChange>, request: Option<u64>) {
         let mut store = self.users().clone();
         if store.is_replicated {
-            // ACL SAVE changes the file of only one node. The first change therefore logs all users, so that no file can later bring
-            // back a deleted user.
+            // ACL SAVE updates the ACL file of only one node, so the files of the other nodes become stale. The first change therefore logs
+            // all users, so that a stale file cannot bring back a deleted user.
             if store.has_file && !store.is_cleared {
                 changes.splice(..0, replacement(store.table.iter().cloned()));
             }

@@ -34,7 +34,8 @@ impl WaitToken {
         self.0.load(Ordering::Acquire) != 0
     }
 
-    /// Takes the token for a client whose connection is closed, so that not even the first attempt of its command is made.
+    /// Takes the token for a client whose connection is closed. This also cancels the first attempt of its command, if that is still
+    /// pending.
     pub(crate) fn abandon(&self) {
         self.0.fetch_or(Self::ABANDONED, Ordering::AcqRel);
     }
@@ -80,7 +81,7 @@ pub(super) struct Queue {
     pub(super) awaits_deletion: bool,
     /// One bit for each database in which the key is marked as ready.
     pub(super) ready: u16,
-    /// One bit for each database in which a transaction is on its way to serve the waiters.
+    /// One bit for each database for which a transaction has been started to serve the waiters, but has not reached this key yet.
     pub(super) waking: u16,
 }
 

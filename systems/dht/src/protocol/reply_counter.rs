@@ -34,7 +34,7 @@ pub(crate) struct Scanned {
 pub(crate) struct ReplyCounter {
     is_framed: bool,
     position: Position,
-    /// The number of values of the current reply that have not begun, at any depth.
+    /// The number of values that the current reply has announced but not yet begun, summed over all levels of nesting.
     missing: u64,
     is_push: bool,
 }
@@ -45,7 +45,7 @@ enum Position {
     BeforeValue,
     /// Inside a value that ends at the next line break.
     InLine,
-    /// This many bytes before the end of a value.
+    /// Inside a value that ends after this many more bytes.
     InBytes(usize),
 }
 
@@ -126,7 +126,7 @@ fn line_length(bytes: &[u8]) -> Option<usize> {
     bytes.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
 }
 
-/// Reads a line such as `*3`. Returns the length of the line, and its number unless that is negative.
+/// Reads a line such as `*3`. Returns the length of the line and the number in it. A negative number is returned as `None`.
 fn read_length(bytes: &[u8]) -> Result<(usize, Option<u64>), Option<Farewell>> {
     let start = &bytes[..bytes.len().min(HEADER_MAX)];
     let used = line_length(start).ok_or((start.len() == HEADER_MAX).then_some(Farewell::Close))?;
@@ -138,7 +138,7 @@ fn read_length(bytes: &[u8]) -> Result<(usize, Option<u64>), Option<Farewell>> {
 mod tests {
     use super::*;
 
-    /// Sends the messages, each with the number of replies that it counts as, in pieces of every size.
+    /// Scans the messages in pieces of every size. Each message is paired with the number of replies that it must count as.
     fn check(is_framed: bool, messages: &[(&[u8], u64)]) {
         let mut stream: Vec<u8> = messages.iter().flat_map(|(bytes, _)| bytes.iter().copied()).collect();
         stream.push(Farewell::Retry as u8);

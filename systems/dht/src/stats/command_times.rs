@@ -35,7 +35,8 @@ impl CommandTimes {
         }
     }
 
-    /// Divides the time of a finished event among its commands. Returns their number and the last command.
+    /// Divides the time of a finished event among its commands. Returns the number of requests and the ID of the last
+    /// command.
     #[inline]
     pub(super) fn end_event(&mut self, took: Duration) -> (u64, Option<usize>) {
         let nanos = took.as_nanos() as u64;

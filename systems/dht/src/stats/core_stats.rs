@@ -8,7 +8,7 @@ use crate::stats::replicaof::ReplicaOfStatus;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The number of buckets in the histogram of log group sizes. Each covers twice the size of the previous one.
+/// The number of buckets in `CoreStats::log_groups`. Each bucket covers twice the range of the previous one.
 pub(crate) const LOG_GROUPS: usize = 16;
 
 const ERROR_CODES_MAX: usize = 128;
@@ -67,8 +67,8 @@ pub struct CoreStats {
     pub client_bytes: u64,
     pub evicted: u64,
     pub evicted_scripts: u64,
-    /// The jobs that were pushed back after a change of the leader, and those that were popped without a pending copy. CONFIG RESETSTAT
-    /// does not reset them.
+    /// This field counts the elements of `--job-queues` that were pushed back after a change of the leader. The next field counts those
+    /// that were popped without keeping a copy for that purpose. CONFIG RESETSTAT resets neither.
     pub requeued_jobs: u64,
     pub unprotected_jobs: u64,
     pub programs: ProgramStats,

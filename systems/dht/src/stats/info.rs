@@ -232,7 +232,7 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "log_facts_dropped", cores.iter().map(|stats| stats.log_undone).max().unwrap_or(0));
 }
 
-/// Formats the histogram of the sizes of groups that became durable together, keyed by lower bound: `1=5,2=9,64=700`.
+/// Formats the histogram of how many changes became durable together. Each bucket is named by its lower bound: `1=5,2=9,64=700`.
 fn group_sizes(cores: &[CoreStats]) -> String {
     let of = |kind| cores.iter().filter_map(|stats| stats.log_groups.get(kind)).sum::<u64>();
     let some = (0..LOG_GROUPS).map(|kind| (kind, of(kind))).filter(|(_, count)| *count > 0);

@@ -27,7 +27,8 @@ pub struct LinkCounters {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaOfStatus {
     pub upstream: Upstream,
-    /// False on the followers of a shard, where only `upstream` is meaningful.
+    /// Whether this node is the one that connects to the primary. It is false on the followers of a shard, where only
+    /// `upstream` is meaningful.
     pub is_receiver: bool,
     pub state: LinkState,
     pub error: Option<String>,
@@ -38,7 +39,8 @@ pub struct ReplicaOfStatus {
     pub lag_ms: u64,
     pub silent_seconds: u64,
     pub snapshot_read_bytes: u64,
-    /// The primary announces the size of its snapshot only if it has written a file.
+    /// The size of the primary's snapshot. The primary announces it only if it has written the snapshot to a file
+    /// first.
     pub snapshot_bytes: Option<u64>,
 }
 

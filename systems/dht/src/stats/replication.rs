@@ -1,4 +1,5 @@
-//! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Redis's offsets are log indexes here.
+//! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Where Redis reports a replication offset, this server
+//! reports a log index.
 
 use crate::config::replica_of::Primary;
 use crate::membership::discovery::{priority, run_id};

@@ -23,7 +23,7 @@ pub struct CoreRuntimeStats {
     pub turns: u64,
     /// Events handled. A batch of messages counts as one event.
     pub events: u64,
-    /// System calls that entered the ring.
+    /// Calls of `io_uring_enter`.
     pub enters: u64,
     pub completions: u64,
     pub parks: u64,

@@ -11,7 +11,7 @@ const WORD_BYTES_MAX: usize = 128;
 const COPY_MAX: usize = 256;
 /// The number of bytes copied from a request that is likely to be slow.
 const LONG_COPY_MAX: usize = 8 * 1024;
-/// The weight of a command on all keys, which exceeds the length of any request.
+/// The request with the highest weight is shown. A request's weight is usually its length, but a command on all keys has this weight.
 pub(super) const ALL_KEYS: usize = usize::MAX;
 
 /// The command prefixes whose remaining arguments may contain secrets. `nodes` is the greeting of a static node.
@@ -92,7 +92,7 @@ impl SlowRequest {
         (self.weight, self.source) = (0, None);
     }
 
-    /// The words as SLOWLOG shows them, without passwords and the tokens of pipes.
+    /// Returns the words as SLOWLOG shows them. Passwords and the tokens of `DHT.PIPE` are hidden.
     pub(super) fn words(&self) -> Vec<Vec<u8>> {
         let mut words = words(self.encoding, &self.bytes);
         let begins_with = |start: &[&str]| {

@@ -16,7 +16,8 @@ const LONG: u8 = 240;
 const INTEGER: u8 = 248;
 const VALID: &str = "a stored element is valid";
 
-/// A byte string that may be stored as a number. Two elements are comparable only if both are canonical or both are text.
+/// A byte string that may be stored as a number. An element is *canonical* if it is stored as a number whenever possible. Two elements are
+/// comparable only if both are canonical or both are text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Element<'a> {
     Text(&'a [u8]),

@@ -25,7 +25,7 @@ const VALID: &str = "a stored field is valid";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Field<'a> {
     pub(crate) name: &'a [u8],
-    /// A hash stores and returns the canonical element.
+    /// In a field that a hash stores or returns, a value that is the decimal form of an integer is always an `Element::Integer`.
     pub(crate) value: Element<'a>,
     /// The Unix time in milliseconds at which the field expires.
     pub(crate) expiry: Option<u64>,
@@ -57,7 +57,7 @@ impl<'a> Field<'a> {
         split(record[0], &record[1..]).0
     }
 
-    /// Returns the first byte of the record. The body is not empty unless this byte is 0.
+    /// Returns the first byte of the record. The body can be empty only if this byte is 0.
     #[inline]
     pub(super) fn head(&self) -> u8 {
         let kind = if matches!(self.value, Element::Integer(_)) { IS_INTEGER } else { 0 };
@@ -109,7 +109,7 @@ impl<'a> Field<'a> {
     }
 }
 
-/// A stored field with eight bits of its name's hash, in the form in which it moves between the segments of a large collection.
+/// A stored field with eight bits of its name's hash. Fields move between the segments of a large collection in this form.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Record<'a> {
     Inline { tag: u8, head: u8, body: &'a [u8] },

@@ -8,8 +8,8 @@
 //!
 //! A look-up compares eight tags at a time and adds up eight lengths at a time. It reads about two cache lines and then the record.
 //!
-//! Names such as UUIDs all have the same length, so their records usually have the same head. The segment then stores the head once, and
-//! the block contains only the bodies.
+//! Names such as UUIDs all have the same length, so their records usually have the same first byte, the *head*. The segment then stores the
+//! head once, and the block contains only the bodies.
 
 use crate::values::block_size::{ARC_OVERHEAD, size_class};
 use crate::values::byte_lanes::{byte_sum, equal_bytes};

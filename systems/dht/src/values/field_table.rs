@@ -228,7 +228,8 @@ impl FieldTable {
         self.root.items.iter().flat_map(|page| &page.items).flat_map(Segment::records).map(Record::field)
     }
 
-    /// Returns the names that both tables have, or `None` if looking up each name is the better way to find them.
+    /// Returns the names that both tables have. Returns `None` if the tables have different seeds or `other` is much larger, in which case
+    /// the caller must look up each name.
     ///
     /// Tables with the same seed have the same order. Only segments whose ranges overlap are compared, and no name is hashed.
     pub(super) fn common_names<'a>(&'a self, other: &'a Self) -> Option<impl Iterator<Item = &'a [u8]>> {
@@ -328,8 +329,8 @@ impl FieldTable {
     /// Frees some segments of a table that is no longer used. Returns whether more are left.
     ///
     /// Segments with neighbouring hashes are scattered over the heap. If they were freed in hash order, nearly all memory pages would
-    /// become empty only in the last few steps. The first steps therefore only group the segments by address. The number of steps does not
-    /// depend on any address.
+    /// become empty in the last few steps, and the allocator would block the core by releasing them all at once. The first steps therefore
+    /// group the segments by address, and the later steps free one group after another. The number of steps does not depend on any address.
     pub(super) fn free_some(&mut self) -> bool {
         for _ in 0..PAGES_GROUPED_MAX {
             let Some(page) = self.root.items.pop() else { break };

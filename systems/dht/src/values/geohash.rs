@@ -133,7 +133,7 @@ fn spread_bits(number: u32) -> u64 {
     (0..5).rfold(number.into(), |bits, level| (bits | (bits << (1 << level))) & MASKS[level])
 }
 
-/// The inverse of [`spread_bits`], which ignores the odd bits.
+/// The inverse of [`spread_bits`]. The odd bits of `bits` are ignored.
 fn even_bits(bits: u64) -> u32 {
     (0..5).fold(bits & MASKS[0], |bits, level| (bits | (bits >> (1 << level))) & MASKS[level + 1]) as u32
 }

@@ -26,8 +26,8 @@ const SEQUENCE_MAX: usize = 128;
 const LISTPACK_MEMBER_MAX: usize = 64;
 const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LISTPACK_MEMBER_MAX);
 
-/// The shared mark of a sequence whose members have their own marks. It equals the mark of the empty string, so that mark is never used as
-/// a shared mark.
+/// The value that replaces the shared mark when each member stores its own mark. The empty string has the same mark, so its mark is never
+/// shared.
 const MIXED: u8 = 0;
 const EMPTY_SEQUENCE: &[u8] = &[0, 0, MIXED];
 
@@ -229,7 +229,7 @@ fn push(sequence: &mut Vec<u8>, member: Element<'_>) -> bool {
     true
 }
 
-/// Appends an element to a sequence whose shared mark is that of the element or [`MIXED`].
+/// Appends an element to a sequence. The sequence's shared mark must be the element's mark or [`MIXED`].
 fn append(sequence: &mut Vec<u8>, member: Element<'_>) {
     let (mark, body_length) = member.measure();
     sequence[1] += 1;

@@ -1,7 +1,7 @@
 //! Streams: a log of entries with increasing IDs, and the consumer groups that read it.
 //!
-//! A stream is an object even when it is small, because a packed value would be copied by every XADD. Its entries are in
-//! [chunks](chunk). The directory of the chunks, the groups, their consumers and the pending entries are copy-on-write [trees](tree).
+//! Even a small stream is stored as a heap object and never packed, because a packed value would be copied by every XADD. Its entries are
+//! in [chunks](chunk). The directory of the chunks, the groups, their consumers and the pending entries are copy-on-write [trees](tree).
 
 mod chunk;
 mod entries;

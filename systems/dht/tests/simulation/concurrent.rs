@@ -70,7 +70,7 @@ struct Client {
     /// The unanswered requests, each with its index in the history.
     pending: VecDeque<(usize, Request)>,
     is_watching: bool,
-    /// A failed transaction may have selected another database.
+    /// Whether the client must send SELECT, because a failed transaction may have changed its database.
     must_select: bool,
 }
 

@@ -34,7 +34,7 @@ pub(crate) enum Ending {
     InDoubt,
 }
 
-/// The operations that the prefix must include.
+/// The operations that the prefix must include. Those in `if_data_changed` are required only if they changed the data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Required {
     pub(crate) always: Operations,

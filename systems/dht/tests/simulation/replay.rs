@@ -114,7 +114,7 @@ fn replaying_the_log_restores_the_live_data() {
         let mut simulation = Simulation::new(seed, racing_setup(seed, config.clone()));
         let keys_per_type = rng.between(2, 20);
         let started_ms = wall_ms(&simulation);
-        // Flushes can hide a fault, so some seeds have none.
+        // A flush can erase the evidence of a bug, so some seeds use a workload without flushes.
         let mut workload = match seed % 3 {
             1 => Workload::private(rng, "key", keys_per_type, started_ms),
             _ => Workload::shared(rng, keys_per_type, started_ms),
@@ -126,7 +126,7 @@ fn replaying_the_log_restores_the_live_data() {
             let live = dump(&mut simulation);
             evictions += evicted(&simulation);
             crash(&mut simulation);
-            // Anything whose expiry was not logged comes back when the clock is set back.
+            // Set the clock back, so that a key or field reappears if its expiry was not logged.
             simulation.move_wall(NODE, (started_ms - workload.now_ms) * 1000);
             workload.now_ms = started_ms;
             restart_unlimited(&mut simulation, &config);

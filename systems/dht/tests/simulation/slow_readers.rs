@@ -33,7 +33,7 @@ fn add_frame(frames: &mut Vec<u8>, text: &str) {
     frames.extend(text.bytes());
 }
 
-/// A field of the other client in CLIENT LIST.
+/// Sends CLIENT LIST on `client`, and returns a numeric field of the client whose last command was ECHO.
 fn field_of_other(simulation: &mut Simulation<Dht>, client: Client, name: &str) -> usize {
     let list = ask(simulation, client, "CLIENT LIST", "\n\r\n");
     let line = list.lines().find(|line| line.contains(" cmd=echo ")).expect("the other client");

@@ -7,7 +7,7 @@ use crate::model::{DATABASES, HOUR_MS};
 use crate::resp::{Command, Request};
 use machine::Rng;
 
-/// From this length on, a value is a blob.
+/// The server stores a value of at least this length as a blob, which is shared instead of copied.
 const BLOB_MIN: u64 = 16 * 1024;
 /// More fields than a packed hash holds.
 const FIELDS: u64 = 200;
@@ -186,7 +186,8 @@ const SHARED: &[&str] = &[
     "FLUSHALL ASYNC",
 ];
 
-/// Commands that are frequent in a workload with scripts. A rollback treats long strings specially, and waiters need pushes.
+/// Commands that are frequent in a workload with scripts. They write long strings, because a rollback treats those specially. They also
+/// push elements, so that the blocking commands get served.
 const BESIDE_SCRIPTS: &[&str] = &[
     "SET $string $blob",
     "SETRANGE $string $count $value",
@@ -262,7 +263,8 @@ impl Workload {
         }
     }
 
-    /// Requests that load the next variants of the script. An unknown script gets all stores at once, so it is never rolled back.
+    /// Returns requests that load the next variants of the script in advance. A script that is not loaded yet runs with the stores of all
+    /// cores, so it would never be rolled back for using an undeclared key.
     pub(crate) fn script_loads(&self) -> Vec<Request> {
         let variants = [0].into_iter().chain(self.variant..self.variant + 12).filter(|_| self.has_scripts);
         variants.map(|variant| Request::Command(scripts::load(variant))).collect()

@@ -27,7 +27,7 @@ enum Tag {
     Set,
 }
 
-/// The result of looking at all keys of a table.
+/// The tag and the array length of a table, which are found by scanning its keys.
 struct Shape {
     tag: Option<Tag>,
     /// The number of elements before the first `nil`.

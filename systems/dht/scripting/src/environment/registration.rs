@@ -33,8 +33,8 @@ pub(super) fn register_function(lua: &Lua, arguments: MultiValue) -> Result<()> 
         description: description.map(|text| text.as_bytes()[..].into()),
         flags: Flags { has_shebang: true, ..flags },
     };
-    // Charge for the search for a duplicate name, and for the bytes that are stored outside Lua. The time limit for loading a library then
-    // bounds both.
+    // The memory limit does not cover the name and the description, which are stored outside Lua. Charge their bytes as instructions,
+    // together with the search for a duplicate name, so that the time limit for loading a library bounds both costs.
     current_run::charge(
         lua,
         registered + function.name.len() + function.description.as_ref().map_or(0, |text| text.len()),

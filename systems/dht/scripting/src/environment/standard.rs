@@ -1,4 +1,4 @@
-//! Replaces the standard functions that would share state between scripts, read a clock, or run for seconds without a check.
+//! Replaces the standard functions that would share state between scripts, read a clock, or run for seconds without being interruptible.
 
 use crate::call::{Call, register};
 use crate::conversion::truncate;

@@ -15,7 +15,7 @@ pub(super) const USUAL_DEPTH: usize = 4;
 /// The most values that a function returns. Lua gives a native function 8,000 stack slots, and `mlua` needs some of them.
 pub(super) const RESULTS_MAX: usize = 7900;
 
-/// The longest encoded string, which is also the longest value of a key. A script's memory limit may allow less.
+/// The maximum length of an encoder's output. It equals the maximum length of a stored value. A script's memory limit may allow less.
 const OUTPUT_BYTES_MAX: usize = 512 << 20;
 
 /// An [`Output`] checks its limits whenever it has grown by this many bytes.

@@ -39,7 +39,7 @@ impl<'r> Pattern<'r> {
 pub(super) struct Options<'r> {
     pub(super) is_descending: bool,
     pub(super) is_alphabetic: bool,
-    /// A BY pattern has no `*`, so the elements keep their order.
+    /// Whether a BY pattern lacks a `*`, in which case the elements are not sorted.
     pub(super) keeps_order: bool,
     pub(super) by: Option<Pattern<'r>>,
     pub(super) gets: Vec<Pattern<'r>>,

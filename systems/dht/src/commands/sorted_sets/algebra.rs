@@ -20,7 +20,7 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// The use of a command's result. It determines which options the command accepts.
+/// What a command does with its result. This determines which options the command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Output {
     Reply,

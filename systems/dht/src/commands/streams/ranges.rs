@@ -45,7 +45,7 @@ impl Selection {
         Ok(())
     }
 
-    /// Writes the next entries and removes them from the selection. Returns whether none is left.
+    /// Writes the next entries and removes them from the selection. Returns whether all selected entries have been written.
     fn write_some(&mut self, stream: &Stream, output: &mut Output<'_>) -> bool {
         let Self { start, end, count, is_reversed } = *self;
         let mut last = start;

@@ -31,7 +31,7 @@ pub(super) fn write_entry(entry: Entry<'_>, into: &mut Writer<'_>) {
     }
 }
 
-/// Writes an array. It iterates twice, because the length comes first.
+/// Writes an array. The items are counted in a first pass, because RESP puts the length before them.
 #[inline]
 pub(super) fn write_array<T>(
     items: impl Iterator<Item = T> + Clone,

@@ -92,7 +92,7 @@ pub(crate) fn write_some(
         }
         *cursor = WRITTEN;
     }
-    // The copy may have become the only owner of the elements, so it is freed in steps too.
+    // If the key has been deleted, the copy is the only owner of the elements. The copy is therefore freed in steps too.
     !copy.free_some()
 }
 

@@ -21,7 +21,7 @@ pub enum RdbRecord<'a> {
     Library(Cow<'a, [u8]>),
     /// Data that a module stores beside the keys.
     ModuleData,
-    /// A part without an effect of its own, such as the header.
+    /// A part that the caller can ignore, such as the header.
     Nothing,
     /// The end of the file. Its checksum is right.
     End,

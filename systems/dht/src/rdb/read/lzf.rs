@@ -34,7 +34,7 @@ mod tests {
     fn references_reach_back_across_the_whole_window() {
         let window: Vec<u8> = (0..8192).map(|index| (index % 251) as u8).collect();
         let mut input: Vec<u8> = window.chunks(32).flat_map(|run| [&[31], run].concat()).collect();
-        // Each copies 256 bytes from the greatest distance.
+        // Each of these back-references copies 256 bytes from the greatest possible distance.
         input.extend([0xff, 247, 0xff].repeat(2 * window.len() / 256));
         assert_eq!(decompress(&input, 3 * window.len()), Some(window.repeat(3)));
     }

@@ -14,7 +14,7 @@ use ahash::RandomState;
 
 /// The longest member that is its own alias. It covers UUIDs and SHA-1 digests in hexadecimal.
 const SHORT_MAX: usize = 40;
-/// No UTF-8 text contains this byte.
+/// The first byte of a handle. It never occurs in UTF-8 text.
 const HANDLE_MARK: u8 = 0xff;
 /// The number of hash bits in a handle. Unit tests use fewer bits, so that handles collide.
 const HASH_BITS: u32 = if cfg!(test) { 14 } else { 56 };

@@ -168,7 +168,8 @@ impl<T: Item> Tree<T> {
         self.root.is_none()
     }
 
-    /// Visits the items that no clone shares, except the first `skip`, until `visit` returns false. Returns whether it reached the end.
+    /// Visits the items that no clone shares, and skips the first `skip` of those. Stops when `visit` returns false. Returns whether it
+    /// reached the end.
     pub(super) fn visit_unshared(&mut self, mut skip: usize, mut visit: impl FnMut(&mut T) -> bool) -> bool {
         self.root.as_mut().is_none_or(|root| visit_unshared(root, &mut skip, &mut visit))
     }

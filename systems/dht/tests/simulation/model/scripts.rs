@@ -26,7 +26,8 @@ const BODY: &str = "
     end
     return replies";
 
-/// All variants of the script behave alike, but the server learns separately for each variant whether it uses undeclared keys.
+/// Returns the script with the number `variant` in a comment. All variants behave alike, but the server treats them as different scripts.
+/// It therefore learns separately for each variant whether it uses undeclared keys.
 fn body(variant: u64) -> Bytes {
     Bytes::new(format!("{BODY} -- {variant}"))
 }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 /// The number of lists that transactions read and append to, in each [`Group`].
 const LISTS: usize = 6;
-/// The number of a further list, whose elements are moved to the key `popped` by blocking commands.
+/// The index of one more list, whose elements are moved to the key `popped` by blocking commands.
 const QUEUE: usize = LISTS;
-/// The history numbers the lists of all groups consecutively.
+/// The number of lists in a group, including the queue. In the history, the lists of all groups are numbered consecutively.
 const GROUP_SIZE: usize = QUEUE + 1;
 /// A client gives up on a connection after this long without a reply.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);

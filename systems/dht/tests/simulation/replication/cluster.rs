@@ -31,7 +31,7 @@ fn log<const HOST: u16>(sentence: &str) {
     LOGGED.with_borrow_mut(|logged| logged.push(format!("host {HOST}: {sentence}")));
 }
 
-/// The log of each host. Further hosts have none.
+/// The logging function of each host. Hosts beyond the end of this array log nothing.
 const LOGS: [fn(&str); 9] =
     [log::<0>, log::<1>, log::<2>, log::<3>, log::<4>, log::<5>, log::<6>, log::<7>, log::<8>];
 
@@ -97,7 +97,7 @@ pub(super) struct Host {
     wall_shift_max_us: i64,
     /// After SIGTERM, the time at which the process is killed.
     exits_by: Option<Instant>,
-    /// The configuration has a secret that no process has used yet.
+    /// Whether the host is configured with a `Replication::secret` that no process has used yet. Every start needs a new secret.
     has_new_secret: bool,
 }
 

@@ -215,7 +215,7 @@ impl Nemesis {
     }
 }
 
-/// Checks that a majority accepts a write, in whatever state the faults have left it.
+/// Kills a random member, and checks that the remaining majority accepts a write, whatever state the earlier faults have left behind.
 fn serve_without_one_node(cluster: &mut Cluster<'_>) {
     let mut others = cluster.members();
     let lost = others.swap_remove(cluster.rng.below(others.len() as u64) as usize);

@@ -291,8 +291,8 @@ fn a_request_to_join_from_a_dead_process_does_not_replace_its_successor() {
         let (leader, followers) = cluster.roles();
         followers.iter().for_each(|host| cluster.sim.kill(*host));
         cluster.run_until("the leader has stepped down", |cluster| cluster.leader().is_none());
-        // The joining node's second process reuses the connection numbers of these clients, so the leader handles that process's request
-        // first.
+        // These clients occupy low connection numbers on the leader, and disconnect before the joining node restarts. The node's second
+        // process reuses those numbers, so the leader handles its request before the request of the dead process.
         let clients = [(); 12].map(|()| cluster.sim.connect(leader, 0));
         cluster.tick();
         cluster.add(followers[0], true);

@@ -1,7 +1,7 @@
 //! One shard of three nodes grows to three shards and shrinks to one, while faults and cancellations hit the moves.
 //!
-//! Each seed checks the history of its lists, the replies and the final values of all other types, that no two nodes ever admit writes to
-//! the same slot, and that every operation ends. CONTRIBUTING.md has the command for a long campaign.
+//! Each seed checks the history of its lists. For all other types, it checks the replies and the final values. It also checks that no two
+//! nodes accept writes to the same slot at once, and that every operation ends. CONTRIBUTING.md has the command for a long campaign.
 
 mod campaign;
 mod model_client;

@@ -111,7 +111,7 @@ impl Operator<'_> {
     }
 
     pub(super) fn run_for(&mut self, span: Duration) {
-        // A node that restarts by itself needs a new secret too.
+        // Every start needs a new `Replication::secret`, even when a node restarts by itself.
         self.running().into_iter().for_each(|host| self.configure(host));
         self.sim.run_for(span);
     }
@@ -149,7 +149,8 @@ impl Operator<'_> {
         find(self).expect("a leader was just found")
     }
 
-    /// Waits until every running host sees exactly the running hosts, as members of shards with leaders and with all possible voters.
+    /// Waits until every running host reports exactly the running hosts as reachable. Each shard with running hosts must also have a
+    /// leader, and must tolerate as many failures as its size allows.
     #[track_caller]
     pub(super) fn settle(&mut self) {
         self.run_until("the cluster has settled", |this| {

@@ -30,7 +30,7 @@ pub(super) fn decode(stack: &Stack<'_>, settings: Settings, text: &[u8]) -> Resu
 /// The place of the next value in a table that is still open.
 enum Slot {
     Index(usize),
-    /// The key is the builder's last value.
+    /// The table is an object. The key of the next value is the last value that was added to the builder.
     Key,
 }
 

@@ -23,8 +23,7 @@ pub(super) enum InvalidNumbers {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
-    /// An array is too sparse if its highest index exceeds both `sparse_safe` and its number of entries times this ratio. Zero disables the
-    /// check.
+    /// An array is too sparse if its highest index exceeds both `sparse_safe` and `sparse_ratio * entries`. Zero disables the check.
     pub(super) sparse_ratio: usize,
     pub(super) sparse_safe: usize,
     /// Whether an array that is too sparse is encoded as an object. Otherwise it is an error.

@@ -31,7 +31,7 @@ pub(super) struct Campaign<'c, 'a> {
     /// The stages at which the remaining faults and cancellations of this operation occur, from last to first.
     triggers: Vec<MoveStage>,
     stage: Option<MoveStage>,
-    /// The shards that have last been seen in these roles.
+    /// The shards that were last seen as the source and the target of a move.
     source: u16,
     target: u16,
     burst_until: Instant,
@@ -123,7 +123,8 @@ impl<'c, 'a> Campaign<'c, 'a> {
         if has_keys {
             self.burst_until = self.cluster.sim.now() + BURST;
         }
-        // A leader with one core passes the stage `Closed` within one turn.
+        // A leader with one core enters and leaves `Closed` within one turn of its event loop, so the test cannot observe that stage. A
+        // trigger for `Closed` therefore also fires at `Released`.
         let is_due = |trigger: &MoveStage| {
             *trigger == stage || (*trigger, stage) == (MoveStage::Closed, MoveStage::Released)
         };
@@ -200,7 +201,7 @@ impl<'a> Operator<'a> for Campaign<'_, 'a> {
             current.into_iter().for_each(|(stage, leader)| self.on_stage(stage, leader));
         }
         if self.nemesis.repair_due(self.cluster) {
-            // A node may have exited after the repair of its SIGTERM.
+            // A node that received SIGTERM may have exited only after that fault was repaired, so start any member that is down.
             self.cluster.members().into_iter().for_each(|host| self.cluster.start(host));
         }
     }

@@ -14,7 +14,7 @@ use machine::{Instant, NodeId, Seed};
 pub(super) struct ModelClient {
     tag: String,
     keys: Keys,
-    /// Earlier keys, each with the state that they have if their last request was executed.
+    /// The abandoned sets of keys. Each is paired with the data that it holds if its unanswered request was executed.
     abandoned: Vec<(Keys, Data)>,
     connection: Option<Connection>,
     pending: Option<(Request, Instant)>,

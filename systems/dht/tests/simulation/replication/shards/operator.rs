@@ -85,7 +85,7 @@ pub(super) trait Operator<'a> {
         })
     }
 
-    /// Waits until `count` shards survive the failure of a node.
+    /// Waits until `count` shards report that they can tolerate the failure of one node.
     fn await_shards(&mut self, count: u16) -> Value {
         self.await_status(|status| {
             shards_in(status).iter().filter(|shard| shard["tolerated_failures"] == 1).count()

@@ -43,7 +43,7 @@ fn measure(
     [rates[1], rates[2]]
 }
 
-/// Waits for the end without requests, because their replies would count as traffic.
+/// Runs a rebalance. It waits for the end without sending requests, because their replies would count as traffic.
 fn rebalance(cluster: &mut Cluster<'_>) {
     let id = cluster.retry(|cluster| cluster.sharding("REBALANCE CONFIRM"))["id"].as_u64();
     assert!(id.is_some(), "the new shards need slots");
@@ -84,7 +84,7 @@ fn idle_traffic_grows_only_with_the_links_of_a_leader() {
                     "{shard}"
                 );
             }
-            // The coordinator records the new members in a later map, and a larger cluster does so less often.
+            // Wait until the coordinator has recorded the new members in the shard map. It updates the map less often in a larger cluster.
             cluster.run_for(1000 * MS + 50 * MS * u32::from(shards));
             let [leader, follower] = measure(cluster, shards, "idle", |cluster| cluster.run_for(IDLE_PERIOD));
             assert!(follower.0 < 60.0 && follower.1 < 7000.0, "an idle follower sends {follower:?}");
