@@ -13,7 +13,7 @@ const DELAY_MAX: u64 = 150_000;
 /// The delay is the clients' average time between a reply and their next request, divided by this number.
 const DELAY_SHARE: u64 = 3;
 /// The core delays only if at least this many inputs are expected to arrive during the delay.
-const INPUTS_MIN: u64 = 2;
+const INPUTS_MIN: u64 = 4;
 /// The approximate number of inputs that the moving averages cover.
 const SAMPLES: u64 = 32;
 
@@ -79,7 +79,8 @@ mod tests {
     fn few_clients_a_low_rate_and_an_idle_core_cause_no_delay() {
         assert_eq!(delay_us(1, 20, 0), None);
         assert_eq!(delay_us(5, 200, 0), None);
-        assert_eq!(delay_us(1000, 100_000, 0), None);
+        assert_eq!(delay_us(10, 200, 0), None);
+        assert_eq!(delay_us(1000, 50_000, 0), None);
         assert_eq!(delay_us(50, 150, 60), None);
     }
 }
