@@ -11,9 +11,6 @@ use crate::replication::handover::Handover;
 use machine::CoreId;
 use std::collections::VecDeque;
 
-/// While this many entries are uncommitted, effects are gathered for the next entry until they reach `PIECE_MAX` bytes. Each entry costs
-/// every node a disk write and two messages, so this is the group commit of the cluster.
-const SMALL_ENTRIES_MAX: usize = 2;
 /// The most bytes that are proposed in one turn, so that a large record does not delay heartbeats.
 const TURN_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The most bytes that are proposed in a turn in which a snapshot or a checksum begins.
@@ -174,9 +171,9 @@ impl Replica {
     pub(super) fn propose_records(&mut self, is_urgent: bool, cx: &mut impl DhtContext) -> bool {
         let Some(leadership) = &mut self.leadership else { return false };
         let waiting = leadership.record.len();
-        if waiting >= PIECE_MAX
-            || (waiting > 0 && (is_urgent || leadership.proposed.len() < SMALL_ENTRIES_MAX))
-        {
+        // Each entry costs every node a disk write and two messages. While an entry is uncommitted, effects are therefore gathered for the
+        // next entry. This is the group commit of the cluster.
+        if waiting >= PIECE_MAX || (waiting > 0 && (is_urgent || leadership.proposed.is_empty())) {
             leadership.close_record(cx);
         }
         let mut turn_bytes = 0;
