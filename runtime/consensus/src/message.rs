@@ -224,7 +224,8 @@ impl Meta {
 }
 
 impl ArchivedMessage {
-    /// Returns whether the message carries log entries. A node that cannot store entries may drop such a message and handle all others.
+    /// Returns whether the message carries log entries. A node that cannot store entries may drop such messages, and continue to handle
+    /// messages without entries.
     #[must_use]
     pub fn has_entries(&self) -> bool {
         matches!(&self.body, ArchivedBody::Append { entries, .. } if !entries.is_empty())

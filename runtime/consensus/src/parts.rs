@@ -16,8 +16,9 @@ const WINDOW: usize = 2;
 /// The maximum size of a snapshot, in bytes. A follower buffers a snapshot in memory until it is complete.
 pub(crate) const SNAPSHOT_MAX: u64 = 4 << 30;
 
-/// A transfer may stall for one more second for each this many bytes of its snapshot. The receiver acknowledges the last
-/// part only after it has restored the snapshot, and an abandoned transfer starts again from the beginning.
+/// A transfer's timeout is extended by one second for every `BYTES_PER_EXTRA_SECOND` bytes of its snapshot. A large
+/// snapshot needs this time, because the receiver restores it before acknowledging the last part. A timeout is costly,
+/// because the transfer then starts again from the beginning.
 const BYTES_PER_EXTRA_SECOND: usize = 8 << 20;
 
 /// Snapshots that are being sent, and the one that is being received.

@@ -25,7 +25,8 @@ pub(crate) struct Handshake {
 
 /// Returns whether `bytes` begin with a hello that names `system`. The rest of the hello need not have arrived.
 pub(crate) fn is_hello_for(system: &str, bytes: &[u8]) -> bool {
-    // No hello has an empty name, so this one is refused as soon as its name is complete.
+    // Expect an empty system name, which no real hello has. `read_hello` then refuses `bytes` as soon as the name has arrived, and the
+    // refusal contains that name.
     let nameless = Hello { system: "", version: 0, node: 0, core: 0, challenge: None };
     matches!(link::read_hello(bytes, &nameless), Outcome::Fault(Refusal::OtherSystem { theirs, .. }) if theirs == system)
 }

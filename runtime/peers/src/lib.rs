@@ -28,8 +28,8 @@ pub const REDIAL_TICKS: u64 = DIAL_TIMEOUT_TICKS as u64 + REDIAL_TICKS_MAX as u6
 /// The maximum length of a message in bytes. A longer message ends the link.
 pub const MESSAGE_MAX: usize = 8 << 20;
 
-/// A link is closed after this many ticks without input. Counting ticks instead of time keeps a node that was paused from closing links
-/// whose input it has not read yet.
+/// A link is closed after this many ticks without input. The limit is in ticks, because ticks stop while a process is paused. With a limit
+/// on elapsed time, a node that resumes would close links whose input it has not read yet.
 const SILENT_TICKS_MAX: u32 = 20;
 /// An empty message is sent after this many ticks without output.
 const KEEP_ALIVE_TICKS: u32 = 5;
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// Sets the TLS mode for new links. The default is `Off`. TLS must not be turned on or off once there are links. `Auto` acts like
-    /// `Optional`, because only the service knows the members.
+    /// `Optional` here: this component does not know the cluster's members, so it cannot detect when all of them use TLS.
     pub fn set_tls(&mut self, mode: LinkTls) {
         self.tls = mode;
     }

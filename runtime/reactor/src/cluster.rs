@@ -150,7 +150,8 @@ impl Links {
         self.config.as_ref().and_then(|config| config.key.as_ref())
     }
 
-    /// Logs the first message to a node that is not configured. The advice applies only to users of the library.
+    /// Logs a warning the first time that a message is sent to a node that is not configured. The warning refers to the
+    /// library's API, so it is omitted in programs that are configured through command-line options.
     #[cold]
     fn warn_if_unknown(&mut self, node: NodeId) {
         let is_known = self.dialled.iter().any(|link| link.node == node);

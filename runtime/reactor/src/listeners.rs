@@ -25,7 +25,8 @@ pub(crate) struct Listeners {
     closing: BTreeMap<u32, OwnedFd>,
     /// The number of accept requests in flight.
     pub(crate) accepting: usize,
-    /// The distance from this core to the first core with which the next accept compares its number of connections.
+    /// Each accept compares this core's connection count with the counts of a few cores. This field selects the first
+    /// of those cores for the next accept, as an offset from this core's index.
     next_compared: usize,
 }
 

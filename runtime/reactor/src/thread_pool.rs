@@ -14,11 +14,12 @@ use std::time::Duration;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The number of waiting jobs at which [`ThreadPool::try_run`] refuses more.
 const WAITING_MAX: usize = 4096;
-/// Host name lookups mostly wait, and each takes seconds if a name server is down. This bound is therefore high.
+/// The maximum number of threads in `SYSTEM_CALLS`. It is high, because host name lookups use little CPU time, and each
+/// one blocks its thread for seconds if a name server is down.
 const SYSTEM_CALL_THREADS_MAX: usize = 512;
 
-/// The pool for the runtime's own blocking calls: host name lookups and the removal of large files. A service's work has
-/// another pool, so that neither kind of job can occupy all threads of the other.
+/// The pool for the runtime's own blocking calls: host name lookups and the removal of large files. A service's
+/// blocking work runs in a separate pool, so that the runtime and the service cannot starve each other of threads.
 pub(crate) static SYSTEM_CALLS: ThreadPool =
     ThreadPool::new("system calls", SYSTEM_CALL_THREADS_MAX, 2 << 20);
 
@@ -36,7 +37,7 @@ pub(crate) struct ThreadPool {
 struct State {
     waiting: VecDeque<Job>,
     threads: usize,
-    /// The number of threads that are running a job. Each other thread checks `waiting` before it sleeps or exits.
+    /// The number of threads that are running a job. A thread without a job checks `waiting` before it sleeps or exits.
     busy: usize,
 }
 

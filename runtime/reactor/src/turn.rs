@@ -102,7 +102,8 @@ impl<S: Service> Core<S> {
         self.take_completions();
         self.cx.now = clock::now();
         self.cx.stall_detector.begin_turn(self.cx.now.at);
-        // Lazy parcels may have waited during the whole sleep, so they must also precede timers and commands.
+        // A lazy parcel does not wake this core, so it may have been queued during the whole sleep. Causal delivery
+        // therefore requires handling messages before timers and commands too.
         let mut busy = S::CAUSAL_DELIVERY && self.receive_messages();
         busy |= self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);

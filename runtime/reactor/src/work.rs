@@ -17,15 +17,16 @@ use std::time::Duration;
 const STACK_BYTES: usize = 8 << 20;
 /// The interval between attempts to start a thread while the system refuses, for example at a limit on processes.
 const START_RETRY_EVERY: Duration = Duration::from_millis(100);
-/// The amount that a pool thread adds to its nice value. Linux then gives it about a ninth of a core's weight. The maximum of
-/// 19 would leave work almost no time on the CPU of a busy core.
+/// The amount that a pool thread adds to its nice value. Linux then gives that thread about a ninth of the scheduling
+/// weight of a core's thread. With the maximum of 19, a pool thread that shares its CPU with a busy core would hardly
+/// run.
 const NICE_INCREMENT: i32 = 10;
 
 static KEEPS_PRIORITY: AtomicBool = AtomicBool::new(false);
 static POOL: ThreadPool = ThreadPool::new("work", WORK_THREADS_MAX, STACK_BYTES);
 
-/// Runs blocking work at the priority of the cores. This suits a program whose clients all wait for a few closures, as
-/// those of `dht` wait for a long script. Call it before the cores start.
+/// Runs blocking work at the priority of the cores. Use this if all clients may have to wait for a few jobs, as the
+/// clients of `dht` wait for a long script. Call it before the cores start.
 pub fn keep_work_priority() {
     KEEPS_PRIORITY.store(true, Ordering::Relaxed);
 }
@@ -45,7 +46,8 @@ impl<M> CoreContext<M> {
         self.pending_work += 1;
         POOL.queue(move || {
             lower_priority();
-            // The pool outlives the cores if the program continues after `run` has returned.
+            // Skip the work if its core has exited. That can happen if the program continues after `reactor::run` has
+            // returned, because the pool outlives the cores.
             let run = || (!cores.has_exited(core)).then(|| work.run());
             if let Some(result) = catch_unwind(AssertUnwindSafe(run)).transpose() {
                 cores.command(core, CoreCommand::WorkDone(ticket, result));

@@ -329,7 +329,8 @@ impl<H: Copy + Eq> Queue<H> {
         }
     }
 
-    /// Changes an item's state, which the caller must then count. Returns `false` if the item is not in the queue.
+    /// Changes an item's state, and decrements the count of the old state. The caller must increment the count of the new state. Returns
+    /// `false` if the item is not in the queue.
     fn replace_state(&mut self, item: Key, state: State<H>) -> bool {
         let Some(found) = self.items.get_mut(item) else { return false };
         found.stamp += 1;

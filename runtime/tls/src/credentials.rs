@@ -25,8 +25,8 @@ struct State {
     loaded: Arc<Loaded>,
     /// The state of the files before the last attempt to read them.
     stamps: Vec<Option<Stamp>>,
-    /// An error that is reported if the files are still the same at the next check. A certificate and its key are replaced
-    /// one after the other, so a brief mismatch is normal.
+    /// The error of the last reload. It is reported only if the files are still unchanged at the next check. A
+    /// certificate and its key are replaced one after the other, so a brief mismatch is normal.
     unreported: Option<String>,
     reloads: u64,
     failed_reloads: u64,

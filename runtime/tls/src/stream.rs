@@ -158,7 +158,8 @@ impl<E: Endpoint> RustlsStream<E> {
                 Err(Error::HandshakeNotComplete)
             };
         }
-        // Every resumed session yields a new ticket, so a client could otherwise use an expired certificate forever.
+        // Check the client certificate's validity period when a session is resumed. Every resumed session yields a new
+        // ticket, so a client could otherwise use an expired certificate forever.
         if E::IS_SERVER
             && common.handshake_kind() == Some(HandshakeKind::Resumed)
             && let Some(der) = self.peer_certificate()

@@ -100,8 +100,8 @@ impl Authorities {
     }
 }
 
-/// Returns whether a listed certificate is an authority that has not expired. Other listed certificates identify only their
-/// own holders.
+/// Returns whether a listed certificate is an authority that has not expired. If it is not, it can identify only its
+/// own holder, and certificates that it has signed are not trusted.
 fn may_issue(listed: &X509Certificate<'_>) -> bool {
     let is_authority = listed.basic_constraints().is_ok_and(|constraints| match constraints {
         Some(constraints) => constraints.value.ca,

@@ -1,8 +1,8 @@
 //! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each of them.
 //!
-//! For a fixed time after startup and after each message from a leader, a node neither grants a vote nor starts an election. A confirmed
-//! read index shows that a majority has received a heartbeat since the read began. No other leader can therefore be elected until that
-//! fixed time has passed since the read began.
+//! For a fixed time after startup and after each message from a leader, a node neither grants a vote nor starts an election. When a read
+//! index is confirmed, a majority has received a heartbeat since the read began, so each node of that majority withholds its vote. No other
+//! leader can therefore be elected within that fixed time, counted from the start of the read.
 
 use crate::config::TICKS_PER_HEARTBEAT;
 use crate::group::Group;
@@ -63,8 +63,9 @@ impl Group {
         true
     }
 
-    /// Returns how many of the `due` ticks to run. If the node has missed its timer by more than a heartbeat, it was paused, and the
-    /// messages that would prevent an election may be waiting in its sockets. A group with leases then skips the ticks of the pause.
+    /// Returns how many of the `due` ticks to run. A node that has missed its timer by more than a heartbeat was paused, and the leader's
+    /// messages may be waiting in its sockets. To avoid a needless election, a group with leases then runs only the ticks of one heartbeat
+    /// interval.
     pub(crate) fn ticks_to_run(&self, due: u64) -> u64 {
         let heartbeat = u64::from(TICKS_PER_HEARTBEAT);
         match (self.votes_withheld_until, self.ticks_until_due()) {

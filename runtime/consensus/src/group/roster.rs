@@ -8,7 +8,7 @@ use crate::group::{Group, Role};
 use crate::members::{ChangeKind, MemberChange};
 use machine::{Instant, NodeId};
 
-/// How far the leader lets a node of the [roster](Group::set_roster) into the group. A node is never demoted.
+/// The role that the leader may give to a node of the [roster](Group::set_roster). A node is never demoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Admission {
@@ -30,9 +30,9 @@ impl Group {
         }
     }
 
-    /// On the leader, proposes the removal of another node, unless an earlier change is pending. Call it until it returns
-    /// true, which means that the node is not in the group and no change is pending. Keep the node in the roster as
-    /// [`Admission::Leaving`] until then, because the change may need its vote.
+    /// On the leader, proposes the removal of another node, unless an earlier change is pending. Call this method until
+    /// it returns true, which means that `node` is not in the group and no change is pending. Until then, keep `node`
+    /// in the roster as [`Admission::Leaving`], because committing the removal may need that node's vote.
     pub fn remove_node(&mut self, now: Instant, node: NodeId) -> bool {
         self.catch_up(now);
         if self.role() != Role::Leader || node == self.me {

@@ -45,7 +45,8 @@ impl<M: Message> CoreContext<M> {
         true
     }
 
-    /// Adds, redirects or drops the link to a node. A dropped link keeps its entry, because roles refer to entries by index.
+    /// Adds, redirects or drops the link to a node. A dropped link keeps its entry in `dialled`, because
+    /// `Role::Dialled` refers to those entries by index.
     pub(crate) fn set_link_address(&mut self, node: NodeId, address: Option<Address>) {
         if self.links.config.is_none() || node == self.shard.node {
             return;

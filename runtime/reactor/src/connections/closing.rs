@@ -126,8 +126,9 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Ends a plain connection on this core. The other core gets the socket only when the kernel has completed all requests,
-    /// because a pending receive on this core could otherwise consume input that is meant for the other core.
+    /// Starts moving a connection to the core `to`. Returns false if the connection has ended or uses TLS. The socket
+    /// is passed on only when the kernel has completed all its requests, because a pending receive on this core could
+    /// otherwise consume input that is meant for `to`.
     pub(crate) fn begin_move(&mut self, id: ConnId, from: &Address, to: CoreId) -> bool {
         let is_movable = self.connections.usable(id).is_some_and(|conn| conn.tls.is_none());
         if is_movable {

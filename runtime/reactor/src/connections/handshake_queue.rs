@@ -18,10 +18,12 @@ pub(crate) struct Handshakes {
     pub(super) provider: Option<Arc<dyn Provider>>,
     /// The clients whose hello has not been answered, keyed by order of arrival.
     hellos: BTreeMap<u64, ConnId>,
-    /// The accepted links that can take a step. They get every second step, so that neither links nor clients starve.
+    /// The accepted links from other nodes whose handshake can advance. Every second handshake step goes to one of
+    /// these links, so that neither links nor clients starve.
     links: VecDeque<ConnId>,
     prefers_link: bool,
-    /// The other handshakes that can take a step. They go first, so that new clients cannot starve them.
+    /// The handshakes that can advance and belong in neither `hellos` nor `links`. They run before `hellos`, so that
+    /// new clients cannot starve them.
     queue: VecDeque<ConnId>,
     /// The accepted connections whose handshake is incomplete, keyed by order of arrival.
     accepted: BTreeMap<u64, ConnId>,
@@ -93,8 +95,8 @@ impl Handshakes {
         }
     }
 
-    /// Returns the handshake to advance next. Near the limit, the newest hello is answered first, because the oldest
-    /// clients would be dropped before they could finish.
+    /// Returns the handshake to advance next. If the unanswered hellos exceed half of `accepted_max`, the newest one is
+    /// answered first, because the oldest clients would be dropped before they could finish.
     pub(super) fn next(&mut self) -> Option<ConnId> {
         self.prefers_link = !self.prefers_link;
         if self.prefers_link && !self.links.is_empty() {

@@ -4,9 +4,10 @@
 //! Sending cannot fail, but memory is still bounded. The bytes queued for each core are counted, and a core stops
 //! reading from sockets while any count exceeds `lane_high`.
 //!
-//! For causal delivery, all batches of one turn are published together: a core that receives its batch early waits
-//! until the sender has queued the batches for all other cores too. A batch that has only lazy parcels does not wake
-//! its receiver, unless the receiver's queue is long.
+//! With `Service::CAUSAL_DELIVERY`, all batches of one turn are published together: a core that receives its batch
+//! early waits until the sender has queued the batches for all other cores too. A parcel that no client waits for can
+//! be sent as a *lazy* parcel. A batch that has only lazy parcels does not wake its receiver, unless the receiver's
+//! queue is long.
 
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,8 @@ pub(crate) struct CoreDelivery {
     publication: u64,
     /// The amount that was added to the receiver's `queued_bytes`.
     bytes: usize,
-    /// `None` for a lazy delivery, whose time in the queue delays nobody.
+    /// The time of sending, for the latency metric. It is `None` if the delivery has only lazy parcels, because no
+    /// client waits for them.
     pub(crate) sent_at: Option<Instant>,
 }
 
@@ -299,7 +301,7 @@ impl CoreChannels {
         self.wake(to);
     }
 
-    /// Returns the bytes that are now queued for `to`.
+    /// Queues a delivery without waking its receiver. Returns the total bytes that are now queued for `to`.
     fn enqueue(&self, to: CoreId, delivery: CoreDelivery) -> usize {
         let handle = &self.cores.all[to.index()];
         let before = handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::Relaxed);

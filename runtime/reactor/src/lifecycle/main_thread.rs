@@ -21,9 +21,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The deadline that cores are given lies at most this long before the end of the shutdown timeout. Cores that are
-/// still running halfway between their deadline and the end of the timeout are stopped, so that the process exits in
-/// time.
+/// The maximum margin between the cores' shutdown deadline and the end of the shutdown timeout. Cores that are still running halfway
+/// through this margin are stopped, so that the process exits in time.
 const GRACE: Duration = Duration::from_millis(200);
 /// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
 /// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.
@@ -62,7 +61,8 @@ pub(crate) struct MainThread<'a, C> {
     pub(crate) generations: Option<&'a Generations>,
     /// A channel to each core for reloaded configurations.
     pub(crate) configs: Vec<Sender<C>>,
-    /// Connections that the stand-in accepted during recovery. They are passed to the cores once all cores have started.
+    /// Connections that the main thread accepted for a `StandIn` while the cores recovered their logs. They are passed to the cores once
+    /// all cores have started.
     pub(crate) early_connections: Vec<EarlyConnection>,
 }
 

@@ -74,11 +74,13 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     Ok(arrived)
 }
 
-/// Keeps threads that were started before the runtime from receiving its signals, which would then end the process
-/// or be ignored. Call it from the `on_ready` function. A signal for which the program has set a handler is left alone.
+/// Redirects the runtime's signals away from threads that were started before the runtime. Such threads have not
+/// blocked the signals, so a signal that reached one of them would end the process or be ignored. Call this from the
+/// `on_ready` function. A signal for which the program has set a handler is left alone.
 #[doc(hidden)]
 pub fn reclaim_signals() {
-    /// Blocks the signal in the interrupted thread and sends it again, until only the signal thread can receive it.
+    /// Blocks the signal in the interrupted thread, and sends the signal to the process again. This repeats until the
+    /// signal thread receives it.
     extern "C" fn resend(signal: i32, _: *mut libc::siginfo_t, context: *mut libc::c_void) {
         // SAFETY: with SA_SIGINFO, `context` is the thread's saved context, whose mask the kernel restores on return.
         // The three functions are async-signal-safe, and cannot fail here.
@@ -94,7 +96,8 @@ pub fn reclaim_signals() {
             let mut action: libc::sigaction = std::mem::zeroed();
             libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &raw mut blocked);
             libc::sigaction(signal, std::ptr::null(), &raw mut action);
-            // A shell script starts its background programs with SIGINT ignored.
+            // `SIG_IGN` does not count as the program's own handler, because a shell script starts its background
+            // programs with SIGINT ignored.
             let has_handler = !matches!(action.sa_sigaction, libc::SIG_DFL | libc::SIG_IGN);
             if libc::sigismember(&raw const blocked, signal) == 1 && !has_handler {
                 action.sa_sigaction = resend as *const () as usize;

@@ -131,12 +131,13 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Accepts the connections that are queued when an accept request has been cancelled.
+    /// Accepts the connections that remain in a socket's backlog after its accept request has been cancelled.
     ///
     /// In a hot upgrade, both processes wait on the same socket, and the kernel wakes only one request for a new connection. If that
     /// request is cancelled before it runs, the new process does not notice the connection until another client connects.
     fn accept_queued(&mut self, index: u32, socket: &Socket) {
-        // The flag is shared with the new process, but it has no effect on the accept requests of io_uring.
+        // The socket becomes non-blocking in the new process too. That is harmless, because the flag has no effect on the accept requests
+        // of io_uring.
         if self.lifecycle.is_finished() || socket.set_nonblocking(true).is_err() {
             return;
         }

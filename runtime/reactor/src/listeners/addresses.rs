@@ -31,7 +31,8 @@ pub struct ListenAddresses {
     inherited: Arc<Mutex<Vec<Inherited>>>,
     /// The Unix sockets. Each key is the TCP address whose listener also receives the Unix socket's connections.
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
-    /// This field is not in `RuntimeConfig`, because released programs may list all the fields of that struct.
+    /// The TLS certificates and settings. They are not in `RuntimeConfig`, because a new field there would break
+    /// existing programs that list all the fields of that struct.
     tls: Arc<OnceLock<Arc<dyn Provider>>>,
     encrypts_dials: bool,
 }

@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
 
-/// The maximum number of requests that are read ahead. A renewal behind more requests comes too late.
+/// The maximum number of requests that are read ahead. If more requests precede a renewal, the renewal is not found and
+/// the lease expires.
 const BACKLOG_MAX: usize = CHILDREN_MAX;
 
 /// A request and its descriptors. The request is `None` if the client has disconnected or sent a malformed packet.

@@ -13,7 +13,7 @@ pub(super) enum ChildLease {
 }
 
 impl ChildLease {
-    /// Returns when the next signal is due if the lease lasts `until` then.
+    /// Returns when the child's next signal is due, if any. `until` is the time at which the lease expires.
     pub(super) fn deadline(self, until: Instant) -> Option<Instant> {
         match self {
             Self::Held { .. } => Some(until),

@@ -58,7 +58,8 @@ impl Client {
         Self { socket, reports: VecDeque::new(), inbox: Inbox::default() }
     }
 
-    /// Whether requests that were read ahead can be handled now. The socket's readiness does not show them.
+    /// Whether requests that were read ahead can be handled now. They have already left the socket, so `poll` does not
+    /// report them.
     fn is_backlog_due(&self) -> bool {
         self.inbox.has_backlog() && self.reports.len() < REPORTS_MAX
     }

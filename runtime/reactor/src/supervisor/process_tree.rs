@@ -105,7 +105,8 @@ fn wait_for(program: libc::pid_t) -> ChildEvent {
         }
     };
     if is_terminating {
-        // A shell dies of SIGTERM at once, while the command that it started may still be cleaning up.
+        // Wait for the whole tree, because a shell dies of SIGTERM at once, while the command that it started may still
+        // be cleaning up.
         while !is_tree_gone() && next_signal(None) != END {}
     } else if matches!(end, ChildEvent::Exited(_)) {
         wait_for_rest();

@@ -347,7 +347,8 @@ impl GroupCommit {
             DiskError::Interrupted => None,
             DiskError::Full => {
                 if self.step == Step::Sync {
-                    // The kernel may have dropped the pages that did not fit, and a second sync would not report that.
+                    // Write the whole group again. The kernel may have dropped the pages that did not fit on the disk,
+                    // and a second sync would not report that.
                     self.step = Step::Write;
                     self.written = 0;
                 }

@@ -60,8 +60,8 @@ impl Table {
         large
     }
 
-    /// Applies `change` to a segment and updates the bookkeeping. If the change may give an entry a new deadline, `deadline` is that value.
-    /// `change` returns the number of entries that it moved.
+    /// Applies `change` to a segment and updates the bookkeeping. `deadline` is the deadline that the change may give to an entry, or
+    /// `NEVER` if it sets none. `change` returns the number of entries that it moved.
     pub(super) fn change(
         &mut self,
         slot: Slot,

@@ -55,8 +55,8 @@ impl Table {
         self.mark_used(place.slot, place.segment, place.at(), now)
     }
 
-    /// Sets an entry's idle time if the table tracks recency, or its access counter if the table tracks frequency. The other argument is
-    /// ignored. The idle time is capped at 97 days.
+    /// Sets an entry's idle time if the table tracks recency, or its access counter if the table tracks frequency. The value that the table
+    /// does not track is ignored. The idle time is capped at 97 days.
     pub fn set_usage(
         &mut self,
         place: Place,

@@ -51,7 +51,8 @@ impl Usage {
         }
     }
 
-    /// Returns the usage with the given idle time or counter, whichever `track` records. Otherwise it is unchanged.
+    /// Returns the usage with its idle time set to `idle_seconds` for `Track::Recency`, or its counter set to `count`
+    /// for `Track::Frequency`. If the relevant argument is `None`, the usage is returned unchanged.
     pub(super) fn with(
         self,
         track: Track,
