@@ -1,4 +1,4 @@
-//! Gives archived ids and times the method `to_native`, which archived numbers have too.
+//! Adds `to_native` to archived ids and times, so that they are converted in the same way as archived numbers.
 
 use crate::message::FromArchived;
 use crate::{blob_store, id, reply_queue, time};

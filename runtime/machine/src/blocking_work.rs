@@ -1,4 +1,4 @@
-//! Typed blocking work, for which overload and panics are ordinary errors.
+//! Runs closures on the thread pool and returns typed results. Overload and panics are reported as ordinary errors.
 
 use crate::context::Context;
 use crate::id::Key;
@@ -41,7 +41,8 @@ impl std::error::Error for WorkError {}
 #[derive(Debug)]
 pub struct BlockingWork<T, R> {
     tags: Slab<T>,
-    /// The number of tags whose closure went to the pool. The other tags await [`WorkError::Busy`].
+    /// The number of tags whose closure went to the pool. Any further tag belongs to refused work whose
+    /// [`WorkError::Busy`] has not been delivered yet.
     accepted: usize,
     pending_max: usize,
     ticket: Ticket,

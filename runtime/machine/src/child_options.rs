@@ -1,5 +1,5 @@
-//! Further options of an [isolated](crate::Limit::Isolated) child. [`Command`] cannot gain fields, so each option is an
-//! entry of its environment, with a name that no variable can have.
+//! Further options of an [isolated](crate::Limit::Isolated) child. Adding a field to [`Command`] would break existing
+//! services, so each option is an entry of `Command::env`, with a name that no environment variable can have.
 
 use crate::event::Command;
 use core::time::Duration;

@@ -85,9 +85,10 @@ pub trait Context {
     /// Registers a short heartbeat that another thread writes to `conn` while this core is stuck in a long event, or
     /// removes it if `heartbeat` is `None`. The simulator ignores this, because its events take no time.
     ///
-    /// The heartbeat is written every 50 ms once a turn has lasted 50 ms, and until it has lasted 30 s. A stopped process
-    /// writes nothing. The registration takes effect after the first turn in which the connection is open and all its
-    /// output has been sent, and ends with the connection. Write nothing else to the connection after registering.
+    /// A turn is one iteration of the event loop. Once a turn has lasted 50 ms, the heartbeat is written every 50 ms
+    /// until the turn has lasted 30 s. A stopped process writes nothing. The registration takes effect after the first
+    /// turn in which the connection is open and all its output has been sent. It ends with the connection. Write
+    /// nothing else to the connection after registering.
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
         let _ = (conn, heartbeat);
     }
@@ -262,9 +263,10 @@ pub trait Context {
         panic!("this context cannot send a {parcel:?} to {core:?}");
     }
 
-    /// Like [`send_parcel`](Self::send_parcel), but with causal delivery a sleeping receiver is not woken until
-    /// `LAZY_BYTES_MAX` bytes are queued for it. It still handles the parcel before any later input, message or timer.
-    /// Use this for a change that nobody waits for. The parcel's size must not be 0, because it bounds the queue.
+    /// Like [`send_parcel`](Self::send_parcel), for a change that nobody waits for. With `Service::CAUSAL_DELIVERY`, a
+    /// sleeping receiver is not woken until `LAZY_BYTES_MAX` bytes are queued for it. The receiver still handles the
+    /// parcel before any later input, message or timer. The parcel's size must not be 0, or the queue could grow
+    /// without ever reaching that limit.
     #[doc(hidden)]
     fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
         self.send_parcel(core, parcel);
@@ -372,8 +374,8 @@ pub trait Context {
         Waker::noop().clone()
     }
 
-    /// Delivers `result` to `on_work_done`. The reactor and the simulator bypass the pool, and do not count the request
-    /// as pending work.
+    /// Reports refused work by delivering `result` to `on_work_done`. Unlike this default implementation, the reactor
+    /// and the simulator bypass the thread pool, and do not count the request as pending work.
     #[doc(hidden)]
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
         self.run_blocking(ticket, Work::new(|| result));

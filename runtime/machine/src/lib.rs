@@ -90,7 +90,7 @@ pub const READ_SLACK: usize = 256 * 1024;
 /// bound.
 pub const FANOUT_MAX: usize = 4096;
 
-/// A lazy parcel wakes its receiver if this many bytes are queued for that core. The bound limits the work that a
-/// sleeping core must do before it can handle a request.
+/// A parcel that is sent lazily wakes the receiving core only once this many bytes are queued for that core. The bound
+/// limits the work that a sleeping core must do before it can handle a request.
 #[doc(hidden)]
 pub const LAZY_BYTES_MAX: usize = 16 * 1024;

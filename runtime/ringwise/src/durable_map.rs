@@ -1,9 +1,10 @@
 //! One core's share of an ordered map, persisted in that core's log.
 //!
-//! The number of cores may change between runs, so a key's history may be spread over several logs. The runtime replays
-//! the generations of logs oldest first, and a key has one owner in each generation. Its changes therefore arrive in
-//! order. However, a snapshot omits removed keys, which an earlier generation may still contain. Every snapshot
-//! therefore begins with an operation that clears the keys of the core that wrote it.
+//! The number of cores may change between runs. Each such change starts a new *generation* of logs, so a key's history
+//! may be spread over several logs. The runtime replays the generations oldest first, and a key has one owner in each
+//! generation, so the key's changes arrive in order. However, a snapshot omits removed keys, which an earlier
+//! generation may still contain. To keep those keys from reappearing, every snapshot begins with an operation that
+//! clears the keys of the core that wrote it.
 //!
 //! Earlier generations are removed once every core has a snapshot. A service cannot tell whether they exist, so every
 //! core writes a snapshot after each start that has recovered any data.
@@ -75,7 +76,7 @@ pub struct DurableMap<T> {
     is_disk_full: bool,
     /// The size that `entries` would have in a snapshot.
     live_bytes: usize,
-    /// The size of the snapshot that began last, and of the records since then.
+    /// The number of snapshot and record bytes written since the latest snapshot began.
     stored_bytes: usize,
     compaction: Compaction,
     retry_delay: Duration,

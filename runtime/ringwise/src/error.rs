@@ -19,7 +19,7 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 /// ```
 pub struct Error(String);
 
-/// The maximum number of sources in a message. It ends a chain that is cyclic.
+/// The maximum number of sources in a message. The limit prevents an endless loop if the sources form a cycle.
 const SOURCES_MAX: usize = 32;
 
 impl Error {

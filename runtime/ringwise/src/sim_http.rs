@@ -11,7 +11,8 @@ use web::client::{
     ClientConfig, ClientError, ClientErrorKind, ClientRequest, ClientResponse, ResponseDecoder,
 };
 
-/// The virtual time that a request to a node without the listener takes. It lets a retry loop reach the node's restart.
+/// The virtual time after which a request fails if the node is not listening. Without this delay, a retry loop would
+/// never advance the clock to the node's restart.
 const REFUSAL_DELAY: Duration = Duration::from_millis(10);
 
 /// Adds HTTP to a [`Simulation`]. The [guide](crate::guide::outgoing) has an example.

@@ -520,7 +520,7 @@ impl<M: Message> Context for SimContext<M> {
         self.child_lease = until;
     }
 
-    /// Does nothing, because the simulator has no handover between programs.
+    /// Does nothing, because the simulator has no hot upgrades.
     fn adopt(&mut self, _: ChildId) {}
 
     fn export_state(&mut self, _: &[u8]) {}

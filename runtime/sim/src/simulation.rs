@@ -142,7 +142,7 @@ struct Node<S: Service> {
 /// A process's threads for blocking work.
 #[derive(Default)]
 struct ThreadPool {
-    /// The number of threads in use. The work of each is in a scheduled event.
+    /// The number of threads in use. Each has a scheduled `WorkEnds` event, which holds its closure.
     busy: usize,
     waiting: VecDeque<(CoreId, Ticket, Work)>,
 }

@@ -120,7 +120,7 @@ fn crash_drops_running_and_waiting_work() {
     });
 }
 
-/// Requests more work than a core accepts, of which the first panics. Retries refused work immediately.
+/// Requests more work than a core accepts, and retries refused work immediately. The first closure panics.
 struct Retrier {
     work: BlockingWork<usize, usize>,
     refused: BTreeSet<usize>,

@@ -5,7 +5,7 @@ use machine::Instant;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The count of a source starts again this long after its first failure.
+/// The failure count of a source is reset this long after the first failure.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of sources. At the limit, the half with the fewest failures is forgotten.
 pub(crate) const SOURCES_MAX: usize = 8192;
@@ -27,7 +27,8 @@ impl<K> Default for FailedLogins<K> {
 }
 
 impl<K: Copy + Ord> FailedLogins<K> {
-    /// Returns how long a source must wait, if it has reached the limit. A limit of 0 means none.
+    /// Returns how long a source must wait, if it has failed `failures_max` times. If `failures_max` is 0, there is no
+    /// limit.
     #[must_use]
     pub fn lockout(&self, source: K, failures_max: u32, now: Instant) -> Option<Duration> {
         let window = self.0.get(&source)?;
@@ -51,7 +52,8 @@ impl<K: Copy + Ord> FailedLogins<K> {
     }
 }
 
-/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address, because one host can use all of it.
+/// Returns an IPv4 address unchanged. For an IPv6 address, returns its /64 network, because a single host can use every
+/// address in that network.
 #[must_use]
 pub fn login_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {

@@ -35,8 +35,9 @@ pub fn is_of_another_site(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool 
 
 /// Returns whether a request that arrived over TLS comes from a plain HTTP page that is not one of `friends`.
 ///
-/// A WebSocket handshake may lack `Sec-Fetch-Site`, and the host alone does not distinguish `http://host` from
-/// `https://host`. If a proxy reports that the browser used plain HTTP for this request too, the schemes agree.
+/// This check is needed because a WebSocket handshake may lack `Sec-Fetch-Site`, and the host alone does not
+/// distinguish `http://host` from `https://host`. The result is false if a proxy reports that the browser sent this
+/// request over plain HTTP, because the page and the request then have the same scheme.
 pub(crate) fn is_of_plain_page(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool {
     let origin = head.fields.get("origin").unwrap_or_default();
     origin.starts_with(b"http://")

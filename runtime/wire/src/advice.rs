@@ -1,5 +1,5 @@
-//! Chooses how an error message names a setting. Our programs have command-line options, whereas other programs set
-//! the same things through the library's API.
+//! Chooses how an error message names a setting. The programs that ship with Ringwise have command-line options,
+//! whereas other programs change the same settings through the library's API.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -57,8 +57,8 @@ impl Key {
         mac.chain_update(message)
     }
 
-    /// Derives the private key of the cluster's certificate authority. The label begins with a byte that no proof's
-    /// transcript begins with, so no handshake can reveal the result.
+    /// Derives the private key of the cluster's certificate authority, as the HMAC of a fixed label. The HMAC input of
+    /// a proof always begins with a different byte than this label, so no handshake can reveal the result.
     #[must_use]
     pub fn authority_seed(&self) -> [u8; 32] {
         self.hmac(b"ringwise certificate authority 1").finalize().into_bytes().into()

@@ -1,8 +1,9 @@
 //! Decides whether a link between two nodes switches to mutual TLS after its [proofs](crate::cluster_auth).
 //!
-//! A node offers TLS by starting its challenge with a fixed marker. Older releases refuse unknown flags in a hello, but
-//! they accept any challenge. Both proofs cover both challenges, so nobody on the network path can remove an offer. If
-//! both ends have offered TLS, the dialler begins the TLS handshake right after its proof.
+//! A node offers TLS by starting its challenge with a fixed marker. A flag in the hello would not work, because older
+//! releases refuse unknown flags, whereas they accept any challenge. Both proofs cover both challenges, so nobody on
+//! the network path can remove an offer. If both ends have offered TLS, the dialler begins the TLS handshake right
+//! after its proof.
 
 use crate::link::{Challenge, Hello};
 use std::collections::BTreeMap;

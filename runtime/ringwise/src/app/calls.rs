@@ -7,8 +7,8 @@ use crate::durable_map::StoreError;
 use machine::id::Key;
 use machine::{Context, CoreId, Parcel, Slab, catch_panic};
 
-/// The size that a job or a result counts as for the back-pressure between cores. The true size of a closure's data is
-/// unknown.
+/// The assumed size of a job or a result, which counts towards the back-pressure between cores. The true size of a
+/// closure's data is unknown.
 const PARCEL_BYTES: usize = 256;
 
 enum Envelope<S> {
@@ -48,7 +48,8 @@ impl<S: 'static> Calls<S> {
         self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
     }
 
-    /// Returns a result that has waited for the disk to its caller. Returns false if there is none.
+    /// Takes the next result whose data has become durable, and sends it to the core that requested the job. Returns
+    /// false if there is no such result.
     pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
         let Some((caller, outcome)) = self.store.released() else { return false };
         self.send(caller.core, Envelope::Result(caller.call, outcome), cx);
@@ -67,7 +68,8 @@ impl<S: 'static> Calls<S> {
         match envelope {
             Envelope::Job(call, job) => match self.execute(job, cx) {
                 (outcome, true) => self.send(from, Envelope::Result(call, outcome), cx),
-                // The job has written nothing, because a full disk refuses writes.
+                // The result depends on an earlier write that is waiting for disk space. Failing the job is safe: a
+                // full disk refuses writes, so the job itself has changed nothing.
                 _ if self.store.is_disk_full() => {
                     self.send(from, Envelope::Result(call, Err(StoreError::DiskFull.into())), cx);
                 }

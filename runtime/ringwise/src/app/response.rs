@@ -84,7 +84,8 @@ impl Response {
         if self.headers.is_empty() {
             return server.respond(id, web::Response::new(self.status, &self.media, &self.body), cx);
         }
-        // The media type is passed as a header, because the server would otherwise add all the default headers.
+        // Given a media type, the server adds all its default headers, even those that the handler has replaced. The
+        // media type and the remaining defaults are therefore passed as ordinary headers.
         let own = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let is_replaced = |default: &str| own.clone().any(|(name, _)| name.eq_ignore_ascii_case(default));
         let defaults = page_headers(&self.media).iter().copied().filter(|(name, _)| !is_replaced(name));

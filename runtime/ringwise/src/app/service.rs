@@ -16,9 +16,10 @@ use std::time::Duration;
 use web::client::{ClientError, ClientResponse, HttpClient};
 use web::{HttpEvent, HttpServer, RequestId};
 
-/// The most polls and operations in one turn of the core. The rest follow after the core has served its sockets.
+/// The maximum number of task polls and operations in one turn of the event loop. Any remaining work continues after
+/// the core has served its sockets.
 const STEPS_MAX: usize = 4096;
-/// A core refuses requests while it has this many unfinished tasks for each connection that it may have.
+/// A core refuses requests while its number of unfinished tasks is at least this factor times its connection limit.
 const TASKS_PER_CONNECTION_MAX: usize = 4;
 const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
 /// The delay before work that exceeded [`STEPS_MAX`] continues. A timer without a delay would fire in the same turn.
@@ -175,7 +176,8 @@ impl<S: 'static> AppService<S> {
     }
 }
 
-/// Logs an error on one line, because it may contain a client's text.
+/// Logs an error with its control characters replaced by spaces. The error may contain text from a client, who could
+/// otherwise forge log lines.
 fn log_failure(task: &str, error: &HttpError) {
     log::error!("{task} failed: {}", error.to_string().replace(char::is_control, " "));
 }

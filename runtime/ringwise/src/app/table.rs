@@ -176,7 +176,8 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         String::from_utf8_lossy(&stored_key[self.name.len() + 1..]).into_owned()
     }
 
-    /// Refuses a value that would make every later read of its key fail.
+    /// Serializes a value as JSON. Fails if the JSON cannot be parsed back, because storing it would make every later
+    /// read of the key fail.
     fn encode(self, value: &V) -> Result<Vec<u8>, HttpError> {
         let json =
             serde_json::to_vec(value).and_then(|json| serde_json::from_slice::<V>(&json).map(|_| json));

@@ -14,7 +14,7 @@ pub(super) const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"map save"));
 /// A snapshot begins when the stored data exceeds twice the live data by this many bytes. The margin keeps a small map
 /// from writing snapshots continuously.
 const SLACK_BYTES: usize = 4 * 1024 * 1024;
-/// A step ends with the entry that reaches this size.
+/// One step of a snapshot writes whole entries until it has written this many bytes.
 const STEP_BYTES: usize = 256 * 1024;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The delay after an aborted snapshot doubles up to the maximum, because each attempt may fill the disk again.
@@ -25,7 +25,8 @@ pub(super) enum Compaction {
     Idle,
     /// The timer will begin a snapshot.
     Scheduled,
-    /// The keys from `next` to `last` remain to be written. Greater keys are newer than the snapshot.
+    /// The keys from `next` to `last` remain to be written. Keys after `last` were inserted after the snapshot began,
+    /// so they are recovered from the log.
     Writing {
         upto: LogPosition,
         next: Box<[u8]>,

@@ -14,7 +14,8 @@ pub const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"raftwake"));
 /// The maximum length of a command. Together with [`Config::snapshot_every`], it bounds the log in memory.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
 
-/// The first byte of an entry that holds a command. It permits empty commands, although Raft reserves empty entries.
+/// The first byte of an entry that holds a command. Raft reserves empty entries for itself, and this prefix keeps an
+/// empty command from becoming an empty entry.
 const COMMAND: u8 = b'C';
 /// The first byte of the snapshot part that holds the group's record.
 const GROUP: u8 = b'G';
@@ -295,7 +296,7 @@ impl<M: StateMachine, R> Replica<M, R> {
                     self.outcomes.push((request, Ok(output)));
                 }
             }
-            // A snapshot from the new leader may include a lost proposal.
+            // The outcome is uncertain, because a snapshot from the new leader may still include the write.
             Effect::ProposalLost { id } => {
                 self.outcomes
                     .extend(self.writes.remove(id.0).map(|request| (request, Err(Error::Uncertain))));

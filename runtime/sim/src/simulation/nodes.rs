@@ -120,7 +120,8 @@ impl<S: Service> Simulation<S> {
 
     /// Cuts the node's power. Writes that are not yet durable may be torn or lost.
     ///
-    /// The connections of other nodes to this node become silent. Each is reset when its data reaches the restarted node.
+    /// Other nodes receive nothing more on their connections to this node. Such a connection is reset when data that
+    /// was sent on it reaches the restarted node.
     pub fn power_cut(&mut self, node: NodeId) {
         self.down(node, true);
     }

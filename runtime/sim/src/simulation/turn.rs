@@ -116,7 +116,7 @@ impl<S: Service> Simulation<S> {
         let queues = &mut self.core_mut(node, core).context.from_links;
         let Some(items) = queues.get_mut(&from) else { return };
         let item = items.pop_front();
-        // Every turn visits all queues, which would be slow with hundreds of nodes.
+        // Every turn visits all queues. Keeping empty queues would make that slow with hundreds of nodes.
         if items.is_empty() {
             queues.remove(&from);
         }

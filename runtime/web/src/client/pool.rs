@@ -51,7 +51,8 @@ struct Exchange<T> {
     deadline: Instant,
     conn: Option<ConnId>,
     is_persistent: bool,
-    /// Whether the request is idempotent, has not had a new connection, and has received no byte.
+    /// Whether the request is sent again if its connection ends. This starts as true for an idempotent request. It
+    /// becomes false when a new connection is dialled for the request, or when the response begins to arrive.
     may_retry: bool,
 }
 
@@ -155,7 +156,8 @@ impl<T> HttpClient<T> {
     pub fn cancel(&mut self, mut matches: impl FnMut(&T) -> bool, cx: &mut impl Context) {
         self.finished.retain(|(tag, _)| !matches(tag));
         let matching = self.exchanges.iter().filter(|(_, exchange)| matches(&exchange.tag));
-        // Removing the newest first keeps a cancelled request from taking the place of an older one.
+        // Aborting a request may start the next waiting request. Abort the newest first, so that no request is started
+        // just before it is cancelled.
         for id in matching.map(|(id, _)| *id).rev().collect::<Vec<_>>() {
             self.abort(id, cx);
         }
@@ -248,7 +250,8 @@ impl<T> HttpClient<T> {
         if timer != self.config.timer {
             return false;
         }
-        // The latest request fails first, so that a request that has also expired does not start a new connection.
+        // Failing a request may start a waiting request, which may have expired too. To avoid dialling for such a
+        // request, begin with the latest of the expired deadlines.
         for _ in 0..DUE_MAX {
             let Some(&(_, id)) = self.deadlines.range(..=(cx.now(), ExchangeId::MAX)).next_back() else {
                 break;

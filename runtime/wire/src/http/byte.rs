@@ -54,7 +54,8 @@ pub(super) fn is_all_value(bytes: &[u8]) -> bool {
     is_all_in(&VALUE, bytes)
 }
 
-/// Nearly all input is valid, so this loop has no early exit, which lets the compiler unroll it.
+/// Returns whether all bytes belong to `class`. The loop has no early exit, so that the compiler can unroll it. An
+/// early exit would rarely help, because nearly all input is valid.
 #[inline]
 fn is_all_in(class: &[bool; 256], bytes: &[u8]) -> bool {
     bytes.iter().fold(true, |all, &byte| all & class[usize::from(byte)])

@@ -27,8 +27,8 @@ const HOP_BY_HOP: [&str; 10] = [
     "content-length",
 ];
 
-/// For each length of a name, the first letters of the [`HOP_BY_HOP`] headers of that length, as bits of
-/// [`letter_bit`]. One lookup rules out nearly all other headers.
+/// The first letters of the [`HOP_BY_HOP`] headers, indexed by the length of the name. Each element is a set of
+/// [`letter_bit`] values. One lookup rules out nearly all headers that are not hop-by-hop.
 const HOP_BY_HOP_INITIALS: [u32; 20] = {
     let mut initials = [0; _];
     let mut at = 0;

@@ -107,10 +107,9 @@ impl Scan {
         }
     }
 
-    /// Pops the completed levels and returns whether the reply is complete. The reply is complete if no level is left,
-    /// unless the item that has just ended is an attribute, which only precedes the reply. If levels are popped, that
-    /// item is the last popped level. Otherwise it is the piece that was just parsed, and `attribute` is true if that
-    /// piece is an attribute.
+    /// Pops the completed levels and returns whether the reply is complete. `attribute` is whether the piece that was
+    /// just parsed is an attribute. An attribute only precedes a reply, so the end of a top-level attribute does not
+    /// complete the reply, even though no level is left.
     fn close_levels(&mut self, mut attribute: bool) -> bool {
         while let Some(level) = self.levels.last()
             && level.left == 0
