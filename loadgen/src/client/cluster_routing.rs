@@ -58,7 +58,8 @@ pub(super) struct ClusterNode {
     queue: VecDeque<QueuedRequest>,
     /// Why the last dial failed, if the node has no open connection.
     pub(super) dial_error: Option<ErrorKind>,
-    /// When the node last was unreachable or silent, or refused a slot. Its slots may then have another owner.
+    /// The last time that the node was unreachable, was silent or refused a slot. Any of these makes the node
+    /// *suspect*, which means that its slots may have moved to another node.
     pub(super) suspect_at: Instant,
     /// The closed connections that are not dialled until the node is needed again.
     pub(super) parked: Vec<u32>,
@@ -76,7 +77,8 @@ impl ClusterNode {
         }
     }
 
-    /// Returns whether requests go to this node. They do not after a failover, or after the node was drained.
+    /// Returns whether the node owns slots or has queued requests. A node loses its slots in a failover or when it is
+    /// drained.
     pub(super) fn is_needed(&self) -> bool {
         self.slots > 0 || !self.queue.is_empty()
     }
@@ -115,8 +117,8 @@ impl ClusterRouting {
         Some(node)
     }
 
-    /// Reassigns the slots of suspect nodes, and returns whether any owner changed. Other nodes keep their slots, because
-    /// the map may be out of date, and because a working node sends redirects.
+    /// Gives the slots of suspect nodes to their owners in `map`, and returns whether any owner changed. A node that is
+    /// not suspect keeps its slots: `map` may be out of date, and a working node sends a redirect if a slot has moved.
     pub(super) fn apply(&mut self, map: &FetchedMap) -> bool {
         let mut has_changed = false;
         for range in &map.ranges {

@@ -13,10 +13,10 @@ use wire::resp::{self, Replies, ReplyLimits};
 
 /// A query is abandoned after this time, which also bounds the number of concurrent queries.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between queries for each range of the map. A fragmented map has thousands of ranges, and frequent queries
-/// would then slow down both the server and the generator.
+/// The minimum time between queries is this value times the number of slot ranges in the map. A fragmented map has
+/// thousands of ranges, and fetching it frequently would slow down both the server and the generator.
 const PAUSE_PER_RANGE: Duration = Duration::from_micros(250);
-/// Even a single query for a map with more ranges than this shows in the response times.
+/// If a map has more ranges than this, even a single query noticeably increases the measured response times.
 const SMALL_MAP_MAX: usize = 200;
 
 #[derive(Debug)]
@@ -46,7 +46,8 @@ struct Query {
 /// One node's view of the cluster.
 pub(super) struct FetchedMap {
     pub(super) ranges: Vec<SlotRange>,
-    /// The map was fetched because of the nodes that became suspect after this time.
+    /// When the previous query started. The map is applied only to the slots of nodes that have been suspected of
+    /// failing since then.
     pub(super) suspects_after: Instant,
 }
 

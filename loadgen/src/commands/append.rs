@@ -27,13 +27,13 @@ pub(super) fn append(plan: &AppendPlan) -> Result<u8, ExitError> {
     Ok(status_of(&findings))
 }
 
-/// Records with SIGINT and SIGTERM handled, so that they end the load instead of the process.
+/// Runs and records the transactions. During this call, SIGINT and SIGTERM end the load instead of the process.
 fn record_until_signal(plan: &AppendPlan) -> Result<Recording, ExitError> {
     let mut recording = None;
     reactor::wait_for_shutdown(|| {
         let announce = || eprintln!("loadgen: running; SIGINT or SIGTERM ends the run and starts the check");
         recording = Some(record_transactions(plan, announce));
-        // If no signal has arrived, `wait_for_shutdown` needs one to return.
+        // `wait_for_shutdown` returns only after a signal, so raise one in case the run ended by itself.
         reactor::terminate();
     })?;
     recording.expect("wait_for_shutdown calls its argument")

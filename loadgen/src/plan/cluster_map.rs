@@ -98,8 +98,9 @@ pub(crate) fn known_address(host: &str, sender: IpAddr, names: &BTreeMap<String,
     }
 }
 
-/// Parses the reply to CLUSTER SLOTS, which has `[first, last, owner, replica, …]` for each range. A replica is omitted
-/// if `address_of` returns `None` for its host and port. If it does so for an owner, the range is omitted.
+/// Parses the reply to CLUSTER SLOTS, which has `[first, last, owner, replica, …]` for each range. If `address_of`
+/// returns `None` for a replica, that replica is omitted. If it returns `None` for an owner, the whole range is
+/// omitted.
 pub(crate) fn parse_slot_ranges(
     reply: Reply<'_>,
     mut address_of: impl FnMut(&str, u16) -> Option<IpAddr>,

@@ -118,8 +118,8 @@ impl HttpRequest {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Returns the URL weights and every head and body except the first. These bytes go into the operations hash, so that two loads with
-    /// the same first request but different other requests get different hashes.
+    /// Returns the URL weights and every head and body except the first. These bytes go into the hash that identifies a run's
+    /// operations, so that two loads get different hashes even if their first requests are the same.
     pub(crate) fn variants(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let others = self.heads.iter().skip(1).chain(self.bodies.iter().skip(1));

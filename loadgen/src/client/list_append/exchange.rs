@@ -34,7 +34,7 @@ pub(super) enum Failure {
     Refused(String),
     /// The effect is unknown after this error code or connection failure.
     Unknown(String),
-    /// The reply does not fit the request, for this reason.
+    /// The reply does not fit the request. The string describes the mismatch.
     Garbled(String),
 }
 

@@ -166,8 +166,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Connects if necessary, and then sends and records the transaction that `steps` returns. Returns whether it was
-    /// acknowledged, in which case its outcome is `success`. After a failure, the client moves to the next server.
+    /// Connects if necessary, and then sends and records the transaction that `steps` returns. Returns whether the server acknowledged
+    /// the transaction. `success` is the outcome to record in that case. After a failure, the client moves to the next server.
     fn attempt(&mut self, steps: impl FnOnce() -> Option<Box<[Step]>>, success: Outcome) -> bool {
         let Ok(connection) = self.failover.connection() else {
             self.back_off("unreachable".to_owned());
@@ -183,7 +183,7 @@ impl<'a> Client<'a> {
         is_acknowledged
     }
 
-    /// Leaves the current server, and returns the outcome of the transaction that it did not acknowledge.
+    /// Leaves the current server after `failure`, and returns the outcome to record for the unacknowledged transaction.
     fn fail_over(&mut self, failure: Failure) -> Outcome {
         let (error, outcome) = match failure {
             Failure::Refused(code) => (code, Outcome::Failed),

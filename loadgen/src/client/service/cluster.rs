@@ -132,7 +132,7 @@ impl Client {
     pub(super) fn discard_backlog(&mut self, now: Instant) {
         let Some(routing) = &mut self.routing else { return };
         for request in routing.truncate(self.connections.capacity()) {
-            // The request has waited for a connection until now, which is not a delay of the generator.
+            // Reset `ready`, so that the time spent waiting for a connection does not count as a delay of the generator.
             self.record_failure(ErrorKind::Unsent, &Request { ready: now, sent: now, ..request }, now);
         }
     }

@@ -1,8 +1,8 @@
 //! Handles HTTP redirects and graceful closes.
 //!
-//! A server may close a connection after a response that announced the close, in order to mark the end of a body, or because the connection
-//! has been idle for too long. None of these is an error, and unanswered requests are resent. As in a browser, the connection is reopened
-//! only when a request is due, because an idle connection could block a server that handles only one connection at a time.
+//! A server may close a connection in three normal cases: its response announced the close, the close marks the end of a body, or the
+//! connection has been idle for too long. None of these is an error, and unanswered requests are resent. As in a browser, the connection is
+//! reopened only when a request is due, because an idle connection could block a server that handles only one connection at a time.
 
 use super::Client;
 use crate::client::message::Message;

@@ -94,9 +94,11 @@ impl Client {
     /// Counts the errors of a lost connection. If the connection had been established, it is reopened.
     ///
     /// The first request in flight fails with `kind`, and the other requests count as lost. However, if `kind` is a timeout, all requests
-    /// count as timeouts. If no request was in flight, the connection itself counts as one error. A failed dial in a fixed-rate run or in a
-    /// cluster is not counted, because the requests that could not be sent are counted instead. A cluster node without slots may close its
-    /// idle connections.
+    /// count as timeouts.
+    ///
+    /// If no request was in flight, the connection itself counts as one error, with two exceptions. A failed dial in a fixed-rate run or in
+    /// a cluster is not counted, because the requests that could not be sent are counted instead. It is also not an error if a cluster node
+    /// without slots closes an idle connection.
     pub(super) fn on_connection_lost(&mut self, index: u32, kind: ErrorKind, now: Instant) {
         let stage = self.stage;
         let reads_back = stage == Stage::ReadingBack;

@@ -64,7 +64,8 @@ impl Client {
                 && self.in_flight() > self.connections.capacity()
                 && self.routing.is_some()
             {
-                // All of the requests must be sent, so wait for the queues of the cluster's nodes.
+                // With `--requests`, every request must be sent. Ending the stage now could discard requests that are
+                // queued for cluster nodes, so wait until the queues are shorter.
                 return;
             }
             if is_full || self.requests_left == Some(0) {

@@ -9,7 +9,8 @@ use crate::plan::Stage;
 use machine::{ConnId, Context, Input, Instant};
 use std::time::Duration;
 
-/// The number of ticks between two checks for suspect nodes. Each check starts at most one query for the slot map.
+/// The number of ticks between two checks for suspect nodes, which are nodes that may have failed or lost their slots.
+/// Each check starts at most one query for the slot map.
 const CHECK_TICKS: u64 = 50;
 /// A node is suspect if it leaves a request unanswered for this long.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
@@ -71,7 +72,8 @@ impl Client {
         self.connect_needed_nodes(cx);
         for request in queued {
             let node = self.node_for(&request);
-            // The wait for the previous owner is not a delay of the generator.
+            // Reset `ready`, so that the time spent waiting for the slot's previous owner does not count as a delay of
+            // the generator.
             let request = Request { ready: cx.now(), ..request };
             if let Some(routing) = &mut self.routing {
                 routing.push(node, QueuedRequest { request, asking: false });
@@ -95,8 +97,8 @@ impl Client {
         self.dial(cx);
     }
 
-    /// Records that connection `index` has ended. If it was a dial, and the node has no other connection, the node is
-    /// unreachable and its queued requests fail.
+    /// Marks the node of connection `index` as suspect after that connection has ended. If a dial failed and the node
+    /// has no open connection, the node is unreachable, so its queued requests fail.
     pub(super) fn on_node_error(&mut self, index: u32, dial_error: Option<ErrorKind>, now: Instant) {
         let number = self.connections.node(index);
         let is_reachable = self.connections.reaches(number);

@@ -215,8 +215,9 @@ impl<'a> Checker<'a> {
         for &append @ Append { writer, value, length, .. } in &of_key.appends {
             let position = positions.get(&value).copied();
             if *self.outcome(writer) != Outcome::Ok {
-                // If the reference lacks the value, the writer took effect after the reference or not at all. In the second case no edge
-                // leaves the writer, so the new edge cannot close a cycle.
+                // The append was not acknowledged. If the reference lacks its value, the append took effect either after the reference
+                // was read or never. Ordering the writer after the reader is safe in both cases: a writer that never took effect has no
+                // outgoing edge, so it cannot be part of a cycle.
                 if let (None, Some(reader)) = (position, reader) {
                     self.depend(reader, writer, Dependency::ReadWrite(key));
                 }

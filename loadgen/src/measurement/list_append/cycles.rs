@@ -14,8 +14,11 @@ pub(super) fn report_cycles(graph: &Graph, history: &[Transaction], anomalies: &
     }
 }
 
-/// Returns the shortest cycle through the dependency that points furthest back in time, which is the most likely to be
-/// the fault. Each path through the nodes for return times is merged into one edge, so all returned edges connect transactions.
+/// Picks the dependency that points furthest back in time, because it is the most likely to be the fault, and returns the
+/// shortest cycle through it.
+///
+/// Besides transactions, the graph has a node for each time at which a transaction returned. A path through such nodes is
+/// merged into one edge, so every edge in the result connects two transactions.
 fn short_cycle(graph: &Graph, history: &[Transaction], component: &[u32]) -> Vec<Edge> {
     let inner_edges =
         |node| graph.edges_from(node).iter().filter(|edge| component.binary_search(&edge.to).is_ok());
@@ -28,7 +31,7 @@ fn short_cycle(graph: &Graph, history: &[Transaction], component: &[u32]) -> Vec
         .max_by_key(|edge| called(edge.from) - called(edge.to))
         .expect("real time alone has no cycle");
 
-    // This is a breadth-first search in which passing through a return time costs nothing.
+    // Search breadth-first. Nodes for return times go to the front of the queue, so that they add nothing to a path's length.
     let mut reached_by = BTreeMap::from([(first.to, first)]);
     let mut queue = VecDeque::from([first.to]);
     while !reached_by.contains_key(&first.from) {

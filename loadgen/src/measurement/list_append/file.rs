@@ -8,7 +8,7 @@ use crate::plan::Step;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-/// The start of the file, which distinguishes it from a history of registers.
+/// The start of the file, which distinguishes it from a history written by `loadgen run`.
 pub(crate) const TRANSACTIONS_HEAD: &str = "# Each line is a list-append transaction";
 const COLUMNS: &str = "connection call_ns return_ns outcome aKEY:VALUE=LENGTH rKEY=VALUE,VALUE";
 

@@ -81,7 +81,7 @@ fn cycles_are_detected_and_explained() {
     check_cycle("1 2 ok a0:1=1; 3 4 ok r1=; 5 6 ok r1=; 7 8 ok r0=", &["real time", "rw"]);
     check_cycle("1 2 ok r0=1; 3 4 unknown a0:1", &["real time", "wr"]);
     check_cycle("1 2 ok a0:1=2; 3 4 ok a0:2=1", &["real time", "ww"]);
-    // Only half of an unknown transaction took effect.
+    // A transaction with an unknown outcome took effect only in part.
     check_cycle("1 2 unknown a0:1 a1:1; 3 4 ok r0=1; 5 6 final r1=", &["real time", "rw", "wr"]);
 }
 
