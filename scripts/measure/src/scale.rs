@@ -181,7 +181,7 @@ impl Options {
     }
 }
 
-/// Returns a path to the same file that is not searched for in `PATH`.
+/// Prefixes a relative path with `./`, so that running it does not search `PATH`.
 fn executable(file: &Path) -> PathBuf {
     Path::new(".").join(file)
 }

@@ -19,7 +19,7 @@ pub(super) struct Cluster<'a> {
     servers: Vec<Option<RunningProgram>>,
     /// Nodes that are cut off.
     cut: Vec<usize>,
-    /// For each shard, the node that the last fault of its leader hit.
+    /// For each shard, the node that was the leader when a fault last targeted the shard's leader.
     former_leaders: BTreeMap<usize, usize>,
 }
 

@@ -58,7 +58,7 @@ pub(crate) struct Step {
     pub(crate) events: Vec<Event>,
     /// Operations in each second of the measurement, if known.
     pub(crate) timeline: Vec<f64>,
-    /// The time at which the timeline begins. It is not zero if the warm-up ends within a second.
+    /// The time at which the timeline begins. It is nonzero if the warm-up is not a whole number of seconds.
     #[serde(default)]
     pub(crate) timeline_start: f64,
     /// The longest response time in each second of the timeline.

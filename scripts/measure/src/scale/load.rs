@@ -19,8 +19,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for a load that ends after a number of requests.
 const UNTIMED_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The agents begin about this long after loadgen reports that they are ready. The estimate is high, so that an event at a
-/// whole second does not disturb the preceding second of the timeline.
+/// The agents begin about this long after loadgen reports that they are ready. The estimate is deliberately high. If it
+/// were too low, an event planned for a whole second would occur early and disturb the preceding second of the timeline.
 const START_DELAY: Duration = Duration::from_millis(25);
 const PORT: u16 = 7300;
 /// Columns of `timeline.csv`.

@@ -101,7 +101,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// The initial nodes join node 0. A later node may join any of them, because an event may have taken node 0 down.
+    /// Returns the `--shard` and `--join` options of node `id`. The initial nodes join through node 0. A later node gets the
+    /// addresses of all initial nodes, because an event may have taken node 0 down.
     fn membership_options(&self, id: usize) -> String {
         let seeds = &self.nodes[..if id < self.size.nodes { id.min(1) } else { self.size.nodes }];
         let joins: Vec<String> =

@@ -16,7 +16,8 @@ const OVERTIME_MAX: Duration = Duration::from_secs(60);
 /// The assumed duration of a load that ends after a number of requests.
 const UNTIMED_DURATION: Duration = Duration::from_secs(1800);
 
-/// Returns when the last event has begun. The returned function waits for the migrations, and returns all events in order.
+/// Applies the events, and blocks until the last one has been applied or queued as a migration. The returned function
+/// waits for the migrations, and returns all events in order.
 pub(super) fn apply<'scope, 'a: 'scope>(
     scope: &'scope Scope<'scope, '_>,
     cluster: &mut Cluster<'a>,

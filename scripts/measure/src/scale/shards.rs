@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the initial shards to form and to receive their slots.
 const FORM_TIMEOUT: Duration = Duration::from_secs(300);
-/// `dht` reports a smaller shard as unhealthy, because it survives no failure.
+/// `dht` reports a shard with fewer nodes than this as unhealthy, because such a shard cannot survive the loss of a node.
 const HEALTHY_NODES_MIN: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -24,12 +24,14 @@ pub(super) fn form(layout: Layout<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Moves slots to a shard whose nodes have just been started, or away from a shard. Returns when they have moved.
+/// Moves slots to a shard whose nodes have just been started, or away from a shard that is being drained. Blocks until the
+/// slots have moved.
 pub(super) fn migrate(layout: Layout<'_>, change: &ShardChange, until: Instant) -> Result<(), String> {
     if change.is_join {
         await_members(layout, change.shard, until)?;
     }
-    // Another event may take a node down. The same command on the next node attaches to the running operation.
+    // Another event may take down the node that runs the command, so retry on the next node. The repeated command attaches
+    // to the migration that is already running.
     let mut result = Ok(());
     for node in layout.size.members(change.shard).chain([0]) {
         result = administer(layout, node, &migration_command(change), until).map(drop);

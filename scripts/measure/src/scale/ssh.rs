@@ -19,8 +19,9 @@ use std::sync::Arc;
 
 /// The maximum number of machines on one host. With more, their ports would collide.
 const SHARING_MAX: u16 = 16;
-/// The maximum number of machines that share a connection. By default, sshd allows ten sessions on each (`MaxSessions`). A
-/// machine runs two programs at most, the remote shell takes one session, and three threads run short commands.
+/// The maximum number of machines that share an ssh connection. By default, sshd allows ten sessions per connection
+/// (`MaxSessions`). Three machines need up to six sessions, because each runs at most two programs. The remote shell takes
+/// one more, which leaves three for the three threads that run short commands.
 const MACHINES_PER_CONNECTION: u16 = 3;
 
 /// The connection details of a host.

@@ -16,7 +16,8 @@ struct Row {
     in_tests: &'static [&'static str],
 }
 
-/// Every crate that is not a system, and the systems that have crates of their own. Any other crate is an error.
+/// The rows for all crates that are not systems, and for each system that has a helper crate of its own, such as `dht`.
+/// A crate that has no row and is not in systems/ is reported as an error.
 const TABLE: &[Row] = &[
     Row { name: "machine", may: &[], in_tests: &[] },
     Row { name: "state", may: &["machine"], in_tests: &[] },

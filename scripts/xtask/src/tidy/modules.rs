@@ -205,7 +205,7 @@ impl<'a> Content<'a> {
                     next = content.read_import(&tokens, next, &[]);
                     content.paths[begin..].iter_mut().for_each(|path| path.make_file_relative(inline.len()));
                 }
-                // `pub(in crate::a)`
+                // The path in `pub(in crate::a)` is a visibility restriction, not an import.
                 b"in" if here > 0 && tokens[here - 1].text == "(" => next += 1,
                 b"mod" if tokens.get(here + 2).is_some_and(|token| token.text == ";") => {
                     content.children.push(after);

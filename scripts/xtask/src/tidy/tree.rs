@@ -12,7 +12,8 @@ const LINES_MAX: usize = 600;
 const PURE: &[&str] =
     &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
 
-/// The crate that may use Lua's C API, and its only module that may allow unsafe code. The crate's root file denies it.
+/// The crate that may use Lua's C API. Its root file denies unsafe code, and only `LUA_UNSAFE_MODULE` may override
+/// that.
 const LUA_CRATE: &str = "systems/dht/scripting/src/";
 const LUA_UNSAFE_MODULE: &str = "stack.rs";
 

@@ -19,7 +19,7 @@ pub(super) type Samples = BTreeMap<(u16, ServiceKind, u32), Vec<Sample>>;
 /// Each service's CPU microseconds per second and wake-ups per second.
 pub(super) type Idle = BTreeMap<ServiceKind, (f64, f64)>;
 
-/// The result of one service in one cell and round.
+/// The result of one service in one round, for one client count and request rate.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Sample {
     answers: usize,

@@ -91,8 +91,9 @@ fn rows(run: &Run, readme: &str) -> Result<String, String> {
     Ok(rows)
 }
 
-/// Returns the value in `column` of the first row that contains all `cells`, or `None` if that row is in doubt. A label
-/// line above a table, such as `redis-server:`, is treated as an extra cell in every row of that table.
+/// Returns the value in `column` of the first row that contains all `cells`. Returns `None` if that row is marked
+/// `INVALID`, or lists a problem in a column whose name contains `doubt`. A label line above a table, such as
+/// `redis-server:`, is treated as an extra cell in every row of that table.
 fn figure(readme: &str, column: &str, cells: &str) -> Result<Option<String>, String> {
     let missing = || {
         format!("has no column `{column}` in a row with `{cells}`, which bench-results/shown.toml requires")

@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The API is eventually consistent. Its guide advises a backoff that starts at a few seconds and waits for five minutes.
+/// How long to wait for a new resource to become visible, because the EC2 API is eventually consistent. The API guide
+/// advises retrying for five minutes, with a backoff that starts at a few seconds.
 pub(super) const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(300);
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
@@ -51,7 +52,8 @@ pub(super) fn retry_on(code: &str, words: &[String]) -> Result<String, String> {
     }
 }
 
-/// Returns whether an error shows that the call had no effect. After a timeout or a server's failure, it may have had one.
+/// Returns whether an error shows that the call had no effect. A call that timed out or got a server error may still have
+/// taken effect.
 pub(super) fn is_refusal(error: &str) -> bool {
     let uncertain = ["Internal", "ServerInternal", "ServiceUnavailable", "Unavailable", "5"];
     let code = error.split_once("An error occurred (").map(|(_, code)| code);

@@ -1,8 +1,9 @@
 //! Determines what clients saw after each event, and when the service was normal again.
 //!
-//! A second is disturbed if it has errors, or if its rate is well below the rate before the first event. An event is
-//! blamed for the disturbed seconds up to the next event. The service has recovered at the end of the last of them, or
-//! later if the disturbance continues without a break.
+//! A second is disturbed if it has errors, or if its rate is well below the rate before the first event. The disturbed
+//! seconds between one event and the next are attributed to the earlier event. The service has recovered when the last
+//! of these seconds ends. If the disturbance continues past the next event without a break, the recovery time includes
+//! that continuation.
 
 use super::super::findings::{ErrorCount, Event, Step};
 use super::chart::figure;
@@ -84,7 +85,9 @@ impl Impact<'_> {
         let Some(normal) = (disturbed..step.timeline.len()).find(|second| !is_disturbed(second)) else {
             return Recovery::Never;
         };
-        // Within the last disturbed second, the disturbance lasted until the last error, or as long as a request waited.
+        // The disturbance ended at the last error of its final second, or at the end of that second if it had no errors.
+        // If the slowest request waited longer than the disturbance lasted, use that wait instead, but only up to the
+        // end of the first normal second.
         let end_of_second = step.timeline_start + normal as f64;
         let waited = self.slowest_ms(seconds.start..normal + 1).unwrap_or(0.0) / 1000.0;
         let end = last_error(normal - 1).unwrap_or(end_of_second);

@@ -52,7 +52,8 @@ impl NodeEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     Node(usize),
-    /// For a fault, the current leader of this shard. For a recovery, the node that the previous fault hit.
+    /// A fault applies to the current leader of this shard. A recovery applies to the node that was the leader at the
+    /// previous such fault.
     LeaderOf(usize),
 }
 
