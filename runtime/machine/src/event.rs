@@ -144,7 +144,8 @@ pub enum StorageEvent {
     /// The snapshot is complete and durable. The log before this position has been removed.
     SnapshotCommitted(LogPosition),
     /// The snapshot in progress was discarded for lack of disk space. The previous snapshot and the log are intact.
-    /// Further parts would form an incomplete snapshot, so they are ignored until the service calls `abort_snapshot`.
+    /// Until the service calls `abort_snapshot`, the runtime ignores any further snapshot parts that the service
+    /// writes, because they would form an incomplete snapshot.
     SnapshotAborted,
     /// The disk is full. Appended records wait in memory and are retried. The service should refuse writes until the
     /// next `LogDurable`, which shows that space is available again. If the service appends another 16 MiB instead, its
@@ -217,9 +218,9 @@ pub enum Limit {
     /// supports it, the files of other users are hidden too. All of the child's descendants are killed at most a second
     /// after the child exits, even those that left its process group. [`Signal::Kill`] kills them immediately.
     Isolated,
-    /// The child's standard output and standard error go to this program's standard error, unless they are pipes. A hot
-    /// upgrade keeps the old process supervisor. If that supervisor is from a release without this option, the output
-    /// of children is discarded until this program is restarted.
+    /// The child's standard output and standard error go to this program's standard error, unless they are pipes. This
+    /// option is implemented by the process supervisor, which a hot upgrade does not replace. If the running supervisor
+    /// is from a release without this option, the child's output is discarded until this program is restarted.
     StandardError,
 }
 

@@ -29,7 +29,8 @@ pub trait CertificateSource: Debug + Send + Sync + RefUnwindSafe {
 pub struct Https {
     /// The port to which plain requests are redirected.
     pub port: u16,
-    /// The hosts that have a certificate or will get one, in lower case. `*.example.com` stands for one label.
+    /// The hosts that have a certificate or will get one, in lower case. A wildcard matches exactly one DNS label:
+    /// `*.example.com` covers `a.example.com`, but not `a.b.example.com`.
     pub hosts: Arc<BTreeSet<String>>,
     /// `None` if the program reports no certificates.
     pub source: Option<Arc<dyn CertificateSource>>,

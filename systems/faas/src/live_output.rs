@@ -1,8 +1,9 @@
 //! The output of running tasks. Only the most recent part of each task's output, its *window*, is kept, and only in
 //! memory.
 //!
-//! An *offset* is a position in the output of one attempt, in bytes. The output that is stored with a result consists
-//! of the beginning and the end, with a note of how many bytes lie between them, so offsets apply to it too.
+//! An *offset* is a position in the output of one attempt, in bytes. Offsets also apply to the output that is stored
+//! with a result. If the output is long, only its beginning and end are stored. A note between the two parts gives the
+//! number of omitted bytes, from which the offset of the second part is computed.
 
 use crate::tasks::Attempt;
 use crate::uuid::Uuid;

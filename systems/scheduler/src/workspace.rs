@@ -1,9 +1,9 @@
 //! The directories of the attempts that have input or output files.
 //!
-//! The process supervisor creates and removes the directory of an ordinary job. A *workspace* instead exists before its
-//! program starts, so that the inputs can be unpacked, and after it has ended, so that the outputs can be stored. The
-//! worker starts the program once [`Workspaces::prepare`] returns true, and reports the result once
-//! [`Workspaces::finish`] does.
+//! The process supervisor creates and removes the directory of an ordinary job. A job with files needs a longer-lived
+//! directory, called a *workspace*. The workspace is created before the program starts, so that the inputs can be
+//! unpacked. It is kept after the program ends, so that the outputs can be stored. The worker starts the program once
+//! [`Workspaces::prepare`] returns true, and reports the result once [`Workspaces::finish`] does.
 
 mod directory;
 mod phases;

@@ -30,8 +30,8 @@ pub(crate) struct Operation {
 
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The current history is being saved before a deploy. Otherwise, a restart after a failed first deploy would take
-    /// the broken version from the configuration.
+    /// The current history is being saved before a deploy. This matters if the first deploy fails: without a saved
+    /// history, a restarted balancer would run the broken version, which is still in the configuration.
     Reserving { next: History },
     /// The candidate, which is the new version, is starting without traffic. Static replicas may fail their checks
     /// until `patient_until`.

@@ -38,7 +38,8 @@ impl Dht {
                 is_write |= self.may_write(queued.command, queued.words)
             });
         }
-        // A client waits for one thing at a time, so the scripts that it has sent earlier must finish first.
+        // A client cannot wait for its scripts and for the end of the pause at the same time. If it has a batch of scripts pending, submit
+        // the batch, and delay this request until those scripts have finished.
         self.submit_scripts_before(session, None) || self.clients.wait_if_paused(session, is_write)
     }
 

@@ -77,7 +77,7 @@ impl Loader {
         self.tasks.push(Claimed { attempt, data: call.data.to_vec(), call, values: Vec::new() });
     }
 
-    /// Lends the tasks that are complete, and requests the next part of the others.
+    /// Lends each fully loaded task to the dispatcher. For every other task, requests the next missing [`Part`].
     pub(super) fn proceed(
         &mut self,
         attempts: &Attempts,

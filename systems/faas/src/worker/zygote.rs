@@ -55,7 +55,8 @@ pub enum ZygoteEvent {
     Unstarted(u64, Box<str>),
 }
 
-/// Bytes that the zygote has read from a slot's output. Each answer ends with an empty read.
+/// Bytes that the zygote has read from a slot's output. The zygote answers [`Zygote::read_output`] with a series of
+/// these reads, and marks the last one by leaving `bytes` empty.
 #[derive(Debug)]
 pub(super) struct OutputRead {
     pub launch: u64,

@@ -2,8 +2,9 @@
 //!
 //! A chunk enters the catalog after a majority of the nodes have stored it. Until then, it looks like garbage to those
 //! nodes, and they might delete it. *Epochs* resolve this race without clocks. A node deletes chunks only after it has
-//! applied its own `Sweep`, which begins a new epoch. An `Append` carries the epoch in which its proposer counted the
-//! copies. If that epoch is over, the `Append` is ignored, and the proposer counts the copies again.
+//! applied its own `Sweep`, which begins a new epoch. Before a node proposes an `Append`, it checks that a majority of
+//! the nodes have the chunk. The `Append` carries the epoch of that check. If that epoch is over, the `Append` is
+//! ignored, and the node repeats the check.
 
 use super::{AppliedEntry, JobStore, Reply};
 use crate::file_set::{Digest, Manifest, SET_CHUNKS_MAX};
@@ -196,7 +197,8 @@ impl Catalog {
         }
     }
 
-    /// Ends an upload. Returns the set `id` if it existed already, or if the upload has exactly its chunks.
+    /// Ends an upload, and returns the set with this `id`. If the set does not exist yet, it is created from the
+    /// upload, provided that the upload's manifest hashes to `id`. Returns `None` if the set cannot be created.
     fn seal(&mut self, upload: u64, id: Digest) -> Option<&mut StoredSet> {
         let mut manifest = Manifest::default();
         for chunk in self.uploads.remove(&upload).unwrap_or_default().chunks.into_values() {

@@ -98,8 +98,8 @@ impl Registration {
         }
     }
 
-    /// Refuses options that differ from those of the first start. A directory at another address may be a copy, and two
-    /// processes must never vote as the same member.
+    /// Refuses options that differ from those of the first start. If the address has changed, the data directory may
+    /// have been copied from a node that is still running, and two processes must never vote as the same member.
     fn check(&self, args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         let options = &args.join;
         let is_same = self.is_log == (kind == NodeKind::Log)
@@ -225,7 +225,8 @@ fn ask(
         "key_check": key_check(key),
         "via": is_remote.then(|| at.to_string()),
     });
-    // A node accepts its IP address as the host of a request even without --host-name, but TLS needs the name.
+    // Without TLS, address the seed by its IP address, which it accepts in the `Host` header even without --host-name.
+    // With TLS, keep the seed's name, which is needed to verify its certificate.
     let server = if is_https || args.join.dial.is_given() { seed.to_owned() } else { at.to_string() };
     let server = Server::new(server, args.work.auth_file.clone(), args.join.dial.clone());
     let reply = server.json(ClientRequest::post("/api/v1/nodes").body(body.to_string()))?;
