@@ -3,6 +3,7 @@
 These counts determine the latency that a single client sees. Unlike latency, they can be checked on a busy machine.
 """
 
+import os
 import pathlib
 import re
 import socket
@@ -41,7 +42,9 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
         log = pathlib.Path(folder, "calls")
         # With -D, strace runs as a grandchild, so that the server is our direct child.
         strace = ["strace", "-D", "-f", "-e", "signal=none", "-o", str(log)]
-        with Server(under=strace) as server, socket.create_connection(server.resp) as client:
+        # Selected cores stay pinned. If two cores shared a CPU, a reply could arrive before its receiver had gone to sleep.
+        cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
+        with Server("--cores", cores, under=strace) as server, socket.create_connection(server.resp) as client:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             for number in range(REQUESTS):
                 time.sleep(SILENCE_SECONDS)
