@@ -20,7 +20,7 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// What a command does with its result. This determines which options the command accepts.
+/// The way in which a command uses its result. This determines which options the command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Output {
     Reply,
