@@ -21,13 +21,17 @@ from _shards import ShardedCluster
 from replicated_faults import OPTIONS, Campaign, check_nodes
 
 MACHINES = range(1, 10)
-# These keys never change. At the slow rate, which applies until the last fault, a third of them moves in 17 s.
+# Keys that never change, and only give the cluster data to move. Until its last fault, an operation is limited to
+# SLOW_RATE bytes per second. At that rate, moving a third of these keys takes 17 s.
 BALLAST = {f"ballast:{number}": b"%01000d" % number for number in range(300)}
 SLOW_RATE = 6000
 
 
 class Resharding(Campaign):
-    """The inherited faults hit the source or the target of the current move, or the coordinator."""
+    """Injects faults while slots move.
+
+    Each fault hits the shard in `victim`, which is the source of the current move, its target, or the coordinator.
+    """
 
     def __init__(self, cluster: ShardedCluster, history: History, seed: int, faults: int):
         super().__init__(cluster, seed, joins=0)
@@ -60,7 +64,10 @@ class Resharding(Campaign):
         self.cluster.await_end(self.cluster.sharding("CANCEL"))
 
     def aim(self, plan: dict) -> bool:
-        """Chooses the victim once the operation has moved some slots. Returns false if it has no slots left."""
+        """Waits until the operation has moved some slots, and then chooses the shard that the next fault hits.
+
+        Returns false if the operation has no slots left to move.
+        """
 
         def has_begun() -> dict | None:
             status = self.cluster.sharding("STATUS")
@@ -78,7 +85,7 @@ class Resharding(Campaign):
 
     def operate(self, *words: str) -> None:
         for _ in range(self.faults):
-            # The request restarts a cancelled operation, and leaves a running one alone.
+            # If the operation was cancelled, this request starts it again. If it is still running, it simply continues.
             if self.aim(self.cluster.sharding(*words, "CONFIRM", "RATE", SLOW_RATE)):
                 time.sleep(self.random.uniform(0, 0.5))
                 next(self.schedule)()
@@ -109,7 +116,7 @@ def main() -> None:
     arguments = parser.parse_args()
     rounds, faults = (5, 6) if arguments.full else (1, 1)
     if arguments.seed is None:
-        # With the fixed seed, the first fault kills the leader of the source.
+        # With seed 2, the first fault kills the leader of the shard from which slots are moving.
         arguments.seed = random.randrange(1 << 32) if arguments.full else 2
     unshared("--mount")
     print(f"  --seed {arguments.seed}", flush=True)

@@ -1,4 +1,4 @@
-"""Tests how real nodes found, join and leave shards.
+"""Tests how real node processes create, join and leave shards.
 
 replicated_shards.py DHT [OLDER_DHT]
 
@@ -26,7 +26,7 @@ def join(machine: Machine, name: str, seed: str, options: str = "") -> None:
 
 
 def ask(machine: Machine, name: str, words: str) -> Any:
-    """Repeats a request until it gets a definite reply."""
+    """Sends a request and returns its reply. Retries after a connection error, CLUSTERDOWN or TRYAGAIN."""
 
     def attempt() -> list[Any]:
         try:
@@ -73,7 +73,8 @@ def count_keys(machine: Machine, name: str) -> int:
 
 
 def a_second_shard_replaces_the_first(machine: Machine) -> None:
-    # An election in shard b could lose the reply to DRAIN or REMOVE, and a repeated request gets a different reply.
+    # The long timeout avoids elections in shard b. An election could lose the reply to DRAIN or REMOVE. `ask` would
+    # then repeat the request, and get a different reply from the one that the test expects.
     timeout = "--election-timeout 1s"
     machine.start("a1", f"--key-file key --shard a {timeout}")
     for name in ("b1", "b2", "b3"):

@@ -2,7 +2,7 @@
 
     replicated_tls.py DHT [OLDER_DHT]
 
-Without a release that has no TLS, `--tls-links off` takes its place.
+OLDER_DHT is a release without TLS between nodes. If it is omitted, DHT with `--tls-links off` acts as that release.
 """
 
 import contextlib
@@ -36,7 +36,11 @@ OPENING_PIPES_MAX = 1024
 
 
 class Relayed(Cluster):
-    """Each node advertises the address of a relay, which therefore carries all links and pipes."""
+    """A cluster whose nodes advertise the addresses of a relay, so that the relay sees all traffic between them.
+
+    That traffic consists of links, which carry the nodes' own messages, and pipes, over which a follower forwards the
+    requests of its clients to the leader.
+    """
 
     def __init__(self, rewrite=bytes):
         super().__init__(sys.argv[1])
@@ -148,20 +152,22 @@ def test_pipes_work_with_client_certificates_and_other_certificates_get_no_link(
     with Relayed() as cluster:
         for node in (1, 2):
             cluster.launch(node, *NEW, *options, "--tls-links", "required", "--max-connections-per-address", 3)
-        # The leader's own clients reach the limit of the address from which the pipes come.
+        # Pipes come from the same address as these clients. The leader's three direct clients use up the connection
+        # limit of that address, and the follower's pipes must be accepted nevertheless.
         connected = [redis.Redis(*cluster.addresses[node], ssl=True, **tls) for node in (1, 1, 1, 2, 2, 2)]
         for client in connected:
             until(lambda client=client: write(client), "a write")
         assert not cluster.relay.has_seen("a secret value")
         assert not cluster.relay.has_seen("DHT.PIPE")
 
-        # The third node trusts both authorities, so only the other nodes can refuse the link.
+        # The third node presents a client's certificate. It trusts both authorities itself, so a refusal of the link
+        # can only come from the other nodes.
         shutil.copy(nodes.cert, clients.folder)
         cluster.launch(3, *NEW, *own_authority(clients.folder, user))
         cluster.await_log(3, "a TLS connection")
         assert until(lambda: cluster.status(3), "the status")["members"] == []
 
-        # Even a node's certificate does not turn the link port into a port for clients.
+        # The link port must not execute client commands, even for a peer that presents a node's certificate.
         context = nodes.context(server)
         with Wire((cluster.addresses[1][0], LINK_PORT)) as wire:
             wire.send(PIPE_UPGRADE)

@@ -1,4 +1,4 @@
-"""A replicated cluster reports data that differ between its nodes, and does not mistake a busy node for a dead one.
+"""Tests that a replicated cluster reports nodes whose data differ, and does not mistake a busy node for a dead one.
 
 replication_alarms.py DHT
 """
@@ -13,7 +13,7 @@ from _replicas import WAIT_SECONDS_MAX, Cluster, until
 
 VALUE = b"a value that occurs nowhere else"
 CHUNK_BYTES = 1 << 24
-# Twice the longest time after which a follower starts an election.
+# The long command must block the leader for this long. That is twice the longest election timeout of a follower.
 STALL_SECONDS = 1
 
 
@@ -70,7 +70,7 @@ def test_a_long_command_causes_no_election(cluster):
     term = cluster.status(leader)["term"]
     with client(cluster, leader) as busy:
         busy.rpush("numbers", *range(20_000))
-        # Sorting is repeated more and more often within one transaction, until that takes long enough.
+        # Double the number of SORTs in one transaction until the transaction takes at least STALL_SECONDS.
         repeats, seconds = 4, 0
         while seconds < STALL_SECONDS:
             repeats *= 2

@@ -1,6 +1,8 @@
-"""Ordinary clients of a follower in a cluster of three nodes: every kind of request, READONLY, and changes of the leader.
+"""Tests ordinary clients that connect to a follower in a cluster of three nodes.
 
-The tests share one cluster and run in order. The last ones stop nodes.
+It covers every kind of request, READONLY, and changes of the leader.
+
+The tests share one cluster. They must run in order, because the last tests stop nodes.
 """
 
 import contextlib
@@ -197,7 +199,10 @@ def test_the_leader_cancels_the_blocked_commands_of_a_silent_follower():
 
 @contextlib.contextmanager
 def counting(node: Server, key: str):
-    """Increments a key during the block. Every request must be executed exactly once, on the same connection."""
+    """Keeps incrementing a key through `node` while the `with` block runs.
+
+    Checks that every request is executed exactly once, and that the connection stays open.
+    """
     replies, is_done = [], threading.Event()
 
     def count() -> None:

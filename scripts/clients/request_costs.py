@@ -1,10 +1,11 @@
-"""Guards the hot paths with the instructions, allocations and system calls of one request.
+"""Detects regressions in the hot paths by counting the instructions, allocations and system calls of one request.
 
     request_costs.py target/debug/dht [--write]
 
 The servers run on one core under Callgrind, and one client waits for each reply. The counts therefore hardly depend on the
-speed or the load of the machine. They are compared with request_costs.json, which `--write` replaces. They describe the
-development build, so they show a change in the cost of a request, and not its cost in a release.
+speed or the load of the machine. The script compares the counts with those in request_costs.json, and `--write`
+replaces that file. The counts come from the development build. They show whether the cost of a request has changed, but
+not what a request costs in a release build.
 """
 
 import collections
@@ -24,16 +25,18 @@ import redis
 from _server import address, free_ports, ready
 
 RECORD = pathlib.Path(__file__).with_suffix(".json")
-# The servers call getpeername for each new connection, so connecting makes Callgrind write and reset its counters.
+# With --dump-before, Callgrind writes and resets its counters whenever the server calls getpeername. The servers call
+# that function for each new connection, so this script triggers a dump by connecting.
 CALLGRIND = ["valgrind", "-q", "--tool=callgrind", "--dump-before=getpeername", "--callgrind-out-file=dump"]
 CALLGRIND += ["--collect-systime=yes", "--compress-strings=no", "--vgdb=no", "--child-silent-after-fork=yes"]
-# Valgrind runs one thread at a time, and a core that waits in io_uring would otherwise starve the main thread.
+# Valgrind runs one thread at a time. Without fair scheduling, a core that waits in io_uring would starve the main
+# thread.
 CALLGRIND += ["--fair-sched=yes"]
 ROUNDS = 100
-# Timers and the scheduling of threads can only add work, so the smallest of several samples counts.
+# Timers and thread scheduling can only add work, so the script takes this many samples and uses the smallest.
 SAMPLES = 4
 DEPTH = 16
-# The allowed increase over the record, as a share and as an absolute number.
+# A count may exceed its recorded value by the sum of two margins: a fraction of that value, and an absolute number.
 TOLERANCES = {"instructions": (0.15, 0), "allocations": (0.05, 0.25), "system calls": (0.2, 0.02)}
 ALLOCATOR_CALL = re.compile(r"(mi_)?(malloc|zalloc|calloc|realloc)(_aligned)?")
 
@@ -51,7 +54,7 @@ def parse_counts(dump):
         elif field == "calls" and ALLOCATOR_CALL.fullmatch(callee) and not caller.startswith(("mi_", "_mi_")):
             counts["allocations"] += int(value.split()[0])
         elif field == "calls" and callee.startswith("clock_gettime"):
-            # Reading the clock is a system call only under Valgrind, which hides the vDSO.
+            # Do not count clock readings. They are system calls only under Valgrind, which hides the vDSO.
             counts["system calls"] -= int(value.split()[0])
         elif line.startswith("totals:"):
             instructions, system_calls = map(int, line.split()[1:3])

@@ -2,7 +2,8 @@
 
 It covers API failures, and checks that no instance is ever left running. The script runs in a network namespace that
 has only loopback, and rewrites every address in moto's responses to a loopback address, so it cannot reach a real
-cloud. A fake ssh runs the commands on this machine, and the mock server also returns the caller's address.
+cloud. A fake ssh runs the commands on this machine, and the mock server also stands in for the service that reports
+this machine's public address.
 """
 
 import concurrent.futures
@@ -35,8 +36,8 @@ load = { by = "client", count = 50 }
 step = [{ nodes = 1 }]
 """
 
-# A fake ssh. It skips the options and the destination, and runs the command locally. The file $HOME/ssh can make it
-# fail or hang.
+# A fake ssh. It skips the options and the destination, and runs the command locally. If the file $HOME/ssh contains
+# `never`, the fake fails instead. If the file contains `hangs`, the fake hangs.
 SSH = """#!/bin/bash
 echo "$*" >> "$HOME/ssh.log"
 case $(cat "$HOME/ssh") in never) exit 255;; hangs) exec sleep 60;; esac
@@ -119,7 +120,10 @@ class Cloud:
 
 @contextlib.contextmanager
 def cloud(ssh="works"):
-    """Yields an empty cloud with the environment to reach it. Afterwards, checks that no instance is running."""
+    """Yields an empty mock cloud, whose `environment` has the variables with which a program reaches it.
+
+    Afterwards, checks that no instance, security group or ssh key is left.
+    """
     with tempfile.TemporaryDirectory() as folder:
         one, home = Cloud(), Path(folder)
         (home / "ssh").write_text(ssh)

@@ -1,7 +1,8 @@
 """Tests scaling runs on this machine, with nodes in network namespaces, and opens the report in Chromium.
 
-The script runs in its own PID and network namespaces, so that it can detect leftover processes. It also checks that the
-report recovers a known scalability curve. An optional second argument names a directory for screenshots.
+The script runs in its own PID and network namespaces, so that it can detect leftover processes. It also generates
+results from a known scalability curve, and checks that the report finds the parameters of that curve. An optional
+second argument is a directory for screenshots.
 """
 
 import json
@@ -65,7 +66,10 @@ def running():
 
 
 def spaces():
-    """Returns the network namespaces that are named like those of a run. Other scripts may be creating their own."""
+    """Returns the network namespaces whose names match those of a scaling run.
+
+    Other namespaces are ignored, because other test scripts may be creating them at the same time.
+    """
     listed = subprocess.run(["ip", "netns", "list"], capture_output=True, text=True, check=True).stdout
     return set(re.findall(r"^(?:node|client)-\d+", listed, re.MULTILINE))
 
@@ -144,7 +148,11 @@ def test_every_program_is_started_and_serves_the_load():
 
 
 def run_shards(more):
-    """Runs a scenario with paths that are relative to the caller of `scripts/scale`. Returns its only step."""
+    """Runs a scenario with shards, and returns the results of its only step.
+
+    The scenario file and the output directory are given as relative paths, which must be resolved against the directory
+    from which `scripts/scale` was called.
+    """
     with tempfile.TemporaryDirectory() as folder:
         pathlib.Path(folder, "shards.toml").write_text(SHARDS + more)
         program = pathlib.Path(sys.argv[1]).resolve()

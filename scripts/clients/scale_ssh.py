@@ -103,7 +103,7 @@ def begin(folder, seconds, nodes=3):
 
 
 def left():
-    """Returns the run directories left on these hosts, and the processes that are running in them."""
+    """Returns the directories that a run has left on the hosts, and the processes that run in those directories."""
     ours = f"scale-ssh-{os.getpid()}-"
     found = [str(folder) for folder in Path("/tmp").glob(f"ringwise-scale-*-{ours}*")]
     for process in Path("/proc").glob("[0-9]*/cwd"):

@@ -10,7 +10,7 @@ import tempfile
 from _scheduler import PATIENCE_SECONDS, Scheduler
 from _server import run
 
-# The 29th of February, if it is a Sunday. Such a schedule starts no run of its own during a test.
+# This cron expression matches only a 29th of February that is a Sunday, so the schedule never fires during a test.
 LEAP_DAY = "0 12 29 feb */7"
 
 PIPELINE = f"""

@@ -2,7 +2,7 @@
 
 Usage: scheduler_files.py PATH-OF-SCHEDULER [--full]
 
-With --full, the round trip has 50,000 small files instead of 300.
+With --full, the test that uploads a directory tree and fetches it again uses 50,000 small files instead of 300.
 """
 
 import hashlib
@@ -157,7 +157,8 @@ def test_files_with_tokens_tls_and_isolation():
         assert kept.startswith("is ") and "swordfish" not in kept, kept
         assert requests.get(f"{files}/file", verify=TRUST[1], timeout=WAIT_SECONDS_MAX).status_code == 401
         if os.getuid() == 0:
-            # A job can move a file that it cannot read, if the file's directory is writable.
+            # A job can move a file that it cannot read, if the file's directory is writable. The job must not be able
+            # to obtain the contents by declaring that file as an output.
             secrets.folder.chmod(0o777)
             assert_fails(finished(*submit, "-", text=f"mv {secrets.folder}/file ."), "does not belong to the job")
 

@@ -1,6 +1,6 @@
-"""Grace periods, frozen workers, directories, labels, secrets and webhooks of the scheduler, with real processes.
+"""Tests the scheduler's grace periods, frozen workers, directories, labels, secrets and webhooks, with real processes.
 
-With --full, it also stalls a process supervisor for longer than a lease.
+With --full, it also suspends the supervisor of a job's process for longer than the job's lease lasts.
 """
 
 import http.server
@@ -67,7 +67,8 @@ def cron_job_has_its_directory_and_no_limits(cluster, folder):
 
 
 def grace_covers_a_process_that_outlives_its_shell(cluster, folder):
-    # The cleanup takes longer than the second that the descendants of a finished job get.
+    # When a job has finished, its descendants normally get one second to exit. This cleanup takes longer, so it
+    # completes only if the grace period applies to the child.
     child = 'trap "sleep 1.2; touch cleaned; exit" TERM; touch ready; while :; do sleep 0.1; done'
     job = shell(cluster, f"setsid sh -c '{child}' & wait", "--grace", "1m", "--directory", folder)
     until((folder / "ready").exists, "the job's start")
@@ -99,7 +100,8 @@ def job_survives_a_supervisor_that_is_behind(cluster, folder):
     job = shell(cluster, program, "--timeout", "1h", "--directory", folder)
     until((folder / "watcher").exists, "the job's start")
     supervisor = parent_of(int((folder / "watcher").read_text()))
-    # The first renewals in the supervisor's socket have expired by the time that it reads them.
+    # While the supervisor is stopped, lease renewals queue up in its socket. The oldest ones have expired by the time
+    # that it reads them, but the newer ones must keep the job alive.
     os.kill(supervisor, signal.SIGSTOP)
     time.sleep(6)
     os.kill(supervisor, signal.SIGCONT)

@@ -2,7 +2,8 @@
 
     scheduler_links.py SCHEDULER [OLDER_SCHEDULER]
 
-Without a release that has no TLS, `--tls-links off` takes its place.
+OLDER_SCHEDULER is a release without TLS between nodes. If it is omitted, SCHEDULER with `--tls-links off` acts as that
+release.
 """
 
 import os

@@ -1,4 +1,6 @@
-"""Tests scheduler nodes with changed member lists, foreign data and replaced disks, and reports of truncated output.
+"""Tests how scheduler nodes handle a changed member list, the data of another cluster, and a replaced disk.
+
+It also checks that the commands report when a job's output is truncated.
 
 Usage: scheduler_members.py PATH-OF-SCHEDULER
 """
@@ -14,7 +16,7 @@ from _balancer import until
 from _scheduler import PATIENCE_SECONDS, Scheduler
 from _server import free_ports, ready, run
 
-# The exit status for data that a program cannot use.
+# A program exits with this status if it cannot use its data directory.
 UNREADABLE = 5
 THREE = (1, 2, 3)
 

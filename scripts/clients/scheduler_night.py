@@ -1,7 +1,7 @@
 """Simulates a night of batch jobs on `scheduler` in under a minute, as an unprivileged user.
 
-Twenty jobs in Python (with numpy if available), Node and bash run while the leader and one worker are stopped with
-SIGTERM and another worker is killed. Each job must have exactly one result, and only jobs on the killed worker may be
+It runs twenty jobs in Python (with numpy if available), Node and bash. Meanwhile, it stops the leader and one worker
+with SIGTERM, and kills another worker. Each job must have exactly one result, and only jobs on the killed worker may be
 run again.
 """
 
@@ -28,7 +28,11 @@ BASH = "#!/bin/bash\nsleep 4; n=0; for ((i = 1; i <= {0}; i++)); do n=$((n + i))
 
 
 def as_user(folder):
-    """Returns a command prefix that runs a program as a new user, because the kernel limits locked memory per user."""
+    """Returns a command prefix that runs a program with the default limit on locked memory.
+
+    If this script runs as root, the prefix also switches to a new user. The kernel counts locked memory per user, so
+    other processes then do not use up the limit.
+    """
     limit = ["prlimit", f"--memlock={MEMLOCK_BYTES}:{MEMLOCK_BYTES}"]
     if os.geteuid() != 0:
         return limit
@@ -84,7 +88,8 @@ def main():
         os.chmod(starter, 0o755)
         sys.argv[1] = starter
         began = time.monotonic()
-        # With seven voters, three nodes can be down at once without workers losing their leases for lack of a majority.
+        # Five workers give a cluster of seven voters, which keeps its majority while three nodes are down. Without a
+        # majority, the remaining workers would lose their leases.
         with Scheduler(workers=5, data=os.path.join(folder, "data")) as scheduler:
             night(scheduler, programs(words))
         print(f"{JOBS} jobs, each with one result, in {time.monotonic() - began:.0f} s")

@@ -4,7 +4,8 @@
     scheduler_pipelines.py SCHEDULER --measure [--full] [SIZE...]
 
 `--measure` prints the time to accept arrays of 10,000 and 100,000 jobs with a program of 100 kB, and the memory of the
-largest node. With `--full`, every job also runs, while one node is paused so that it needs a snapshot afterwards.
+largest node. With `--full`, the jobs are also run. One node is paused in the meantime, so that it must catch up from a
+snapshot afterwards.
 """
 
 from __future__ import annotations

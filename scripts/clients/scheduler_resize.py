@@ -64,7 +64,7 @@ def wait_for_members(server: str, count: int) -> str:
 
 
 class Machines:
-    """Processes that are always restarted with their first command line."""
+    """A set of named processes. Restarting a process reuses the command line with which it was first started."""
 
     def __enter__(self) -> Self:
         self.root = pathlib.Path(tempfile.mkdtemp(prefix="scheduler-resize-"))
@@ -147,7 +147,7 @@ def test_three_nodes_grow_to_five_and_shrink_under_load_and_kills() -> None:
             machines.start("node-5")
             machines.start("node-1")
             wait_for_members(page, 5)
-            # The page was configured with only this node.
+            # node-1 is the only node in the client page's --nodes option. The page must keep working without that node.
             assert output("nodes", "remove", "node-1", "--server", page) == "node-1 was removed."
             machines.assert_exits("node-1", 2, REMOVED)
             assert_refused(2, REMOVED, *machines.words["node-1"])
@@ -223,7 +223,7 @@ def test_up_grows_from_released_data_and_restarts_on_other_ports() -> None:
 def test_up_warns_that_another_number_of_workers_is_another_cluster() -> None:
     with tempfile.TemporaryDirectory() as state, mock.patch.dict(os.environ, XDG_STATE_HOME=state):
         pathlib.Path(state, "ringwise/scheduler-3").mkdir(parents=True)
-        # A dangling link ends the start-up before the nodes bind their fixed ports.
+        # The dangling symbolic link makes the start-up fail before the nodes bind their fixed ports.
         pathlib.Path(state, "ringwise/scheduler-4").symlink_to("absent")
         assert_refused(5, "`scheduler up --workers 3`", "up", "--workers=4", f"--port={free_ports(1)[0]}")
 
@@ -234,7 +234,8 @@ if "--full" in sys.argv:
         with Machines() as machines:
             first = machines.found(1, "--snapshot-every=11000")
             wait_for_members(first, 1)
-            # No node has room for these jobs. There are more of them than the leader keeps entries.
+            # No node has enough CPUs for these jobs, so they stay queued. Their number exceeds the number of log
+            # entries that the leader keeps, so the new node must receive a snapshot.
             body = json.dumps({"program": "", "stdin": "x" * 18000, "cpu": 1000}).encode()
             with concurrent.futures.ThreadPoolExecutor(16) as pool:
                 list(

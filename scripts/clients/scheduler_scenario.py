@@ -3,8 +3,8 @@ grows from three nodes to five and then loses two of its original nodes.
 
 Usage: scheduler_scenario.py PATH-OF-SCHEDULER [--full]
 
-The input has 6 MB, or 500 MB with --full. Each job waits at a gate after its work, so that every fault hits the running
-pipeline at any speed.
+The input has 6 MB, or 500 MB with --full. After its work, each job waits at a gate: it does not exit until the test
+creates a certain file. Every fault therefore hits a running pipeline, however fast the machine is.
 """
 
 import hashlib
@@ -131,7 +131,7 @@ def test_pipeline_survives_kills_and_membership_changes():
         assert (cluster.home / "report.txt").read_text() == f"{expected}  all.bin\n"
         restored = cluster.get(f"/api/v1/jobs/{jobs['restore']['id']}/files/all.bin")
         assert hashlib.sha256(restored).hexdigest() == expected
-        # These files were stored before any of the remaining nodes had joined.
+        # Only nodes 4 and 5 remain, and these files were stored before either of them joined.
         cluster.run("fetch", jobs["split"]["id"], "parts")
         assert b"".join(part.read_bytes() for part in sorted(cluster.home.glob("parts/*"))) == restored
         for node, process in cluster.processes.items():

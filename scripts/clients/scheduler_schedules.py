@@ -35,7 +35,7 @@ def test_each_second_starts_one_run_across_failures():
         log.touch()
 
         def seconds():
-            """Returns the scheduled time of each job. Several attempts of one job write the same line."""
+            """Returns the scheduled time of each job. A job that ran several times is counted only once."""
             lines = [line.split() for line in set(log.read_text().split("\n")[:-1])]
             assert all(name == "clock:tick" and at.endswith("+05:45") for name, at, _ in lines), lines
             return sorted(int(datetime.datetime.fromisoformat(at).timestamp()) for _, at, _ in lines)

@@ -38,7 +38,7 @@ def start_job(server, script):
 
 
 def check_redirect(node, job):
-    """`node` must not be the job's worker."""
+    """Checks that `node` redirects a request for the job's output. `node` must not be the job's worker."""
     response = get(f"{node}/api/v1/jobs/{job}/output")
     assert [each.status_code for each in response.history] == [307]
     assert response.url.startswith(node.rsplit(":", 1)[0]), response.url

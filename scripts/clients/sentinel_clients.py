@@ -1,6 +1,7 @@
 """Tests what three replicated nodes report about their roles, and that Sentinel clients follow a failover.
 
-The data need a password, and the clients send none to the Sentinels, as is the default of their libraries.
+The nodes require a password for access to the data. The clients send no password on their Sentinel connections, which
+is the default in their libraries.
 """
 
 import contextlib
@@ -27,7 +28,8 @@ class Node:
     def __init__(self, directory, name, *options):
         files = ["--data", directory / name, "--key-file", directory / "key", "--auth-file", directory / "users"]
         command = [sys.argv[1], "serve", "--port", "0", "--log-level", "error", *files, *options]
-        # The checks assume that the leader changes only when the test causes it, even if the machine is overloaded.
+        # The checks assume that the leader changes only when the test causes a change. The long election timeout
+        # prevents other elections on an overloaded machine.
         command += ["--election-timeout", "1s"]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.keys = ready(self.process, "dht")
@@ -61,7 +63,7 @@ def are_settled(nodes):
 
 @contextlib.contextmanager
 def cluster():
-    """Starts three voters. The first one is the leader."""
+    """Starts three voters, and yields them with the leader first."""
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         directory = pathlib.Path(name)
         for file, text in [("key", os.urandom(32).hex()), ("users", f"default:{PASSWORD}\n")]:
@@ -104,7 +106,7 @@ def check_access_without_password(node):
         user.ask("AUTH", PASSWORD)
         user.ask("PUBLISH", "+15550100", "secret")
         assert wire.ask("PING") == b"+PONG\r\n"
-        # This is how StackExchange.Redis recognizes a Sentinel.
+        # StackExchange.Redis recognizes a Sentinel by sending SENTINEL MASTERS and then reading the mode from INFO.
         user.ask("SENTINEL", "MASTERS")
         assert b"redis_mode:sentinel" in user.ask("INFO", "server")
 

@@ -1,4 +1,4 @@
-"""Tests what cluster clients and plain clients see of a cluster with two shards, also while slots move.
+"""Tests a cluster of two shards with cluster clients and with plain clients, both at rest and while slots move.
 
 Each shard has one voter and one learner, so the leaders never change, however slow the machine is.
 """
@@ -52,7 +52,10 @@ def output(*command: object) -> str:
 
 @contextlib.contextmanager
 def counting(shards: Shards) -> Iterator[None]:
-    """Pipelines increments through every node. A request that is reordered, lost or repeated gets a wrong reply."""
+    """Sends pipelined increments through every node while the `with` block runs.
+
+    If a request is reordered, lost or repeated, the replies differ from the expected counts and the test fails.
+    """
     stop = threading.Event()
 
     def count(node: int) -> None:

@@ -18,7 +18,8 @@ from _shards import CLUSTER_PORT, ShardedCluster, pipeline
 
 SOURCE, TARGET, TARGET_REPLICA = 1, 2, 3
 IS_FULL = "--full" in sys.argv
-# At this many bytes per second, the transfer of the slot of {t} does not end.
+# Rate limits for a drain, in bytes per second. At the rate STALLED, the slot with the {t} keys does not finish moving
+# during a test.
 STALLED = 1
 UNLIMITED = 0
 YEAR_2100_MS = 4102444800000
@@ -50,7 +51,7 @@ def drain(shards: ShardedCluster, rate: int) -> dict:
 
 
 def begin_stalled_drain(shards: ShardedCluster) -> None:
-    """Returns once the target has a part of the slot of {t}."""
+    """Starts a very slow drain, and returns once the target has received some of the data of the {t} keys."""
     assert shards.ask(SOURCE, "SETRANGE", "{t}long", 4_000_000, "x") == 4_000_001
     drain(shards, STALLED)
     await_import(shards, TARGET)
@@ -97,7 +98,8 @@ def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart
         begin_stalled_drain(shards)
         assert pipeline(target, "DBSIZE", "KEYS *", "RANDOMKEY", "FLUSHALL") == [0, [], None, b"OK"]
 
-        # The new node receives the unfinished import in a snapshot, and has another number of cores.
+        # The new replica receives the unfinished import as part of a snapshot. It runs on one core, so that its number
+        # of cores differs from that of the target's leader.
         shards.launch(TARGET_REPLICA, "b", "--cores", min(os.sched_getaffinity(0)))
         await_import(shards, TARGET_REPLICA)
         assert decoded(source.ask("EVAL", FILL, 0, 1601, 1700)) is None
@@ -165,7 +167,8 @@ def test_watches_caches_and_waiters_notice_a_move_but_subscribers_do_not() -> No
 def test_a_job_that_is_pending_during_the_move_is_delivered_again() -> None:
     with two_shards("--job-queues", "*") as shards, shards.connect(SOURCE) as wire:
         begin_stalled_drain(shards)
-        # The pause keeps the source from dropping the pending job after its grace period.
+        # The source keeps a pending copy of the popped job, and would drop that copy after a grace period. CLIENT PAUSE
+        # prevents that.
         pipeline(wire, "RPUSH {t}jobs job", "BLPOP {t}jobs 0", "CLIENT PAUSE 600000 WRITE")
         drain(shards, UNLIMITED)
         until(lambda: shards.ask(TARGET, "LRANGE", "{t}jobs", 0, -1) == [b"job"], "the requeued job")
@@ -174,7 +177,8 @@ def test_a_job_that_is_pending_during_the_move_is_delivered_again() -> None:
 def test_a_queue_that_is_written_faster_than_the_rate_still_moves() -> None:
     size, length = 60_000, 5000 if IS_FULL else 20
     with two_shards("--max-value", "512mb") as shards, shards.connect(SOURCE) as wire:
-        # The end of the string travels in the tail, as one effect that is larger than the window.
+        # `ending` is appended after the move has begun, so it is sent with the changes that follow the snapshot. It
+        # forms a single effect that is larger than the source's limit on unacknowledged bytes.
         ending = b"y" * (size * length // 2)
         wire.ask("SETRANGE", "{t}string", size * length, "x")
         for number in range(length):

@@ -1,4 +1,4 @@
-"""`dht cluster`, backups, pub/sub, users, functions and scripts in a cluster of several shards.
+"""Tests `dht cluster`, backups, pub/sub, users, functions and scripts in a cluster of several shards.
 
 Usage: shard_operations.py DHT
 """
@@ -18,10 +18,10 @@ from _shards import ShardedCluster
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-# Each shard has one node, except that C also has a learner.
+# The node numbers. Each shard has one node, except that shard c also has a learner.
 MAIN, B, C, C_LEARNER, LATE = 1, 2, 3, 4, 5
 KEYS = [f"key:{number}" for number in range(600)]
-# These keys cover all shards.
+# A subset of the keys that is large enough to include keys of every shard.
 SPREAD = KEYS[:24]
 VALUE = "v" * 100
 PUBLISH = "return redis.call('publish', 'news', ARGV[1])"
@@ -170,7 +170,8 @@ def the_slowlog_of_another_shard_has_no_password_hash(shards: Shards) -> None:
     client.config_set("slowlog-log-slower-than", 0, "slowlog-max-len", 10_000)
 
     def logged_updates() -> list:
-        # SLOWLOG records only one request of each event, so it may omit an update.
+        # If a node handles several requests in one event, SLOWLOG records only one of them. The update of the users may
+        # thus be missing from the log, so the caller repeats this function until an update appears.
         assert shards.ask(MAIN, "ACL", "DELUSER", "audited") in (0, 1)
         assert shards.ask(MAIN, "ACL", "SETUSER", "audited", ">hidden") == b"OK"
         until(lambda: digest in str(client.acl_list()), "the user")
@@ -178,7 +179,8 @@ def the_slowlog_of_another_shard_has_no_password_hash(shards: Shards) -> None:
         assert digest not in str(requests)
         return [words[1:] for words in requests if words[:1] == [b"install-defs"]]
 
-    # SLOWLOG truncates long arguments, so the absence of one hash does not prove that updates are redacted.
+    # SLOWLOG truncates long arguments, so the hash could be absent merely because it was cut off. Therefore also check
+    # that the arguments of each update are redacted.
     updates = until(logged_updates, "an update of the users in SLOWLOG")
     assert all(arguments == [b"(redacted)"] for arguments in updates), updates
     client.config_set("slowlog-log-slower-than", -1)

@@ -1,8 +1,9 @@
 """Tests the handshake from which StackExchange.Redis learns the server type, slot owners and database count.
 
-The library needs .NET, so this script replays a transcript of its requests instead. The library pipelines all of them,
-and a later reply overrides an earlier one: a server that answers CLUSTER NODES counts as a cluster, regardless of INFO.
-For a cluster, the library refuses commands with keys in several slots.
+The library needs .NET, so this script replays a transcript of its requests instead. The library pipelines all these
+requests, and a later reply overrides what it has concluded from an earlier one. For example, it treats a server that
+answers CLUSTER NODES as a cluster, whatever INFO has reported. If it takes the server for a cluster, the library
+refuses commands with keys in several slots.
 """
 
 import re
@@ -20,7 +21,7 @@ CLIENT SETINFO lib-name SE.Redis
 CLIENT SETINFO lib-ver 2.8.58
 CLIENT ID
 """
-# Sent on the command connection, but not on the subscription connection.
+# The library sends these requests on its connection for commands, but not on its connection for subscriptions.
 DISCOVERY = """
 CONFIG GET timeout
 CONFIG GET {replica}-read-only
@@ -75,7 +76,8 @@ def conclusions(answers):
 def node(line):
     """Parses a line of CLUSTER NODES into the node's address and its slots."""
     _, place, flags, _, _, _, _, state, *ranges = line.split(" ")
-    # The shared port has no slots. If it were a master, its keys would be counted twice.
+    # The port that all cores share is listed as a node without slots. It must be listed as a replica, because a client
+    # that adds up the keys of all masters would otherwise count each key twice.
     assert ("master" if ranges else "slave") in flags.split(",") and state == "connected", line
     bounds = [[int(bound) for bound in each.split("-")] for each in ranges]
     return address(place.split("@")[0]), {slot for each in bounds for slot in range(each[0], each[-1] + 1)}
@@ -87,7 +89,7 @@ def test_one_server_with_databases():
             with Wire(server.resp) as wire:
                 known = conclusions(talk(wire, opening))
                 assert known["type"] == "standalone" and known["databases"] == 16, known
-                # The library therefore sends these commands unchanged.
+                # The library takes the server for a standalone one, so it allows SELECT and keys in several slots.
                 assert wire.ask("SELECT", 5) == b"+OK\r\n"
                 assert wire.ask("MSET", "a", 1, "b", 2, "c", 3) == b"+OK\r\n"
                 assert decoded(wire.ask("MGET", "a", "b", "c")) == [b"1", b"2", b"3"]

@@ -1,4 +1,4 @@
-"""Tests certificate files, client certificates, the choice by host name, reloads under load, and `doctor`."""
+"""Tests certificate files, client certificates, certificate selection by host name, reloads, and `doctor`."""
 
 import concurrent.futures
 import shutil

@@ -1,4 +1,8 @@
-"""Tests the runtime's TLS against OpenSSL: cut handshakes, all record sizes, truncation, closing, and the limits."""
+"""Tests the runtime's TLS with an OpenSSL client.
+
+It covers interrupted handshakes, records of all sizes, truncated records, the ways to close a connection, and the
+limits on handshakes and connections.
+"""
 
 import contextlib
 import itertools
@@ -29,7 +33,7 @@ def echo(value):
 
 
 def send_handshake(client, count):
-    """Sends the first `count` bytes of a handshake. Returns whether that was all of it."""
+    """Sends the first `count` bytes of a handshake. Returns whether those bytes completed the handshake."""
     for flight in client.flights():
         client.socket.sendall(flight[:count])
         count -= len(flight)
@@ -66,7 +70,7 @@ def test_handshake_that_ends_at_any_byte_is_released():
                     cut += 1
         ping(bystander)
         assert server.metric("reactor_tls_handshakes_failed_total") == cut > 500
-        # The bystander and the request for the metrics remain.
+        # Only two connections may remain: the bystander's, and the one that requests the metrics.
         wait_until(lambda: server.metric("reactor_connections") == 2)
 
 
@@ -128,7 +132,7 @@ def test_server_sends_all_output_and_then_close_notify():
 
 
 def test_request_and_close_arrive_with_the_end_of_the_handshake():
-    # With a single curve, the server never asks for a second hello.
+    # The client offers only one curve, so the server never asks it for a second ClientHello.
     context = AUTHORITY.context()
     context.set_ecdh_curve("secp384r1")
     with TlsServer(*SERVER) as server, ManualClient(server.tls, context) as client:

@@ -1,6 +1,7 @@
 """Counts the system calls that an idle server makes for a request, and how often a server without clients wakes up.
 
-These counts determine the latency that a single client sees. Unlike latency, they can be checked on a busy machine.
+These counts determine the latency that a single client sees. Unlike latency, the counts can be checked on a busy
+machine.
 """
 
 import os
@@ -15,7 +16,7 @@ import time
 from _server import Server, run
 
 REQUESTS = 60
-# Long enough for every core to have gone to sleep.
+# The pause before each request. It is long enough for every core to go to sleep.
 SILENCE_SECONDS = 0.01
 IDLE_SECONDS = 3
 # The kernel may wake a thread for reasons of its own.
@@ -42,7 +43,8 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
         log = pathlib.Path(folder, "calls")
         # With -D, strace runs as a grandchild, so that the server is our direct child.
         strace = ["strace", "-D", "-f", "-e", "signal=none", "-o", str(log)]
-        # Selected cores stay pinned. If two cores shared a CPU, a reply could arrive before its receiver had gone to sleep.
+        # With --cores, each core stays pinned to its own CPU. If two cores shared a CPU, one core's reply could arrive
+        # before the other core had gone to sleep, which would change the number of system calls.
         cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
         with Server("--cores", cores, under=strace) as server, socket.create_connection(server.resp) as client:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -52,8 +54,9 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
                 assert client.recv(64) == b"$-1\r\n"
         groups = calls_by_request(log.read_text().splitlines())
     assert len(groups) == REQUESTS - 1, len(groups)
-    # The stall detector reads the kernel's scheduling statistics every 100 ms and after a slow event. On a busy machine,
-    # that affects many requests, but it must not be a cost of every request.
+    # The stall detector reads the kernel's scheduling statistics every 100 ms and after a slow event. On a busy
+    # machine, many requests therefore include a pread64. Require that at least a quarter of them do not, which shows
+    # that the read is not part of every request.
     assert sum("pread64" not in calls for calls in groups) >= len(groups) / 4, groups
     groups = [[call for call in calls if call != "pread64"] for calls in groups]
     # A core wakes another by writing an eventfd.

@@ -1,8 +1,8 @@
 """Tests the waves page in Chromium, as a teacher would use it.
 
-The test steps forwards and backwards through an echo on eight units, with buttons and keys. The page's URL must reopen
-the same step, and a saved file must play after the service has stopped. No element may overlap another or be clipped on
-a phone, a laptop or a wide screen, in either theme.
+The test runs the echo algorithm on a network of eight units, and steps forwards and backwards through its messages with
+buttons and keys. The page's URL must reopen the same step, and a saved file must play after the service has stopped. No
+element may overlap another or be clipped on a phone, a laptop or a wide screen, in either theme.
 
 An optional second argument names a directory for screenshots.
 """
@@ -190,7 +190,8 @@ def test_a_recorded_wave_shows_its_original_network_after_the_network_changes():
         click(browser, "kill")
         browser.until("document.querySelector('.unit.dead') !== null", "the killed unit is shown as dead")
         net.ask("POST", "/units")
-        # If the URL has no fragment with the messages, the page fetches them from the service.
+        # The URL's fragment contains the wave's messages. Without the fragment, the page must fetch them from the
+        # service.
         for each in [address, address.partition("#")[0]]:
             open_page(browser, net, each)
             browser.until("document.getElementById('when').textContent.startsWith('step')", "the step opens")

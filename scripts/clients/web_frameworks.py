@@ -1,8 +1,8 @@
 """Tests dht as the cache and session store of Django, Flask and aiocache.
 
 The libraries are unmodified and configured as their documentation recommends, each with its own database. These
-features are not covered: Django's `set_many`, aiocache's `multi_set` with a TTL, and `incr` of django-redis. They use
-transactions or scripts.
+features are not covered: Django's `set_many`, aiocache's `multi_set` with a TTL, and `incr` of django-redis. Those
+three features use transactions or scripts.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ def test_django():
             SESSION_ENGINE="django.contrib.sessions.backends.cache",
         )
         django.setup()
-        # The decorator is applied here, because it needs the settings.
+        # `cache_page` is applied here and not at the definition of `counted`, because it needs the configured settings.
         urlpatterns.append(path("counted", cache_page(100)(counted)))
         use_cache(caches["default"])
         use_cache(caches["package"])
