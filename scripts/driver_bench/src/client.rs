@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// A GET of a 16-byte key.
 const REQUEST: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n";
-/// The time before the measurement starts.
+/// The client sends load for this long before it starts to measure.
 const WARM_UP: Duration = Duration::from_millis(300);
 /// Longer latencies are recorded as this value.
 const WAIT_MAX_NS: u64 = 60_000_000_000;

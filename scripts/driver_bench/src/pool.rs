@@ -15,7 +15,7 @@ pub(crate) struct Pool {
     count: u16,
     size: usize,
     tail: u16,
-    /// The buffer ID in each slot of the ring. `place` is the inverse mapping.
+    /// The ID of the buffer in each slot of the buffer ring. `place` maps a buffer's ID back to its slot.
     order: Vec<u16>,
     place: Vec<u16>,
     /// The bytes consumed from each buffer, in incremental mode.
@@ -49,12 +49,12 @@ impl Drop for Mapping {
 }
 
 impl Pool {
-    /// Registers `count` buffers of `size` bytes as group 0. The pool must outlive the ring.
+    /// Registers `count` buffers of `size` bytes as group 0. The pool must outlive `uring`.
     pub(crate) fn new(uring: &IoUring, count: u16, size: usize, incremental: bool) -> io::Result<Self> {
         let entries = Mapping::new(usize::from(count) * size_of::<BufRingEntry>())?;
         let bytes = Mapping::new(usize::from(count) * size)?;
         let flags = if incremental { INCREMENTAL } else { 0 };
-        // SAFETY: `entries` maps `count` entries and outlives the ring.
+        // SAFETY: `entries` maps `count` entries and outlives `uring`.
         unsafe { uring.submitter().register_buf_ring_with_flags(entries.start as u64, count, 0, flags) }?;
         let zeros = || vec![0; usize::from(count)];
         let (order, place, used) = (zeros(), zeros(), vec![0; usize::from(count)]);
@@ -77,7 +77,8 @@ impl Pool {
         self.used[usize::from(number)] += length;
     }
 
-    /// Returns the ID and filled length of each buffer in a bundle of `length` bytes that starts at `first`.
+    /// Returns the ID and filled length of each buffer in a bundle, which is a single receive that spans several buffers. The bundle has
+    /// `length` bytes in total and starts in the buffer `first`.
     pub(crate) fn bundle(&self, first: u16, length: usize) -> impl Iterator<Item = (u16, usize)> + use<> {
         let (place, size, mask) = (self.place[usize::from(first)], self.size, self.count - 1);
         let order = self.order.clone();

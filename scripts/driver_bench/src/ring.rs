@@ -9,11 +9,11 @@ const SUBMISSIONS: u32 = 4096;
 /// The size of the completion queue, which must hold the completions of 10,000 connections.
 const COMPLETIONS: u32 = 32_768;
 
-/// The operation, in the upper 32 bits of `user_data`.
+/// The upper 32 bits of an entry's `user_data` hold one of these three operations.
 pub(crate) const ACCEPT: u64 = 1 << 32;
 pub(crate) const RECEIVE: u64 = 2 << 32;
 pub(crate) const SEND: u64 = 3 << 32;
-/// The connection's index, in the lower 32 bits.
+/// The lower 32 bits of `user_data` hold the connection's index.
 pub(crate) const INDEX_MASK: u64 = ACCEPT - 1;
 
 pub(crate) struct Ring {

@@ -1,4 +1,5 @@
-//! The server. It counts each `*` as one request and replies to each with the same bytes.
+//! The server. It does not parse its input. It counts each `*` byte, which starts a RESP array, as one request, and sends the same reply to
+//! every request.
 
 use crate::pool::Pool;
 use crate::ring::{ACCEPT, INDEX_MASK, RECEIVE, Ring, SEND};

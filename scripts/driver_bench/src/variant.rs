@@ -1,4 +1,5 @@
-//! The variants. Each is named by how it differs from the reactor's settings.
+//! The combinations of io_uring settings that are compared. The name of each variant describes how it differs from the settings that the
+//! reactor uses.
 
 /// How data is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,15 +20,15 @@ pub(crate) enum Send {
     /// After all available completions have been processed, one system call is made for each connection that has
     /// pending replies.
     Direct,
-    /// A system call after each completion.
+    /// Replies are sent with a system call immediately after each receive completion.
     AtOnce,
-    /// One ring entry per connection with pending replies.
+    /// Replies are sent through io_uring, with one submission entry for each connection that has pending replies.
     Entry,
     /// Like `Entry`, but connections are registered files instead of descriptors.
     EntryOfRegistered,
 }
 
-/// When the kernel runs the task work for a completion.
+/// Determines when the kernel runs its task work, which finishes an operation and posts the completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
     /// When the thread asks for completions (SINGLE_ISSUER, DEFER_TASKRUN).
