@@ -1,6 +1,6 @@
 //! Measures the reactor's own channels with a service on two cores. One core sends requests, and the other core echoes
-//! them. The messages of one event loop turn travel in one batch, so these channels batch automatically when many
-//! messages are in flight.
+//! them. The reactor sends all messages from one turn of its event loop as one batch. When many messages are in flight, this variant
+//! therefore uses batches even if the workload does not ask for them.
 
 use crate::message::{ArchivedMessage, Message};
 use crate::workload::{Asker, Outcome, Workload};
@@ -18,7 +18,8 @@ struct Hopper {
 }
 
 impl Hopper {
-    /// Sends requests until the window is full. The window is smaller than the limit on messages sent per event.
+    /// Sends requests until `Workload::window` of them are in flight. That number is below the limit on the messages that a service may
+    /// send while it handles one event.
     fn fill(&mut self, cx: &mut impl Context<Message = Message>) {
         if let Some(asker) = &mut self.asker {
             asker.fill(|request| cx.send_to_core(ANSWERER, request));

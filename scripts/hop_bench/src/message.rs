@@ -77,7 +77,7 @@ impl ArchivedMessage {
 /// Reads the only message of a batch in place.
 pub(crate) fn read(batch: &Batch) -> &ArchivedMessage {
     let envelope = batch.envelopes().next().expect("the batch is empty");
-    // SAFETY: every batch was written by `into_batch` in this process and moved between threads unchanged. The reactor
-    // skips validation on its lanes for the same reason, so the comparison is fair.
+    // SAFETY: every batch was written by `into_batch` in this process and moved between threads unchanged. The reactor skips validation on
+    // its own channels between cores for the same reason, so the comparison is fair.
     unsafe { rkyv::access_unchecked::<ArchivedMessage>(envelope.archive) }
 }

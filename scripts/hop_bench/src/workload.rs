@@ -18,7 +18,7 @@ pub(crate) struct Workload {
     pub(crate) answerer: usize,
     /// Messages in flight.
     pub(crate) window: usize,
-    /// The number of messages per envelope. `window` must be a multiple of it.
+    /// The number of messages per envelope. `window` must be a multiple of this number.
     pub(crate) batch: usize,
     pub(crate) duration: Duration,
 }
@@ -43,7 +43,7 @@ impl Asker {
         Self { workload, began: Instant::now(), asked: 0, answered: 0, round_trips }
     }
 
-    /// Sends requests until the window is full.
+    /// Sends requests until `Workload::window` of them are in flight.
     pub(crate) fn fill(&mut self, mut send: impl FnMut(Message)) {
         while self.asked - self.answered < self.workload.window as u64 {
             let now = self.began.elapsed().as_nanos() as u64;
