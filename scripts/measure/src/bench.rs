@@ -1,5 +1,5 @@
-//! The parts of `scripts/bench` that compare no servers: the stall experiment, and regenerating the figures that
-//! bench-results/shown.toml selects. The comparisons are in scripts/benchmarks.
+//! Implements two parts of `scripts/bench`: running the stall experiment, and regenerating the tables in docs/benchmarks.md from the
+//! figures that bench-results/shown.toml selects. The comparisons between servers are implemented in scripts/benchmarks.
 
 mod stall;
 
@@ -23,7 +23,7 @@ pub(crate) struct Options {
     renew: bool,
 }
 
-/// Runs the stall experiment and saves its chart, or only regenerates the page.
+/// Runs the stall experiment and saves its chart, or with `--renew` only regenerates the tables in docs/benchmarks.md.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
     if options.renew {
         return page::renew(root);

@@ -1,5 +1,5 @@
-//! `scripts/flamegraph`: profiles a server under load. It produces a flame graph and tables of the most expensive
-//! symbols and groups.
+//! `scripts/flamegraph`: profiles a server under load. It produces a flame graph, a table of the most expensive symbols, and a table of CPU
+//! time by group (such as parsing, allocation or sending).
 //!
 //! Link-time optimization inlines most functions, so stacks that are based only on frame pointers show few functions.
 //! Each address is therefore expanded into its inlined functions with addr2line. This makes the parser visible, for
@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 /// The sampling frequency in Hz. It is a prime, so that sampling does not synchronize with timers.
 const SAMPLE_HZ: &str = "1999";
-/// The number of seconds by which the client's run exceeds the sampling time.
+/// The client runs for this many seconds longer than `perf` samples, so that the server is under load for the whole profile.
 const SPARE_SECONDS: u64 = 3;
 /// The number of symbols in the table.
 const SYMBOLS: usize = 25;

@@ -1,10 +1,10 @@
 //! `scripts/peers`: compares our programs with other servers, and with other configurations of themselves, on one
 //! machine in one run.
 //!
-//! The benchmarks cover what `scripts/bench` does not, such as behaviour at a memory limit, and the cost of a request
-//! that crosses cores. To be fair on a machine with few cores, the server gets one core and the load generator gets
-//! another, and all servers get the same requests. Where the load generator must share the server's cores, the report
-//! says so and compares the server's CPU time instead of wall-clock time.
+//! These benchmarks cover topics that `scripts/bench` omits, such as behaviour at a memory limit and the cost of a request that crosses
+//! cores. To keep the comparison fair on a machine with few cores, the server gets one core, the load generator gets another, and all
+//! servers get the same requests. Where the load generator must share the server's cores, the report says so and compares the server's CPU
+//! time instead of wall-clock time.
 
 mod bench;
 pub(crate) mod comparison;

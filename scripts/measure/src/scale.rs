@@ -1,10 +1,10 @@
-//! `scripts/scale`: measures several nodes working together. `run` runs a scenario on a set of machines, and `dht` runs
-//! a fixed experiment over loopback.
+//! `scripts/scale`: measures several nodes working together. The action `run` runs a scenario on a set of machines, and the action `dht`
+//! runs a fixed experiment over loopback.
 //!
-//! `dht` is the classic experiment (see `report::published`). Each client puts, gets and then deletes its own 100,000
-//! keys with one request in flight, and each round adds clients. No node may be left running: each node exits when its
-//! standard input closes, and that input is a pipe from this process. The nodes therefore exit even if this process
-//! crashes or is killed.
+//! The fixed experiment is called the classic experiment, and `report::published` has published results to compare it with. Each client
+//! puts, gets and then deletes its own 100,000 keys with one request in flight, and each round adds clients. No node may be left running:
+//! each node exits when its standard input closes, and that input is a pipe from this process. The nodes therefore exit even if this
+//! process crashes or is killed.
 
 mod cluster;
 mod ec2;
@@ -41,7 +41,8 @@ const COUNT_MAX: u32 = 100_000;
 /// The name prefix of every resource that a run creates.
 const TAG: &str = "ringwise-scale";
 
-/// The environment variable in which `scripts/scale` passes its caller's directory, because Cargo must run in the repository.
+/// `scripts/scale` changes into the repository to run Cargo. It passes its caller's directory in this environment variable, so that
+/// relative paths in the arguments can be resolved against that directory.
 const CALLER_DIRECTORY: &str = "RINGWISE_SCALE_FROM";
 
 /// The action to perform.

@@ -8,7 +8,7 @@ const HEIGHT: f64 = 420.0;
 const LEFT: f64 = 70.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 54.0;
-/// The right margins. Line charts need room there for their legend.
+/// The right margins of bar charts and of line charts. A line chart needs room there for its legend.
 const RIGHT_OF_BARS: f64 = 20.0;
 const RIGHT_OF_LINES: f64 = 255.0;
 /// The maximum number of ticks on the y axis.

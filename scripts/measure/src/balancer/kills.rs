@@ -82,7 +82,7 @@ pub(super) fn measure(program: &Path, args: &Options) -> Result<Results, String>
 fn fail_one(balancer: &mut Balancer, load: &Load, args: &Options, round: u32) -> Result<Duration, String> {
     let processes = balancer.replicas();
     let newest = processes.keys().next_back().copied().ok_or("no replica process was found")?;
-    // Rotate through the replicas. No randomness is needed, because the rounds already start at arbitrary times.
+    // Pick the replicas in rotation. A random choice is not needed, because the timing of the rounds already varies.
     let victim = processes.values().nth(round as usize % processes.len()).copied().unwrap_or_default();
     let at = balancer.killer.signal(args.how.words()[0], victim)?;
     let gap = loop {

@@ -83,7 +83,7 @@ struct Client {
     at: SocketAddr,
     conn: Option<TcpStream>,
     first_answers: FirstAnswers,
-    /// Replicas that have answered this client before.
+    /// The IDs of the replicas that have already responded to this client.
     known: BTreeSet<u64>,
 }
 

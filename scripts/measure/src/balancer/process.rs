@@ -29,7 +29,7 @@ impl Balancer {
         command.arg(program).args(["serve", "--port", "0", "--admin-port", "0", "--log-level", "error"]);
         command.args(["--replicas", &replicas.to_string()]).args(options);
         let (mut process, http) = Process::start_ours(program, &mut command, "http=")?;
-        // The supervisor stops the replicas even if the balancer is killed. Stopping the balancer with SIGTERM lets the
+        // The supervisor stops the replicas even if the balancer is killed. This timeout makes `Process` try SIGTERM first, which lets the
         // replicas shut down cleanly.
         process.shutdown_timeout = WAIT_MAX;
         let admin = process.address("admin=")?;
@@ -87,7 +87,8 @@ impl Balancer {
     }
 }
 
-/// A long-lived shell that sends signals with its builtin `kill`, so that process startup does not delay them.
+/// A long-lived shell that sends signals with its builtin `kill`. Starting a `kill` process for each signal would delay the signal and
+/// inflate the measured recovery time.
 pub(super) struct Killer {
     child: Child,
     stdin: ChildStdin,

@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 /// Descriptors that this program needs besides its connections.
 const SPARE_DESCRIPTORS: u64 = 100;
 
-/// The number of connection retries. Ten thousand simultaneous connections may overflow the accept queue.
+/// A failed connection attempt is retried up to this many times, because ten thousand simultaneous connections may overflow the accept
+/// queue.
 const CONNECT_TRIES: u32 = 10;
 const CONNECT_AGAIN: Duration = Duration::from_millis(50);
 
@@ -55,7 +56,7 @@ struct Round {
     replicas: u16,
     /// Responses per replica, in the order in which the replicas joined.
     answered: Vec<u64>,
-    /// Each replica's share of the ring, without a load bound.
+    /// The share of the requests that each replica would get from the ring alone, if the balancer did not limit the load per replica.
     ideal: Vec<f64>,
     failures: Vec<String>,
     seconds: f64,

@@ -1,8 +1,8 @@
 //! Demonstrates the latency that a closed loop misses (coordinated omission).
 //!
-//! A small server stalls for 200 ms every 2 s. loadgen sends to it at a fixed rate. redis-benchmark is a closed loop,
-//! so each of its connections sees a stall only once and sends nothing more until the stall ends. The true distribution
-//! can be calculated: one in ten evenly spaced requests arrives during a stall and waits until the stall ends.
+//! A small server stalls for 200 ms every 2 s. loadgen sends requests to that server at a fixed rate, even during a stall. redis-benchmark
+//! is a closed loop: each connection waits for its reply before it sends again, so it records only one slow request per stall. The true
+//! distribution can be calculated: one in ten evenly spaced requests arrives during a stall and waits until the stall ends.
 
 use crate::balancer::chart::{self, Lines};
 use crate::peers::process::output;
@@ -49,7 +49,7 @@ pub(super) fn measure(loadgen: &Path) -> Result<Results, String> {
         |name: &str| std::fs::read_to_string(out.join(name)).map_err(|error| format!("{name}: {error}"));
     let ours = hgrm(&read("response.hgrm")?);
     let mut run_json: Value = serde_json::from_str(&read("run.json")?).map_err(|error| error.to_string())?;
-    // Replace the command, whose directory and port are specific to this run.
+    // The recorded command contains a temporary directory and a random port. Replace it with a generic form.
     run_json["command"] = format!("loadgen run resp://SERVER {LOAD}").into();
     let _ = std::fs::remove_dir_all(&out);
     let port = target.port().to_string();
@@ -168,7 +168,7 @@ fn parse_request(bytes: &[u8]) -> Option<(usize, &'static [u8])> {
     Some((at, reply))
 }
 
-/// The extent of the x axis, in nines: 4 is the 99.99th percentile.
+/// The x axis ends at the percentile with this many nines. For example, 4 means 99.99 %.
 const NINES: f64 = 4.0;
 /// The extent of the y axis, in ms.
 const Y_MAX: f64 = 220.0;

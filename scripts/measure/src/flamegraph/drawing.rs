@@ -12,9 +12,9 @@ const MARGIN: f64 = 10.0;
 const HEADER: usize = 40;
 /// The average width of a character.
 const LETTER: f64 = 6.6;
-/// Narrower boxes are omitted.
+/// A box that is narrower than this is not drawn.
 const NARROWEST: f64 = 0.3;
-/// Narrower boxes get no label.
+/// A box that is narrower than this gets no label.
 const NAMED_FROM: f64 = 25.0;
 
 /// A frame and its position in the graph.
@@ -68,7 +68,7 @@ pub(super) fn svg(stacks: &Stacks, title: &str) -> String {
 /// Lays out the frames. Adjacent stacks with a common prefix share the boxes of that prefix.
 fn boxes(stacks: &Stacks) -> Vec<Box<'_>> {
     let mut boxes = vec![Box { name: "all", depth: 0, from: 0, samples: stacks.samples() }];
-    // Indices into `boxes` of the frames that are still open, outermost first.
+    // The boxes of the previous stack's frames, outermost first, as indices into `boxes`. The next stack may widen them.
     let mut open: Vec<usize> = Vec::new();
     let mut from = 0;
     for (frames, samples) in stacks.iter() {

@@ -1,7 +1,8 @@
-//! Assigns each sample to a group. The innermost frame that matches any group determines the sample's group.
+//! Assigns each sample of a profile to a group, such as parsing or allocation. A sample in user space gets the group of its innermost frame
+//! that belongs to any group.
 //!
-//! Kernel time is attributed to the system call that led to it. On loopback, the peer's receive path runs inside the
-//! server's send call, so the time spent on that path counts as sending.
+//! Kernel time is attributed to the system call that led to it. On loopback, the kernel delivers data to the client's socket within the
+//! server's send call, so that delivery counts as sending.
 
 use crate::named::named;
 
@@ -40,7 +41,7 @@ const MARKS: &[(Group, &[&str])] = &[
     (Group::Turn, &["reactor::", "machine::", "io_uring", "glommio"]),
 ];
 
-/// The kernel functions that every send passes through.
+/// A stack that contains one of these kernel functions counts as sending. The next two lists identify receiving and `io_uring_enter`.
 const SENDS: &[&str] = &["__sys_sendto", "__sys_sendmsg", "io_send", "tcp_sendmsg", "sock_sendmsg"];
 const RECEIVES: &[&str] = &["io_recv", "tcp_recvmsg", "sock_recvmsg", "__sys_recvfrom"];
 const ENTERS: &[&str] = &["io_uring_enter", "io_cqring_wait"];

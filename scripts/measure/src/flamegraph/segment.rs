@@ -1,6 +1,6 @@
-//! Translates file offsets, which perf reports, into virtual addresses, which addr2line expects. The linker maps each
-//! segment at its own address. Given a raw offset, addr2line would name a nearby function that looks plausible but is
-//! wrong.
+//! Translates file offsets, which perf reports, into virtual addresses, which addr2line expects. The two differ, because a segment's
+//! virtual address need not equal its offset in the file. Given a raw offset, addr2line would name a nearby function that looks plausible
+//! but is wrong.
 
 use crate::peers::process::output;
 use std::path::Path;

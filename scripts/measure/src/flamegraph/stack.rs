@@ -36,7 +36,7 @@ impl Stacks {
         Self::printed(&output(&mut command)?, program)
     }
 
-    /// Parses the output of `perf` with the arguments [`SCRIPT`], which may have run on another machine.
+    /// Parses the text that `perf` prints when it is run with the arguments [`SCRIPT`]. The text may come from another machine.
     pub(super) fn printed(text: &str, program: &Path) -> Result<Self, String> {
         let stacks = parse(text);
         let name = program.file_name().unwrap_or_default().to_string_lossy().into_owned();

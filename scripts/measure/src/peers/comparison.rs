@@ -1,4 +1,4 @@
-//! The workloads and clients with which `scripts/flamegraph` and `scripts/peers dht-cores` load dht.
+//! The workloads and clients that `scripts/flamegraph` and `scripts/peers dht-cores` use to put dht under load.
 
 pub(crate) mod cell;
 pub(crate) mod client;

@@ -1,5 +1,5 @@
-//! Compares the reactor's channels between cores with other channels. The measuring program is `scripts/hop_bench`, a
-//! separate workspace, so that Ringwise does not depend on those channels.
+//! Compares the reactor's channels between cores with those of other libraries. The measuring program, `scripts/hop_bench`, is a separate
+//! workspace, so that Ringwise does not depend on those libraries.
 
 use super::bench::{self, number, text};
 use super::record::{Columns, Results, Table};

@@ -33,20 +33,20 @@ pub(super) struct Options {
     loadgen: Option<PathBuf>,
 }
 
-/// One round of one case.
+/// The result of one measurement, with dht either on one core or on all cores.
 struct Round {
     cores: usize,
     sample: Sample,
     hops_per_request: f64,
 }
 
-/// Measures both cases in alternating rounds.
+/// Measures dht on one core and on all cores, in alternating rounds.
 pub(super) fn measure(root: &Path, dht: &Path, options: &Options) -> Result<Results, String> {
     let cores: Vec<String> = allowed_cores().iter().map(usize::to_string).collect();
     let [first, _, ..] = &cores[..] else {
         return Err("This benchmark needs at least two cores, but only one is available.".to_owned());
     };
-    // Polling would take CPU time from the server, which shares a core with the load generator.
+    // The load generator shares a core with the server, so it must not poll. Polling would take CPU time away from the server.
     let clients = Clients {
         spins: false,
         rate: Some(options.rate),

@@ -40,13 +40,13 @@ pub(super) struct Options {
     requests: u64,
 }
 
-/// One server under load.
+/// The counters and memory samples from the run against one server.
 #[derive(Debug, Default)]
 struct Load {
     requests: u64,
     /// Hits among all reads.
     hits: u64,
-    /// Reads and hits in the second half.
+    /// The number of reads and the number of hits in the second half of the run.
     late: (u64, u64),
     errors: u64,
     first_error: Option<String>,

@@ -1,5 +1,6 @@
-//! Measures the cost of a request that arrives on a core that does not own its key. The same reads are sent through the
-//! shared port, where any core may accept the connection, and through the port of each key's owner.
+//! Measures the cost of a request that arrives on a core that does not own its key. Such a request must be forwarded to the owning core,
+//! which is called a hop. The same reads are sent in two ways: through the shared port, where any core may accept the connection, and
+//! through the port of the core that owns the key.
 //!
 //! The load generator and the server share the machine's cores, so wall-clock rates mean little. The comparison uses
 //! the server's CPU time per request. The ports alternate between rounds, and the median is reported.
@@ -19,14 +20,14 @@ use std::path::Path;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
-/// The number of keys, chosen to exceed the CPU cache. Every read is a hit.
+/// The number of keys, chosen so that the data do not fit in the CPU cache. Every read finds its key.
 const KEYS: usize = 100_000;
 /// The pipeline depths to measure.
 const PIPELINES: [usize; 2] = [1, 16];
-/// A pipelined round sends this many times as many requests as a round without pipelining. Pipelined requests are
-/// cheaper, so more of them are needed for a round to span many CPU time ticks.
+/// The request count of a pipelined round is multiplied by this factor. Pipelined requests are cheaper, and the kernel reports CPU time in
+/// coarse ticks, so an accurate result needs more requests.
 const MORE_PIPELINED: usize = 4;
-/// The time limit of a round, which keeps the whole run under 90 s.
+/// A round ends after this time even if it has not sent all its requests. With the default options, this keeps the whole run under 90 s.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 /// The time limit of a latency measurement.
 const LATENCY_RUN_MAX: Duration = Duration::from_secs(4);
@@ -80,7 +81,7 @@ struct Bench {
     server: Server,
     owners: Owners,
     reads: Vec<Vec<Vec<u8>>>,
-    /// The number of hops (requests between cores) that one query of the hop counter causes.
+    /// Reading the hop counter with INFO causes this many hops itself.
     hops_per_query: u64,
 }
 
@@ -189,8 +190,9 @@ impl Bench {
         Ok(Round { port, pipeline, requests, hops: self.hops_since(hops)?, seconds, cpu_seconds })
     }
 
-    /// Measures latency on one connection to the shared port, with the keys of each owner in turn. One of those owners
-    /// is the core that accepted the connection. Latency is then measured on an owner's port.
+    /// Measures latency on a single connection to the shared port, once for the keys of each core. One of the cores has accepted the
+    /// connection, so its keys need no hop, while the keys of the other cores do. Finally, measures latency on the port of a core that owns
+    /// the keys.
     fn single_connections(&self, count: usize) -> Result<Vec<SingleConnection>, String> {
         let mut shared = connect(self.server.at)?;
         let mut all = Vec::new();

@@ -1,8 +1,8 @@
 //! Compares our services with their peers at low request rates: latency, CPU time per request, and the cost of idling.
 //!
-//! A server under load never sleeps, so the other benchmarks do not show the cost of waking up. At one request per
-//! second, collecting samples takes a long time. At low rates, services are therefore measured concurrently with
-//! staggered requests. At high rates they are measured one after another.
+//! A server under load never sleeps, so the other benchmarks do not show the cost of waking up. At one request per second, collecting
+//! samples takes a long time. To save time, several services are measured concurrently at low rates, with their requests staggered. At high
+//! rates, the services are measured one after another.
 
 mod load;
 mod report;
@@ -20,14 +20,15 @@ use usage::Usage;
 
 /// The total request rates, which are also the columns of the report.
 const RATES: [u32; 4] = [1, 10, 100, 1000];
-/// Services are measured concurrently up to this combined rate, at which the machine is still mostly idle.
+/// Services are measured concurrently as long as their rates add up to at most this many requests per second. At that rate, the machine is
+/// still mostly idle.
 const TOGETHER_MAX: u32 = 500;
 /// A pause before the first request, so that the servers can go to sleep.
 const SETTLE: Duration = Duration::from_millis(100);
 
 /// The length of the measurements.
 struct Effort {
-    /// The target number of responses per measurement, within the time limits.
+    /// A measurement runs long enough to collect this many responses, except that its duration is clamped to `seconds`.
     answers: f64,
     /// The minimum and maximum duration of one measurement, in seconds.
     seconds: (f64, f64),

@@ -1,4 +1,4 @@
-//! Configures nginx as a peer.
+//! Configures nginx for the benchmarks that compare our programs with it.
 
 use super::record::write_all;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Maps keys to their owners using the reply to CLUSTER SLOTS, as a cluster client does.
+//! Maps each key to the dht core that owns it, using the reply to CLUSTER SLOTS, as a cluster client does.
 
 use super::resp::{Client, Reply};
 use std::net::SocketAddr;

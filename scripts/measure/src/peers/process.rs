@@ -1,7 +1,7 @@
 //! Starts, pins, monitors and stops the programs that a benchmark uses.
 //!
 //! No process may be left behind. Programs are started through `setpriv --pdeathsig`, so the kernel signals them when
-//! the thread that started them exits for any reason. Using `setpriv` avoids unsafe code in this crate.
+//! the thread that started them exits for any reason. Requesting that signal directly with `prctl` would need unsafe code in this crate.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,10 +17,10 @@ pub(crate) use xtask::process::{in_path, output};
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between memory readings while waiting for them to settle.
 const SETTLE_STEP: Duration = Duration::from_millis(250);
-/// Memory has settled when it changes by at most [`SETTLE_BYTES`] for this many steps in a row (one second).
+/// Memory has settled when this many readings in a row (one second) each differ from the previous reading by at most [`SETTLE_BYTES`].
 const SETTLE_STEPS: u32 = 4;
 const SETTLE_BYTES: u64 = 64 << 10;
-/// After this many steps (five seconds), the current reading is used even if it has not settled.
+/// After this many readings (five seconds), the latest reading is used even if it has not settled.
 const SETTLE_STEPS_MAX: u32 = 20;
 
 /// A child process, which is stopped when this value is dropped.
@@ -206,8 +206,8 @@ fn parse_cores(listed: &str) -> Vec<usize> {
     listed.split(',').filter_map(range).flatten().collect()
 }
 
-/// Pins this process to the last core, leaving the first for the server. Returns the server's core for [`pinned`] and a
-/// description for the report.
+/// Pins this process to the last core, and leaves the first core for the server. Returns the server's core, in the form that [`pinned`]
+/// accepts, and a sentence for the report that describes this assignment.
 pub(crate) fn split_cores() -> Result<(String, String), String> {
     require("taskset", "util-linux")?;
     let (first, last) = (allowed_cores()[0].to_string(), last_core());

@@ -77,7 +77,7 @@ impl OutputOptions {
         self.save.clone().or_else(|| self.record.then(|| root.join("bench-results").join(name)))
     }
 
-    /// Refuses to replace a complete recorded run with a partial one.
+    /// Fails if `--record` is combined with `--only`, because a partial run would then replace the complete recorded run.
     pub(super) fn check_partial_run(&self, only: &[String]) -> Result<(), String> {
         if self.record && !only.is_empty() {
             let why = "With --only, --record would replace the complete run with a partial one. Record a complete run, or \
@@ -101,7 +101,7 @@ impl OutputOptions {
         self.keep(root, &folder, files)
     }
 
-    /// Writes the remaining files of a run and, with `--record`, updates docs/benchmarks.md.
+    /// Writes `files` into `folder` and, with `--record`, updates docs/benchmarks.md.
     pub(crate) fn keep(&self, root: &Path, folder: &Path, files: &[(&str, String)]) -> Result<(), String> {
         write_all(folder, files)?;
         println!("Saved in {}", folder.display());
@@ -141,8 +141,8 @@ impl Environment {
         }))
     }
 
-    /// Restores the absolute paths that `gather` removed from the command. Use this for a report that is not recorded
-    /// in the repository.
+    /// Puts the absolute paths back into the command, where `gather` has replaced them with `PATH`. Use this for a report that is not
+    /// recorded in the repository.
     pub(crate) fn with_paths(mut self, script: &str) -> Self {
         let arguments: Vec<String> = std::env::args().skip(2).collect();
         self.0["command"] = format!("{script} {}", arguments.join(" ")).into();

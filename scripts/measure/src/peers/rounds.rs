@@ -8,7 +8,7 @@ pub(crate) fn alternate<T: Copy>(all: &[T], rounds: usize) -> impl Iterator<Item
     (0..rounds).flat_map(move |round| all.iter().copied().cycle().skip(round).take(all.len()))
 }
 
-/// Returns the median, ignoring NaN values. It is NaN if there are no other values.
+/// Returns the median, ignoring NaN values. Returns NaN if the input is empty or contains only NaN.
 pub(crate) fn median(all: impl IntoIterator<Item = f64>) -> f64 {
     let mut all: Vec<f64> = all.into_iter().filter(|value| !value.is_nan()).collect();
     all.sort_by(f64::total_cmp);

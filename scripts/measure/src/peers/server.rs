@@ -1,4 +1,4 @@
-//! Starts the key-value servers that are compared, without persistence by default.
+//! Starts dht or redis-server for a benchmark. Persistence is off unless the caller's options enable it.
 
 use super::process::{Process, free_port, pinned, require};
 use super::resp::Client;

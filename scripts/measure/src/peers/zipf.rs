@@ -1,8 +1,9 @@
 //! A zipfian distribution, using the formula of Gray et al. ("Quickly generating billion-record synthetic databases",
 //! SIGMOD 1994), as YCSB does.
 //!
-//! Ranks are scrambled so that adjacent numbers do not have similar popularity. YCSB hashes the ranks, which leaves a
-//! third of the numbers unused. Here the mapping is a permutation, so the whole key space is used.
+//! The formula yields a rank by popularity, which is then mapped to a scrambled key number, so that adjacent keys do not have similar
+//! popularity. YCSB maps ranks with a hash, whose collisions leave a third of the keys unused. This module uses a permutation instead, so
+//! every key can be drawn.
 
 use super::rng::Rng;
 

@@ -1,4 +1,5 @@
-//! Starts and stops the servers of a step, and injects faults into its nodes.
+//! Starts and stops the servers for one step of a scenario, and injects faults into the nodes. A step is one measurement with a given
+//! cluster size.
 
 use super::machine::{Machine, RunningProgram, words};
 use super::programs::{Layout, metrics};
@@ -17,9 +18,10 @@ pub(super) struct Cluster<'a> {
     pub(super) layout: Layout<'a>,
     /// The servers, in the order of the layout's machines. A server that has ended or has not yet joined is `None`.
     servers: Vec<Option<RunningProgram>>,
-    /// Nodes that are cut off.
+    /// The nodes that have been cut off from the network at some point during this step.
     cut: Vec<usize>,
-    /// For each shard, the node that was the leader when a fault last targeted the shard's leader.
+    /// For each shard, the node that was hit by the latest fault aimed at the shard's leader. A later event such as a restart applies to
+    /// that node, even if another node has become the leader since.
     former_leaders: BTreeMap<usize, usize>,
 }
 
@@ -47,8 +49,8 @@ impl<'a> Cluster<'a> {
         // for it forever.
         (0..new.servers.len()).rev().try_for_each(|number| new.await_ready(number))?;
         let serving = layout.await_serving().and_then(|()| shards::form(layout));
-        // If a server has exited, its error is more useful than the errors of the other servers that could not reach
-        // it.
+        // If a server has exited, report its error in preference to `serving`. The other servers' errors would only show that they could
+        // not reach it.
         new.servers.iter_mut().flatten().try_for_each(RunningProgram::check)?;
         serving.map(|()| new)
     }
@@ -117,7 +119,7 @@ impl<'a> Cluster<'a> {
 
     /// Stops the servers, saves their metrics and logs in `folder`, and returns the file names.
     pub(super) fn stop(self, folder: &Path) -> Result<Vec<String>, String> {
-        // Restore all links for the next step.
+        // Reconnect the nodes that were cut off, because the next step uses the same machines.
         self.cut.iter().try_for_each(|node| self.layout.nodes[*node].cut(false))?;
         let mut files = Vec::new();
         for machine in self.layout.with_metrics() {

@@ -1,8 +1,8 @@
 //! Rents EC2 instances through the `aws` command line.
 //!
-//! A forgotten instance costs money for months, so three mechanisms terminate it. The run terminates its instances no
-//! matter how it ends. `scripts/scale sweep` finds instances by the tag that they get at launch. Finally, each instance
-//! shuts itself down after a time limit.
+//! A forgotten instance could cost money for months, so three independent mechanisms terminate instances. The run terminates its instances
+//! no matter how it ends. `scripts/scale sweep` finds instances by the tag that they get at launch. Finally, each instance shuts itself
+//! down after a time limit.
 
 mod aws;
 mod ending;
@@ -85,12 +85,14 @@ impl Ec2 {
         Self { options: options.clone(), run, ending: None }
     }
 
-    /// Returns the directory that holds the run's ssh key and ledger while its instances exist.
+    /// Returns the directory for the run's ssh key and its `Ledger`, which lists the resources to remove. The directory is deleted after
+    /// those resources.
     fn folder(&self) -> PathBuf {
         std::env::temp_dir().join(format!("ringwise-ec2-{}", self.run))
     }
 
-    /// Returns the `aws` arguments that launch either all instances or none, and print their IDs.
+    /// Returns the arguments for the `aws` call that launches the instances and prints their IDs. The call launches either all instances or
+    /// none.
     fn request(&self, plan: &Plan, security_group: &str) -> Vec<String> {
         let (region, count, options, run) = (&plan.region, plan.machines, &self.options, &self.run);
         let image = options.image.clone().unwrap_or_else(ubuntu);
@@ -197,7 +199,8 @@ impl Provider for Ec2 {
     }
 }
 
-/// For `scripts/scale sweep`: removes all instances and security groups that have a run's tag, after confirmation.
+/// Implements `scripts/scale sweep`. After asking for confirmation, removes the instances and security groups of all runs in the region.
+/// They are found by their tag.
 pub(crate) fn sweep(options: &Ec2Options) -> Result<String, String> {
     let region = plan::region(options)?;
     let left = ending::left(&region)?;

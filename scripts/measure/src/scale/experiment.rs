@@ -1,5 +1,5 @@
-//! One round of the classic experiment. Several clients each put, get and delete their own keys, with one request in
-//! flight. All clients start a phase together, and the phase ends when the last client finishes. The rate of a phase is
+//! One round of the classic experiment, which `scripts/scale dht` runs. Several clients each put, get and delete their own keys, with one
+//! request in flight. All clients start a phase together, and the phase ends when the last client finishes. The rate of a phase is
 //! therefore the real combined throughput.
 
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -124,9 +124,9 @@ impl Client {
     }
 }
 
-/// Parses the operation count and mean latency from a client's result line. Any further field in the line reports a
-/// problem. The only exception is a count of deletes that found no key, because the warm-up deletes keys that do not
-/// exist.
+/// Parses the operation count and mean latency from a client's result line. The line normally has three fields. An additional field reports
+/// a problem, and makes this function fail. The only exception is the count of deletes that found no key, because the warm-up deletes keys
+/// that do not exist.
 fn parse(line: &str, verb: &str) -> Result<(u64, f64), String> {
     let wrong = || format!("unexpected output from a client: {line}");
     let rest = line.strip_prefix(verb).and_then(|rest| rest.strip_prefix(": ")).ok_or_else(wrong)?;

@@ -2,9 +2,9 @@
 //! client runs on the core that is reserved for the load, and reports its request rate and latencies.
 //!
 //! The server's CPU time must cover only the measured requests. An external client first fills and warms up the server,
-//! and does not signal when its measurement begins. The server's CPU time is therefore sampled throughout the run. The
-//! measured period ends shortly before the client exits, and the server's utilization is taken from the middle of that
-//! period.
+//! and does not signal when its measurement begins. The server's CPU time is therefore sampled throughout the run. The position of the
+//! measured period is estimated afterwards: it has a known length, and ends shortly before the client exits. To allow for errors in that
+//! estimate, the server's utilization is computed only from the middle of the period.
 
 use super::cell::{Cell, Operation};
 use super::plain;
@@ -25,8 +25,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// The fraction of the measured period over which the server's utilization is computed.
 const MIDDLE: f64 = 0.6;
-/// The estimated time that a client needs to compute its results after the measurement. Before it exits, the client also closes
-/// its connections, at an estimated rate of `CLOSES_PER_SECOND`.
+/// These two constants estimate the time between the end of a client's measurement and its exit. The client computes its results for
+/// `ENDING_SECONDS`, and closes its connections at the rate `CLOSES_PER_SECOND`.
 const ENDING_SECONDS: f64 = 0.1;
 const CLOSES_PER_SECOND: f64 = 20_000.0;
 /// The lowest observed rate at which a client opens connections.
@@ -62,7 +62,7 @@ pub(crate) struct Sample {
     pub(crate) share: f64,
     /// p50, p99 and p99.9 in microseconds, or NaN if the client does not report one.
     pub(crate) latency_us: [f64; 3],
-    /// The client's reason, if it considers the run invalid.
+    /// If the client considers the run invalid, this is the reason that it reported.
     pub(crate) invalid_reason: Option<String>,
 }
 
@@ -245,7 +245,8 @@ fn options(Cell { size, connections, pipeline, .. }: &Cell) -> String {
     format!("-c {connections} -P {pipeline} -d {} -r {}", size.bytes(), plain::KEYS)
 }
 
-/// Computes the server's utilization in the middle of the measured period from samples of its CPU time.
+/// Computes the server's utilization in the middle of the measured period from readings of its CPU time. The period lasts `counted`
+/// seconds, and ends `ending` seconds before the last reading.
 fn share(readings: &[(Instant, f64)], counted: f64, ending: f64) -> Result<f64, String> {
     let (last, _) = *readings.last().ok_or("the client exited immediately")?;
     let to = last - Duration::from_secs_f64(ending + counted * (1.0 - MIDDLE) / 4.0);

@@ -1,10 +1,10 @@
 //! A simple client that visits its connections in turn, reading the replies on each connection and sending the next
 //! requests.
 //!
-//! While the client blocks on one connection, the server still has work from the other connections, so the server's CPU
-//! time per request is accurate. With several connections, a reply may wait until the client visits its connection, so
-//! latency is reported only for runs with a single connection. To keep the client cheap, requests and expected replies
-//! are prepared in advance and compared as bytes.
+//! While the client blocks on one connection, the server still has work from the other connections, so the server's CPU time per request is
+//! accurate. However, a reply may sit unread until the client next visits its connection, which would inflate its latency. Latency is
+//! therefore reported only for runs with a single connection. To keep the client cheap, requests and expected replies are prepared in
+//! advance and compared as bytes.
 
 use super::cell::{Cell, Operation};
 use crate::balancer::load::connected;

@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-/// How far a client may run past the end of its schedule before it skips its remaining requests.
+/// If a client is still sending this long after its last request was due, it skips its remaining requests.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
 /// One client.
@@ -70,7 +70,8 @@ impl Client {
     }
 }
 
-/// Returns the delay caused by the server: this response's latency plus any wait for the previous response.
+/// Returns the delay caused by the server: this response's latency plus any wait for the previous response. `free` is the time at which the
+/// previous response arrived.
 fn waited(due: Instant, free: Instant, sent: Instant, answered: Instant) -> Duration {
     answered - sent + free.saturating_duration_since(due)
 }

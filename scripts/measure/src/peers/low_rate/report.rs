@@ -1,4 +1,5 @@
-//! Builds the tables of latency, CPU time per request and idle cost, with ratios to each service's peer.
+//! Builds the tables of latency, CPU time per request and idle cost, with the ratio of each service to its peer. The peer is the
+//! third-party server with which the service is compared.
 
 use super::super::record::{Columns, Results, Table};
 use super::super::rounds::{median, quantile};
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Ratios above this are shown in bold.
 const BOLD_ABOVE: f64 = 1.2;
 
-/// The minimum number of responses for reporting p99. With fewer responses, p99 would be close to the maximum.
+/// The report shows p99 only for measurements with at least this many responses. With fewer responses, p99 would be close to the maximum.
 const P99_ANSWERS_MIN: usize = 500;
 
 /// One sample per round, keyed by client count, service and rate.

@@ -1,5 +1,5 @@
-//! Starts our programs and their peers with default settings. All run at the same time, as on a machine that hosts
-//! several services.
+//! Starts our programs and their peers (the third-party servers with which they are compared), with default settings. All run at the same
+//! time, as on a machine that hosts several services.
 
 use super::load::{Client, Connection};
 use super::usage::Usage;
@@ -179,7 +179,8 @@ impl Setup<'_> {
         Ok(Service { kind, process, targets })
     }
 
-    /// Starts one of our programs on a free port. `key` selects the address in its READY line.
+    /// Starts one of our programs on a free port. Returns the process, and the address that follows `key` (such as `http=`) in the
+    /// program's READY line.
     fn ours(&self, name: &str, words: &[&str], key: &str) -> Result<(Process, SocketAddr), String> {
         let program = self.bin_dir.join(name);
         let mut command = with_parent_death_signal("TERM");
@@ -203,7 +204,8 @@ impl Setup<'_> {
     }
 }
 
-/// Starts nginx with one server block that contains `server`.
+/// Starts nginx on a free port. `server` has the directives for its only `server` block, and `http` has additional directives for the
+/// `http` block.
 fn start_nginx(folder: &Path, name: &str, server: &str, http: &str) -> Result<(Process, SocketAddr), String> {
     require("nginx", "nginx-light")?;
     let (at, mut command) = (free_port()?, with_parent_death_signal("TERM"));

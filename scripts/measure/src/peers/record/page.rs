@@ -1,7 +1,7 @@
 //! Generates the tables in docs/benchmarks.md from the runs in bench-results.
 //!
-//! bench-results/shown.toml selects the figures. A row that is marked invalid or in doubt is omitted, and a missing row
-//! is an error.
+//! bench-results/shown.toml selects the figures, each by a row and a column of a table in a run's README.md. If that row is marked as
+//! invalid or doubtful, the figure is omitted. If the row does not exist, generation fails.
 
 use serde::Deserialize;
 use std::fmt::Write as _;
@@ -30,9 +30,9 @@ struct Run {
     figures: Vec<Figure>,
 }
 
-/// One figure to show. The fields are its description, the name of the column that contains it, the cells that identify
-/// the row of our program, and the cells that identify the row of each peer. The last cell for a peer is also used as
-/// the peer's name.
+/// One figure to show. The four fields are the figure's description, the name of its column, the selector for the row of our program, and
+/// the selectors for the rows of the peers. A selector lists cells that the row must contain, separated by vertical bars, as in
+/// `50 | redis-server`. The last cell of a peer's selector is also shown as the peer's name.
 type Figure = (String, String, String, Vec<String>);
 
 /// Regenerates the tables.

@@ -12,7 +12,7 @@ pub(super) const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(300);
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
 
-/// The default for `AWS_MAX_ATTEMPTS`. The attempts span about a minute.
+/// `aws` tries each call up to this many times, unless the user has set `AWS_MAX_ATTEMPTS`. The attempts span about a minute.
 const ATTEMPTS: &str = "8";
 
 /// Returns an `aws` command that is terminated when this process exits, so that `aws` sends no requests afterwards.

@@ -1,8 +1,9 @@
 //! Terminates a run's instances and deletes its security group, from a shell script that outlives the run.
 //!
-//! EC2 may need minutes to list a new resource, so an empty list proves nothing. The run therefore records how many
-//! resources it is about to request, and then their IDs. The script removes the recorded IDs. If the run ended before it
-//! received them, the script searches by tag until it has found as many resources as were requested.
+//! EC2 may need minutes to list a new resource, so an empty list does not prove that nothing was created. Before each request, the run
+//! therefore records how many resources it is about to create. After the response, it also records their IDs. The script removes the
+//! resources with those IDs. If the run ended before it received the IDs, the script instead searches by tag until it has found as many
+//! resources as were requested.
 
 use super::aws;
 use crate::scale::machine;
@@ -11,8 +12,9 @@ use std::path::PathBuf;
 /// The tag that marks the instances and security groups of runs. Its value is the run's ID.
 pub(super) const TAG: &str = "ringwise-run";
 
-/// The script. Its arguments are the region, the run's ID, the ledger's directory, and the seconds to wait for each kind of
-/// resource. A group cannot be deleted until its instances have shut down.
+/// The cleanup script. Its arguments are the region, the run's ID, the directory of the `Ledger`, and the number of seconds for which it
+/// retries each kind of resource. It removes the instances first, because a security group cannot be deleted until its instances have shut
+/// down.
 const END: &str = r#"region=$1 run=$2 folder=$3 patience=$4
 trap '' PIPE # the reader of our output may have exited
 export AWS_PAGER= AWS_RETRY_MODE=standard
@@ -51,7 +53,8 @@ rm -rf "$folder"
 exit "$status"
 "#;
 
-/// The directory in which a run records its resources for the script. Each kind has a file with a count and the IDs.
+/// The directory in which a run records its resources for the script. The files `instances` and `groups` each contain the number of
+/// requested resources, followed by their IDs once those are known.
 pub(super) struct Ledger(pub(super) PathBuf);
 
 impl Ledger {
@@ -62,7 +65,8 @@ impl Ledger {
         ["sh", "-c", END, "sh", region, run, &folder, &patience].map(str::to_owned).into()
     }
 
-    /// Records the creation of `count` resources of a kind: `instances` or `groups`. `create` returns their IDs in one line.
+    /// Calls `create`, and records the resources both before and after the call. `kind` is `instances` or `groups`. `create` must request
+    /// `count` resources and return their IDs in one line.
     pub(super) fn record(
         &self,
         kind: &str,

@@ -1,4 +1,5 @@
-//! Creates the security group of a run. A network's default group admits only its own members, so it would block ssh.
+//! Creates the security group of a run. The default group of a VPC admits only traffic from its own members, so it would block ssh from
+//! this machine.
 
 use super::ending::{Ledger, TAG};
 use super::{Ec2Options, aws};
@@ -20,12 +21,12 @@ pub(super) fn parse_network(text: &str) -> Result<String, String> {
     }
 }
 
-/// Returns the network from which the instances will see our ssh connections come.
+/// Returns the source network of our ssh connections, as the instances will see it.
 fn caller_network(options: &Ec2Options) -> Result<String, String> {
     if let Some(network) = &options.ssh_from {
         return Ok(network.clone());
     }
-    // ssh does not use an HTTP proxy, so the address of a proxy would be the wrong one.
+    // Bypass any HTTP proxy. The service would otherwise report the proxy's address, but ssh connects directly.
     let url = &options.address_service;
     let reply = output(Command::new("curl").args(words("-4sSf -m 10 --noproxy * --url")).arg(url));
     let address = reply.and_then(|text| text.trim().parse::<Ipv4Addr>().map_err(|error| error.to_string()));

@@ -4,7 +4,7 @@ use super::super::machine::{Wanted, words};
 use super::{Ec2Options, aws};
 use serde_json::Value;
 
-/// Only a few regions serve the pricing API, but the API has the prices of all regions.
+/// The region in which the pricing API is called. Only a few regions offer that API, but it returns the prices of all regions.
 const PRICES_REGION: &str = "us-east-1";
 
 /// Machines of one type in one region.
@@ -13,7 +13,8 @@ pub(super) struct Plan {
     pub(super) region: String,
     /// The number of physical cores of each machine. On most types, a core has two vCPUs.
     pub(super) cores: u16,
-    /// Whether to launch with one thread per core, so that no two CPUs of a machine share a core. Bare metal does not allow it.
+    /// Whether to launch the instances with one hardware thread per core, so that no two vCPUs share a physical core. Bare-metal instances
+    /// do not support this setting.
     pub(super) disables_smt: bool,
     pub(super) machines: usize,
     /// The total price in dollars per hour. `source` describes where it came from.
