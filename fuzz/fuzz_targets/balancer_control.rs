@@ -1,5 +1,5 @@
-//! Fuzzes the request bodies of `/add` and `/rm`. Each body must be accepted or refused without a panic. An error must
-//! be one line of JSON, and added names must be valid host names.
+//! Fuzzes the request bodies of `/add` and `/rm`. Each body must be accepted or refused without a panic. The body of an error response must
+//! be one line of JSON, and the names of added replicas must be valid host names.
 #![no_main]
 
 use balancer::control::{self, ControlError, replica_names};

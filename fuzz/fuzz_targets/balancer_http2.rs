@@ -1,5 +1,5 @@
-//! Fuzzes the translation of HTTP/2 requests to HTTP/1.1. Nothing may panic, and every request that a replica receives
-//! must match one stream of the client.
+//! Fuzzes the translation of HTTP/2 requests to HTTP/1.1. Nothing may panic, and every request that a replica receives must match a request
+//! that the client sent on one of its HTTP/2 streams.
 #![no_main]
 
 #[path = "../../systems/balancer/tests/simulation/smuggling_oracle.rs"]

@@ -1,5 +1,5 @@
-//! Fuzzes a replica's response to a health check, in arbitrary pieces. Nothing may panic, and the check must have
-//! exactly one result.
+//! Feeds arbitrary bytes, in arbitrary pieces, to the balancer as a replica's response to a health check. Nothing may panic, and the check
+//! must have exactly one result.
 #![no_main]
 
 #[path = "../../systems/balancer/tests/partial_input/test_context.rs"]

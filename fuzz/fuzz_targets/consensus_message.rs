@@ -1,6 +1,6 @@
-//! Fuzzes the messages between three members of a consensus group. Messages are corrupted, duplicated, dropped,
-//! reordered and forged. Each message must be accepted or refused without a panic. Agreement is not checked, because a
-//! node that has the cluster's key and forges messages can make the members disagree.
+//! Fuzzes the messages between three members of a consensus group. Messages are corrupted, duplicated, dropped, reordered and forged. Each
+//! message must be accepted or refused without a panic. The target does not check that the members agree, because a node that has the
+//! cluster's key can make them disagree by forging messages.
 #![no_main]
 
 use consensus::{Config, Effect, Group, Message, ParseError};
@@ -18,7 +18,7 @@ const IN_FLIGHT_MAX: usize = 64;
 struct Node {
     group: Group,
     logged: u64,
-    /// Whether the node has detected a contradiction. It then halts, as a real system would.
+    /// Whether the node has received a message that contradicts its own state. The node then halts, as it would in production.
     is_halted: bool,
 }
 
@@ -48,8 +48,8 @@ impl Cluster {
         cluster
     }
 
-    /// Carries out a group's pending effects. Log writes become durable only when the fuzz input selects the action
-    /// that reports them as logged.
+    /// Carries out a group's pending effects. A log write does not become durable here. That happens in `step`, when the fuzz input selects
+    /// the action that calls `on_logged`.
     fn work(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.is_halted {

@@ -1,4 +1,4 @@
-//! Fuzzes the pickle scanner. It must not panic or read out of bounds, and it must report a prefix of a valid pickle as
+//! Fuzzes the pickle scanner. It must not panic or read out of bounds, and it must report an incomplete prefix of a valid pickle as
 //! truncated.
 #![no_main]
 

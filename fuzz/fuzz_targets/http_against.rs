@@ -143,18 +143,19 @@ fn is_stricter(fault: Fault) -> bool {
         fault,
         // RFC 9112 section 2.2 allows accepting a bare LF, but implementations disagree on how.
         Fault::BareLineFeed
-        // hyper leaves Host and the target's form to the application (RFC 9112 section 3.2 requires a 400).
+        // hyper leaves it to the application to check the Host header and the form of the request target. RFC 9112 section 3.2 requires a
+        // 400 response if Host is missing, repeated or invalid.
         | Fault::HostMissing | Fault::HostRepeated | Fault::HostInvalid | Fault::TargetForm
-        // hyper strips the fragment, and accepts bytes above 0x7f as UTF-8.
+        // hyper strips a `#fragment` from the request target, and accepts bytes above 0x7f as UTF-8.
         | Fault::TargetByte
-        // hyper merges repeated equal lengths (allowed by RFC 9112 section 6.3).
+        // hyper accepts a repeated Content-Length if all values are equal (allowed by RFC 9112 section 6.3).
         | Fault::LengthRepeated
         // If both headers are present, hyper uses Transfer-Encoding and drops Content-Length. RFC 9112 section 6.3
         // allows this, but warns against it.
         | Fault::LengthAndCoding
-        // hyper checks only the last coding, and passes the body on with the other codings still applied.
+        // hyper checks only the last coding in Transfer-Encoding, and passes the body on with the other codings still applied.
         | Fault::CodingUnknown | Fault::CodingRepeated
-        // hyper answers 100-continue and leaves other expectations to the application.
+        // hyper answers `Expect: 100-continue`, and leaves other values of Expect to the application.
         | Fault::Expectation
         // hyper accepts whitespace between a chunk's size and the end of the line.
         | Fault::ChunkSize
@@ -182,8 +183,9 @@ fuzz_target!(|bytes: &[u8]| {
         };
         assert_eq!((&their.method, &their.target), (&our.method, &uri), "{}", bytes.escape_ascii());
         assert_eq!(their.fields, our.fields, "{}", bytes.escape_ascii());
-        // hyper ignores a Connection header that has a byte above 0x7f, whereas we still honour its other tokens (RFC
-        // 9110 section 7.6.1).
+        // If a Connection header contains a byte above 0x7f, hyper ignores the whole header, whereas our parser still honours the valid
+        // tokens in it (RFC 9110 section 7.6.1). The parsers may then disagree on whether the connection stays open, so later requests are
+        // not compared.
         let unread = |(name, value): &(String, Vec<u8>)| name == "connection" && !value.is_ascii();
         let ends_comparison = our.fields.iter().any(unread);
         match (&their.payload, &our.payload) {

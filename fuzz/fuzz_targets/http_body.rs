@@ -27,8 +27,8 @@ fn read(bytes: &[u8], ends: &[usize]) -> ParsedBody {
                     parsed.trailers.extend_from_slice(&available[piece.trailers]);
                     parsed.used += piece.used;
                 }
-                // On an error, the parser does not return the data that preceded it in the same call, so only the error
-                // is compared.
+                // A call that fails does not return the data that it had parsed before the error. The payload collected so far therefore
+                // depends on the split point, so only the error is compared.
                 Err(fault) => {
                     let (payload, trailers) = Default::default();
                     return ParsedBody { payload, trailers, used: 0, end: Err(fault) };

@@ -1,5 +1,5 @@
-//! Checks that HTTP requests and their bodies parse the same whether they arrive whole or in two pieces. Whole and
-//! split heads take different code paths, so this also compares the two paths.
+//! Checks that HTTP requests and their bodies parse the same whether they arrive whole or in two pieces. The parser has one code path for a
+//! head that arrives whole and another for a head that is split, so this target also compares those paths.
 #![no_main]
 
 #[path = "../src/limits.rs"]

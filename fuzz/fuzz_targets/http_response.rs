@@ -1,5 +1,6 @@
-//! Checks that HTTP responses and their bodies parse the same whether they arrive whole or in two pieces, for every
-//! kind of request, and also in the HTTP client's decoder.
+//! Checks that HTTP responses and their bodies parse the same whether they arrive whole or in two pieces. How a response is parsed depends
+//! on the request, so the check is repeated for each kind of request. The HTTP client's `ResponseDecoder` must also give the same result
+//! for whole and for split input.
 #![no_main]
 
 #[path = "../src/limits.rs"]

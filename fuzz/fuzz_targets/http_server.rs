@@ -1,5 +1,5 @@
-//! Feeds arbitrary bytes in arbitrary pieces to the HTTP server. It must not panic, must respond in request order, and
-//! must keep no state for a closed connection.
+//! Feeds arbitrary bytes in arbitrary pieces to the HTTP server. The server must not panic, must respond in request order, and must keep no
+//! state for a closed connection.
 #![no_main]
 
 #[path = "../../runtime/web/tests/http/test_context.rs"]
@@ -105,7 +105,7 @@ impl Session {
                 }
             }
             if self.later.len() > LATER_MAX {
-                // Answer out of order. The server must hold this response back until the oldest one has been sent.
+                // Answer out of order. The server must hold this response back until it has sent the response to the oldest request.
                 let chosen = self.later.remove(1);
                 self.answer(chosen);
             }
@@ -148,7 +148,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut whole = Session::new();
     whole.receive(bytes);
     whole.check();
-    // Derive the split points from the bytes themselves, so that corpus entries remain plain HTTP.
+    // Derive the split points from the HTTP bytes instead of reading them from a prefix, so that the files in the corpus remain plain HTTP.
     let mut session = Session::new();
     let mut rest = bytes;
     while let Some(first) = rest.first() {

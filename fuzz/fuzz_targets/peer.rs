@@ -1,4 +1,5 @@
-//! Fuzzes the input from other nodes: hellos, link messages, envelopes and message archives.
+//! Fuzzes the parsers for input from other nodes: the `Hello` that opens a link, the messages on the link, their envelopes, and the rkyv
+//! archives inside the envelopes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -16,7 +17,7 @@ enum Probe {
     Lists(Vec<Vec<u16>>),
 }
 
-/// Deserializes an archive that passes validation, and checks that it can be written and validated again.
+/// If the archive passes validation, deserializes it and checks that the message can be written and validated again.
 fn read(archive: &[u8], blob: bool) {
     let mut batch = Batch::new();
     batch.carry(archive, blob);

@@ -28,7 +28,7 @@ fn read_as_file(body: &[u8]) {
     }
 }
 
-/// Removes the key, and returns its payload and the sorted words that describe its value.
+/// Removes the key, and returns its DUMP payload and the sorted arguments of the commands that would recreate its value.
 fn take(loader: &mut Loader) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     let mut taken = None;
     let Ok(()) = loader.take(b"k", |loaded| {
