@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Pairs of a cumulative percentage of requests and their delay in milliseconds.
+/// Each pair is a cumulative percentage of requests and a delay in milliseconds. For example, `(93, 20)` means that 93 % of the requests
+/// are answered after at most 20 ms.
 const DELAYS: [(u64, u64); 3] = [(80, 10), (93, 20), (99, 40)];
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 

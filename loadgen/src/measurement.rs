@@ -1,7 +1,7 @@
 //! The data recorded during a run: times, errors, a per-second timeline, the server's own counters and the state of the
 //! machine. Optionally, every read and write is recorded too, to detect lost writes and violations of linearizability.
 //!
-//! Time lost by the generator or its machine is always reported, and is never attributed to the server.
+//! Delays caused by the generator or its machine are always reported, and are never attributed to the server.
 
 mod cpu_usage;
 mod environment;

@@ -1,5 +1,5 @@
-//! Turns options into a validated [`RunPlan`] with all defaults filled in. The seed of its [`Load`] determines every
-//! operation, and the rate determines when each request is due.
+//! Turns options into a validated [`RunPlan`] with all defaults filled in. In the plan's [`Load`], the seed determines every operation, and
+//! the rate determines when each request is due.
 
 mod addresses;
 mod append_plan;

@@ -58,10 +58,10 @@ pub(super) struct ClusterNode {
     queue: VecDeque<QueuedRequest>,
     /// Why the last dial failed, if the node has no open connection.
     pub(super) dial_error: Option<ErrorKind>,
-    /// The last time that the node was unreachable, was silent or refused a slot. Any of these makes the node
-    /// *suspect*, which means that its slots may have moved to another node.
+    /// The last time that the node was unreachable, left a request unanswered for too long, or replied with `MOVED` or `CLUSTERDOWN`. Each
+    /// of these events makes the node *suspect*, which means that its slots may have moved to another node.
     pub(super) suspect_at: Instant,
-    /// The closed connections that are not dialled until the node is needed again.
+    /// The indices of closed connections to this node. They are not dialled until `is_needed` returns true again.
     pub(super) parked: Vec<u32>,
 }
 
@@ -86,7 +86,7 @@ impl ClusterNode {
 
 #[derive(Clone, Debug)]
 pub(super) struct ClusterRouting {
-    /// The node of each slot.
+    /// For each slot, the index in `nodes` of the node that owns the slot.
     owners: Box<[u16]>,
     pub(super) nodes: Vec<ClusterNode>,
     /// The total length of all queues.
@@ -107,8 +107,8 @@ impl ClusterRouting {
         self.owners[usize::from(slot_of(key))]
     }
 
-    /// Applies a redirect. Returns the index of the node that the redirect names, or `None` if a new node would exceed
-    /// [`NODES_MAX`].
+    /// Applies a redirect. Returns the index of the node to which the redirect points. An unknown node is added first. Returns `None` if
+    /// adding the node would exceed [`NODES_MAX`].
     pub(super) fn learn(&mut self, redirect: Redirect) -> Option<u16> {
         let node = self.find_or_add(redirect.node)?;
         if !redirect.once {
@@ -117,8 +117,9 @@ impl ClusterRouting {
         Some(node)
     }
 
-    /// Gives the slots of suspect nodes to their owners in `map`, and returns whether any owner changed. A node that is
-    /// not suspect keeps its slots: `map` may be out of date, and a working node sends a redirect if a slot has moved.
+    /// Reassigns each slot of a suspect node to the owner that `map` lists for the slot, and returns whether any owner changed. A node that
+    /// is not suspect keeps its slots, because `map` may be out of date. If one of those slots really has moved, the node will send a
+    /// redirect.
     pub(super) fn apply(&mut self, map: &FetchedMap) -> bool {
         let mut has_changed = false;
         for range in &map.ranges {

@@ -1,6 +1,6 @@
-//! Tracks the connections of one core and the requests in flight on each. A request goes to the connection that has
-//! been free the longest. This rule spreads the load. It also means that if any connection was already free when a request became due, the
-//! request uses such a connection.
+//! Tracks the connections of one core and the requests in flight on each. A request goes to the connection that has been free the longest.
+//! This rule spreads the load. It also keeps the measurement correct: if some connection was already free when a request became due, then
+//! so was the chosen connection. A delay of the generator is therefore never mistaken for a wait for a free connection.
 
 use super::protocol::ReplyReader;
 use super::request::Request;
@@ -23,9 +23,9 @@ pub(super) struct Connections {
     initial_count: usize,
     /// How many requests may be in flight on each connection.
     depth: usize,
-    /// How long a connection waits after a response before it is free.
+    /// How long a connection pauses after a response before it may carry the next request.
     pub(super) think_time: Duration,
-    /// The connections that are waiting out their think time, ordered by the end of the wait.
+    /// The connections that are pausing for their think time, each with the time at which its pause ends. The earliest comes first.
     thinking: VecDeque<(Instant, u32)>,
     /// The number of open connections.
     pub(super) open: usize,
@@ -104,8 +104,8 @@ impl Connections {
         self.all.len() as u32
     }
 
-    /// Returns the number of requests that a closed loop keeps in flight. Added nodes do not increase it, so that the
-    /// load stays the same when a cluster changes.
+    /// Returns the number of requests that a closed loop keeps in flight. Connections to nodes that are added later do not increase this
+    /// number, so that the load stays the same when a cluster changes.
     pub(super) fn capacity(&self) -> usize {
         self.initial_count * self.depth
     }
@@ -212,8 +212,8 @@ impl Connections {
         self.queue_if_free(index);
     }
 
-    /// Records a sent request without changing the queue of free connections. One such request is the `ASKING` command that precedes a
-    /// redirected request in a cluster.
+    /// Records a sent request without changing the queue of free connections. This is used, for example, for the `ASKING` command that is
+    /// sent on a connection just before a redirected request.
     pub(super) fn on_sent_before(&mut self, index: u32, request: Request) {
         self.all[index as usize].in_flight.push_back(request);
         self.in_flight += 1;
@@ -255,8 +255,8 @@ impl Connections {
         Some((index, opens))
     }
 
-    /// Returns whether this closed connection is still waiting out its think time. If so, the connection will be
-    /// reopened only after the think time has ended.
+    /// Call this after a connection has been closed. If the connection's think time has not ended yet, this returns true and marks the
+    /// connection, so that `end_thinking` later reports that it has to be reopened.
     pub(super) fn opens_after_thinking(&mut self, index: u32) -> bool {
         let connection = &mut self.all[index as usize];
         connection.opens_after_thinking = connection.is_thinking;

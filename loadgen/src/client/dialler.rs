@@ -1,9 +1,10 @@
-//! Decides which connections to dial and when. The number of dials in flight is limited, because an overflowing listen
-//! backlog delays a connection by a second, and that delay would be measured as server latency. If `--ramp` is given,
-//! each dial also has a due time.
+//! Decides which connections to dial and when. The number of dials in flight is limited, so that the server's listen backlog does not
+//! overflow. An overflow delays a connection by a second, and that delay would be measured as server latency. If `--ramp` is given, the
+//! dials are also spaced out at that rate.
 //!
-//! The kernel completes a handshake before the server accepts the connection. Before the run, a dial therefore counts
-//! as finished only when the server has replied to a ping.
+//! The kernel completes a handshake before the server accepts the connection. A completed handshake therefore does not show that the
+//! connection has left the backlog. For this reason, a dial that is made before the run stays in flight until the server has replied to a
+//! ping.
 
 use crate::plan::{Load, NextRequest, Pacing};
 use machine::{Address, Dial, Instant, Tls};
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 /// The maximum number of dials in flight per core. It is well below the shortest common backlog (511).
 const IN_FLIGHT_MAX: u32 = 128;
-/// The delay before a dial that failed during a run is retried.
+/// If a dial fails during a run, it is retried after this delay.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Chooses which connection of a core to dial next.
@@ -97,9 +98,9 @@ impl Dialler {
     }
 }
 
-/// Returns the dial parameters for connection `index`. The destination is `to` if given, or else the target that the
-/// index selects. Consecutive indices use consecutive targets, and each full round of the targets uses the next source address, so that
-/// every pair of source and target is used.
+/// Returns the dial parameters for connection `index`. The destination is `to` if given, or else the target that the index selects.
+/// Consecutive indices use consecutive targets. After every target has been used once, the next source address is used. With enough
+/// connections, every pair of source and target is therefore used.
 pub(super) fn dial(load: &Load, index: u32, to: Option<SocketAddr>, by: Instant) -> Dial {
     let index = index as usize;
     let to = to.unwrap_or(load.targets[index % load.targets.len()]);

@@ -1,8 +1,8 @@
 //! Reads response heads that the strict parser of `wire` rejects, although curl and browsers accept them. Such a head exceeds
 //! the parser's size limits, has lines that end with LF alone, or has folded headers.
 //!
-//! The filter copies the few lines that loadgen needs into a small, well-formed head, which the strict parser then
-//! reads. The filter runs only after the strict parser has failed, so ordinary responses do not pay for it.
+//! The filter copies the few lines that loadgen needs into a small, well-formed head, which the strict parser then reads. The filter runs
+//! only after the strict parser has failed, so it does not slow down ordinary responses.
 
 use super::request::Malformed;
 use wire::Outcome;

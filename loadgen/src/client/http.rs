@@ -26,7 +26,7 @@ pub(super) struct HttpResponses {
     filter: Option<Box<HeadFilter>>,
     /// The response whose body is arriving.
     current: Option<Response>,
-    /// The number of bytes of an incomplete response that have been processed and can be consumed.
+    /// While a response is incomplete, this is the number of its bytes that have been processed. The caller can consume these bytes.
     read: usize,
     has_answered: bool,
     /// Whether the server will close the connection after the most recent response.
@@ -178,8 +178,9 @@ impl HttpResponses {
     }
 
     /// Returns whether unanswered requests can be retried after the server has closed the connection without announcing it. A retry assumes
-    /// that the server closed an idle keep-alive connection before reading the requests. The connection must therefore have received an
-    /// earlier response, the requests must be idempotent, and no part of the next response may have arrived.
+    /// that the server considered the keep-alive connection idle and closed it without reading the requests. Three conditions must hold:
+    /// the server has sent an earlier response on this connection, the requests are idempotent, and no part of the next response has
+    /// arrived.
     pub(super) fn can_retry(&self) -> bool {
         let has_begun = self.heads.has_begun() || self.filter.is_some() || self.current.is_some();
         self.has_answered && self.request.is_idempotent && !has_begun

@@ -1,4 +1,5 @@
-//! Iterates once over the keys of a core, to write them before the run or to read them after it.
+//! Iterates once over the share of the keys that is assigned to one core. The scan is used to write the keys before the run, and to read
+//! them back after the run.
 
 use std::iter::StepBy;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Fetches a cluster's slot map during a run, because a node that has failed cannot redirect to its successor.
+//! Fetches a cluster's slot map during a run. Redirects are not enough to follow a failover, because a failed node cannot redirect requests
+//! to the node that replaced it.
 //!
 //! Each query uses a connection of its own and goes to the next known address, which may be a replica. A query does
 //! not wait for the previous one, so a silent node does not delay the discovery of a failover.
@@ -22,12 +23,13 @@ const SMALL_MAP_MAX: usize = 200;
 #[derive(Debug)]
 pub(super) struct MapQueries {
     addresses: Vec<SocketAddr>,
-    /// The number of queries so far, which selects the next address.
+    /// The number of queries started so far. It selects the address for the next query.
     count: usize,
     pub(super) last_started: Instant,
     /// The number of ranges in the most recent map.
     ranges: usize,
-    /// Whether queries would cost much and find nothing: the map is large and has no replicas, and no slot has moved.
+    /// Whether queries are skipped because they would be expensive and would find no change. This is the case if the map is large, the
+    /// cluster has no replica that could take over, and no redirect has been received.
     pub(super) is_futile: bool,
     pending: Vec<Query>,
 }
@@ -39,15 +41,15 @@ struct Query {
     previous_started: Instant,
     deadline: Instant,
     replies: Replies,
-    /// The number of replies to login commands that still precede the map.
+    /// The number of replies to login commands that must still be skipped before the reply that contains the map.
     logins_left: usize,
 }
 
 /// One node's view of the cluster.
 pub(super) struct FetchedMap {
     pub(super) ranges: Vec<SlotRange>,
-    /// When the previous query started. The map is applied only to the slots of nodes that have been suspected of
-    /// failing since then.
+    /// When the previous query started. This map can change the owner of a slot only if the slot's current owner has been suspected of
+    /// failing since that time.
     pub(super) suspects_after: Instant,
 }
 
@@ -72,7 +74,7 @@ impl MapQueries {
         }
     }
 
-    /// Starts a query, unless it is futile or the previous one is too recent.
+    /// Starts a query, unless `is_futile` is set or the previous query started too recently.
     pub(super) fn start(&mut self, load: &Load, cx: &mut impl Context) {
         if self.is_futile
             || self.count > 0 && cx.now() < self.last_started + PAUSE_PER_RANGE * self.ranges as u32

@@ -28,9 +28,8 @@ pub(super) fn write_request(
     }
 }
 
-/// Writes the first request of a connection. Any reply to this ping shows that the server has accepted the connection.
-/// HTTP has no ping, because any HTTP request can have side effects, and the server may close the connection after
-/// responding.
+/// Writes a ping, which is the first request on a connection. Any reply to this ping shows that the server has accepted the connection. No
+/// ping is written for HTTP, because any HTTP request can have side effects, and the server may close the connection after responding.
 pub(super) fn write_ping(protocol: &Protocol, into: &mut Vec<u8>) {
     match protocol {
         Protocol::Resp => resp::write_request(into, &[b"PING"]),

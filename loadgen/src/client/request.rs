@@ -8,8 +8,8 @@ use machine::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) due: Instant,
-    /// The earliest time at which the request could have been sent, because it was due and a connection was free. Any
-    /// later delay is caused by the generator.
+    /// The earliest time at which the request could have been sent, which is when it was both due and had a free connection. Any delay
+    /// after this time is caused by the generator.
     pub(super) ready: Instant,
     /// When the request was first written.
     pub(super) sent: Instant,

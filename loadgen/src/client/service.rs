@@ -53,9 +53,9 @@ pub(crate) struct Client {
     cores: u16,
     load: Load,
     stage: Stage,
-    /// Whether this core has reported the end of its stage to core 0.
+    /// Whether this core has reported to core 0 that it has finished the current stage.
     is_stage_reported: bool,
-    /// Used only on core 0.
+    /// Tracks which cores have finished the current stage. Only core 0 uses it.
     barrier: StageBarrier,
     connections: Connections,
     dialler: Dialler,
@@ -64,8 +64,8 @@ pub(crate) struct Client {
     map_queries: MapQueries,
     /// Requests to resend before any new request.
     resend_queue: VecDeque<Request>,
-    /// For each HTTP request that is following redirects, the bytes of its most recent request. The map key is the
-    /// operation's version, which is unique within a run.
+    /// For each operation that is following HTTP redirects, the bytes of the request that it sent last. The map key is the operation's
+    /// `version`, which is unique within a run.
     redirected: BTreeMap<u64, Vec<u8>>,
     /// Connections that the server closed gracefully. They are reopened when a request is due.
     resting: VecDeque<u32>,
@@ -73,7 +73,7 @@ pub(crate) struct Client {
     pacing: Pacing,
     pacing_timer: Option<Instant>,
     window: MeasurementWindow,
-    /// The number of measured requests taken from `pacing`.
+    /// The number of measured requests for which `pacing` has returned a due time.
     taken: u64,
     /// The number of measured requests still to be sent, if `--requests` was given.
     requests_left: Option<u64>,
@@ -246,8 +246,9 @@ impl Service for Client {
         match message {
             ArchivedMessage::StageFinished { connections } => {
                 match self.barrier.core_finished(connections.to_native()) {
-                    // The run must not start until the other machines are ready too. The agent implements that wait as a configuration
-                    // reload: its reload function blocks until the coordinator starts the run. The runtime then calls `on_reload`.
+                    // The run must not start until the other machines are ready too. To wait for them, this core requests a configuration
+                    // reload. In an agent's run, the reload function blocks until the coordinator starts the run. The runtime then calls
+                    // `on_reload`.
                     Some(Stage::Running) if self.load.core_range.is_some() => cx.reload_config(),
                     Some(stage) => self.begin_on_all_cores(stage, cx),
                     None => {}

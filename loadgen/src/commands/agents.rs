@@ -1,9 +1,8 @@
 //! Distributes a run over several machines. Each machine runs `loadgen agent`, and `loadgen run --agents` coordinates
 //! them.
 //!
-//! The cores of all agents are numbered as if they belonged to one machine, and a core's number determines its
-//! connections, rate and operations. The agents connect and preload their keys, and the run starts when all agents are
-//! ready.
+//! The cores of all agents are numbered as if they belonged to one machine, and a core's number determines its share of the connections, of
+//! the request rate and of the operations. The agents connect and preload their keys, and the run starts when all agents are ready.
 
 mod agent;
 mod coordinator;

@@ -1,4 +1,5 @@
-//! `loadgen append`: runs list-append transactions through failovers, and checks them for strict serializability.
+//! `loadgen append`: sends transactions that append to lists and read them, and keeps sending while the servers fail over. It then checks
+//! whether the recorded transactions are strictly serializable.
 
 use super::check::status_of;
 use super::run::{cannot_write, check_history_writable};

@@ -1,4 +1,5 @@
-//! `loadgen check`: checks whether a history of `run` is linearizable, or one of `append` is strictly serializable.
+//! `loadgen check`: checks a history file. A history that `loadgen run` recorded is checked for linearizability. A history that
+//! `loadgen append` recorded is checked for strict serializability.
 
 use crate::measurement::{
     Findings, TRANSACTIONS_HEAD, check_transactions, read_history, read_transactions, violations,
@@ -16,7 +17,7 @@ const SHOWN_MAX: usize = 10;
 
 pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
-    // A history can be much larger than the files that `read_text` accepts.
+    // Do not use `read_text`, because a history can be much larger than that function's size limit.
     let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
     let text = decode_text(bytes).map_err(wrong)?;
     if text.starts_with(TRANSACTIONS_HEAD) {

@@ -7,9 +7,10 @@ use reactor::doctor::{Finding, Needs, examine, raise_locked_memory, raise_open_f
 use reactor::{ExitError, core_count, default_cores};
 use std::fs;
 
-/// File descriptors reserved for rings, eventfds and files. Each core needs a few.
+/// The number of file descriptors that loadgen needs in addition to one per connection. They are used for io_uring instances, eventfds and
+/// files. Each core needs a few.
 const OTHER_DESCRIPTORS: u64 = 128;
-/// The largest acceptable fraction of CPU steal time.
+/// The steal check fails if the hypervisor has taken more than this fraction of the CPU time since boot.
 const STEAL_MAX: f64 = 0.01;
 /// The kernel's default range of ephemeral ports.
 const PORTS_DEFAULT: (u64, u64) = (32_768, 60_999);
@@ -17,7 +18,8 @@ const PORTS_DEFAULT: (u64, u64) = (32_768, 60_999);
 /// Prints every finding. Returns the exit status: 0 if all checks pass, otherwise 3.
 pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     let sources = args.source.as_ref().map_or(1, Vec::len) as u64;
-    // `loadgen run` raises the locked memory limit too, so check the raised limit.
+    // `loadgen run` raises the locked memory limit before it starts. Raise the limit here too, so that the check sees the limit that a run
+    // would have.
     let _ = raise_locked_memory();
     let mut findings = examine(&needs(args.connections, default_cores().len()));
     findings.extend([ports(args.connections, sources, args.targets), backlog(), governor(), steal()]);

@@ -41,7 +41,7 @@ pub(super) fn run_locally(
     Ok((clients.into_iter().map(|client| client.result).collect(), busy))
 }
 
-/// Returns the cores to run on, and whether to pin the workers. A local run uses no more cores than connections,
+/// Returns the cores to run on, and whether to pin the workers. Except on an agent, a run uses no more cores than it has connections,
 /// because a core without a connection could not preload its keys.
 ///
 /// Most web servers use few cores, and a loadgen worker that shares a core with the server can halve the server's

@@ -29,8 +29,8 @@ pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
     Ok(status(&report))
 }
 
-/// Returns the exit status according to `--strict` and `--fail-if`. The `--fail-if` conditions that are true are
-/// printed to standard error, even if the run is invalid.
+/// Returns the exit status according to `--strict` and `--fail-if`. Each `--fail-if` condition that is true is printed to standard error.
+/// This also happens if the run is invalid and `--strict` therefore determines the status.
 pub(super) fn status(report: &Report) -> u8 {
     let failures = report.failures();
     failures.iter().for_each(|failure| eprintln!("FAILED: {failure}"));
@@ -112,7 +112,8 @@ pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     write_results(report, folder).map_err(cannot_write("--out", folder))
 }
 
-/// Creates the file if necessary. An existing history is kept until the new one is written.
+/// Checks that the history file can be written, and creates the file if necessary. An existing file is not truncated, so its old history is
+/// kept until the new one is written.
 pub(super) fn check_history_writable(file: &Path) -> Result<(), ExitError> {
     File::options().create(true).append(true).open(file).map(drop).map_err(cannot_write("--history", file))
 }

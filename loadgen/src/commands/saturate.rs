@@ -1,6 +1,6 @@
-//! `loadgen saturate`: finds a lower and an upper bound for the highest rate at which a server meets a latency objective. If the
-//! generator could not send at the requested rate, or if it read the replies late, the server's limit was not reached and the result has
-//! only a lower bound.
+//! `loadgen saturate`: finds a lower and an upper bound for the highest rate at which a server meets a latency objective. The generator
+//! itself can become the bottleneck, by failing to send at the requested rate or by reading the replies late. In that case, the server's
+//! limit was not reached, and the result has only a lower bound.
 
 mod search;
 
@@ -15,14 +15,14 @@ use reactor::{ExitError, shutdown_requested};
 use search::{Found, Search, Trial};
 use std::path::PathBuf;
 
-/// Exit status when the generator was the limit, or no rate was found.
+/// The exit status if the server's limit was not found, for example because the generator was the bottleneck or no rate met the objective.
 const STATUS_NOT_FOUND: u8 = 9;
-/// How many times an inconclusive trial is repeated before its result counts.
+/// A trial whose result is `Trial::Unsure` is repeated at most this many times. The search then uses the result of the last attempt.
 const REPEATS_MAX: usize = 1;
 /// The first rate to try, in requests per second.
 const START_RATE: f64 = 1_000.0;
 
-/// The longest response time that is allowed at a percentile.
+/// A latency objective. It is met if the response time at `quantile` is at most `max_us` microseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Objective {
     quantile: f64,
@@ -93,9 +93,9 @@ fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> R
     Ok(plan)
 }
 
-/// Classifies a trial. The generator's own delays can only increase the times, so a trial that meets the objective
-/// despite those delays has certainly met it. A trial that misses the objective even without those delays has certainly
-/// missed it.
+/// Classifies a trial. The generator's own delays can only increase the measured response times. A trial has therefore certainly met the
+/// objective if the measured times meet it. A trial has certainly missed the objective if the times are too long even after those delays
+/// are subtracted. Between these two cases, the result is `Trial::Unsure`.
 fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;

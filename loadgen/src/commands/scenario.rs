@@ -1,5 +1,5 @@
-//! `loadgen scenario`: performs the runs of a scenario file and checks each verdict against the verdicts that the file
-//! expects.
+//! `loadgen scenario`: performs the runs of a scenario file and checks that each run ends with one of the verdicts that the file expects. A
+//! verdict states whether the run's measurement is valid.
 
 use super::run::{self, measure, write_files};
 use crate::options::{Scenario, ScenarioArgs};

@@ -1,4 +1,5 @@
-//! `loadgen sweep`: measures a curve over rates, connection counts or pipeline depths, with one run per point.
+//! `loadgen sweep`: performs one run for each combination of the given rates, connection counts and pipeline depths. Each run is one point
+//! of the resulting curve.
 
 use super::run::{measure, status, write_files};
 use super::scenario::ends_early;

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 /// The clock ticks per second in /proc (USER_HZ). The value is 100 on every architecture in use.
 pub(super) const TICKS_PER_SECOND: f64 = 100.0;
-/// The minimum time between the first and the last sample for a usable result, in seconds.
+/// If the first and the last sample are less than this many seconds apart, no utilization is reported.
 const INTERVAL_MIN: f64 = 0.5;
 
 #[derive(Debug)]
@@ -59,8 +59,8 @@ fn thread_times() -> BTreeMap<String, f64> {
     times.collect()
 }
 
-/// Returns the sum of user and system time, which are fields 14 and 15. The thread name comes earlier in the line and
-/// can contain spaces, so fields are counted from its closing parenthesis.
+/// Returns the sum of user and system time, which are fields 14 and 15 of a thread's `stat` file. An earlier field is the thread name in
+/// parentheses. The name can contain spaces, so the fields are counted from the closing parenthesis.
 fn thread_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);

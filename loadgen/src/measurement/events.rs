@@ -5,10 +5,10 @@
 //! a description: `12.5,node 2 killed`. The time is in seconds since the start of the run, or is a Unix time. A
 //! datagram contains only the description.
 //!
-//! A second is good if it has no errors and its throughput is at least 95 % of the median throughput before the event.
-//! The server counts as recovered from the start of the first three consecutive good seconds. The recovery time
-//! therefore has a resolution of one second. The recovery time cannot be determined for an event in the first three seconds of the run,
-//! because there is no baseline yet.
+//! A second is good if it has no errors and its throughput is at least 95 % of the median throughput before the event. The server has
+//! recovered when three consecutive seconds are good again. The recovery time runs from the event to the start of the first of those
+//! seconds. It therefore has a resolution of one second. The recovery time cannot be determined for an event in the first three seconds of
+//! the run, because there is no baseline yet.
 
 use reactor::ExitError;
 use std::net::{SocketAddr, UdpSocket};
@@ -23,8 +23,8 @@ const DESCRIPTION_MAX: usize = 200;
 const EPOCH_MIN: f64 = 1e9;
 /// How often the listener checks whether the run is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of seconds needed for the baseline before an event. Recovery requires the same number of consecutive good
-/// seconds after the event.
+/// The run must have lasted this many seconds before an event, so that its normal throughput is known. Recovery requires the same number of
+/// consecutive good seconds after the event.
 const STEADY_SECONDS: usize = 3;
 const RECOVERED: f64 = 0.95;
 
@@ -83,8 +83,8 @@ pub(crate) fn parse_events(text: &str) -> Result<Vec<Event>, String> {
     }
 }
 
-/// Converts Unix times to seconds since `started`, the Unix time at which the run began, and sorts the events. Events
-/// before the run are dropped.
+/// Converts event times that are Unix times to seconds since the start of the run, and sorts the events. `started` is the Unix time at
+/// which the run began. Events before the run are dropped.
 pub(crate) fn relative_to_start(events: Vec<Event>, started: f64) -> Vec<Event> {
     let moved = |event: Event| match event.at {
         at if at >= EPOCH_MIN => Event { at: ((at - started) * 1e3).round() / 1e3, ..event },

@@ -8,7 +8,7 @@
 
 use machine::Instant;
 
-/// The maximum number of entries per core, at 40 bytes each. The run ends when this limit is reached.
+/// The maximum number of entries per core. Each entry takes 40 bytes. The run ends when this limit is reached.
 const ENTRIES_MAX: usize = 10_000_000;
 /// The version recorded for a read of a missing key.
 pub(crate) const NO_VALUE: u64 = u64::MAX;
@@ -32,7 +32,7 @@ pub(crate) struct HistoryEntry {
 pub(crate) enum EntryKind {
     Write,
     Read,
-    /// A read after the run, when no more writes are sent.
+    /// A read that is sent after the run, when all writing has stopped.
     FinalRead,
 }
 

@@ -5,7 +5,8 @@ use hdrhistogram::Histogram;
 use machine::Instant;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The times of a request, in µs. For a failed request, the read time is when the failure was detected.
+/// The times of a request, in µs. For a failed request, the time at which the failure was detected takes the place of the time at which the
+/// reply was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestTimes {
     /// From sending the request to reading the reply.
@@ -52,7 +53,7 @@ pub(crate) struct Latencies {
     pub(crate) connect: Histogram<u64>,
     /// From when a request was sent until its redirect was read.
     pub(crate) redirect: Histogram<u64>,
-    /// The delay of each tick.
+    /// How late each tick of the core's 1 ms timer was.
     pub(crate) hiccup: Histogram<u64>,
     /// The response times without the generator's own delays.
     pub(crate) undelayed: Histogram<u64>,
@@ -97,8 +98,9 @@ impl Latencies {
 /// exactly as it would merge local ones.
 type Counts = Vec<(u64, u64)>;
 
-/// Agents of protocol version 1 send a histogram of the generator delay at this index of their list of histograms. They do not send the
-/// histogram `undelayed`.
+/// Older agents send a histogram of the generator delay at this index of their list of histograms. To keep the other indices compatible,
+/// serialization inserts an empty histogram here, and deserialization discards the histogram at this index. Older agents also do not send
+/// `undelayed`, so deserialization uses a copy of `response` if it is missing.
 const RELEASED_GENERATOR_DELAY: usize = 3;
 
 impl Serialize for Latencies {

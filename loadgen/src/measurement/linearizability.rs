@@ -2,10 +2,14 @@
 //! instant between its call and its return (Herlihy and Wing 1990). Because every write has a unique value, the check
 //! needs only sorting; see Gibbons and Korach, *Testing shared memories* (1997).
 //!
-//! The operations of a value are its write and the reads that returned it. If one of these operations finished before
-//! another one began, the key must have held the value in between. The value then has a *forward* zone, from the first
-//! return to the last call. Otherwise, all operations of the value overlap. The value then has a *backward* zone, from the last call to the
-//! first return, and the key must have held the value at some instant in that zone.
+//! The operations of a value are its write and the reads that returned it. Each value has a *zone*, which is the time interval between the
+//! earliest return and the latest call of its operations. There are two kinds of zone.
+//!
+//! If the earliest return comes before the latest call, the zone is a *forward* zone. One operation finished before another began, so the
+//! key must have held the value throughout the zone.
+//!
+//! Otherwise, the zone is a *backward* zone. All operations of the value overlap, and the key must have held the value at some instant in
+//! the zone.
 //!
 //! A history is linearizable if and only if three conditions hold: no read returned a value that had not been written
 //! yet, no two forward zones overlap, and no backward zone lies within a forward zone.
@@ -42,8 +46,8 @@ fn violation(of_key: &[HistoryEntry]) -> Option<String> {
     overlap(of_key[0].key, &zones)
 }
 
-/// Returns the zone of one value, or `None` if its write was neither acknowledged nor read, and so may never have taken effect. Fails if a
-/// read found no value, or found one that had not been written yet.
+/// Returns the zone of one value. Returns `None` if the write was not acknowledged and no read returned the value, because that write may
+/// never have taken effect. Fails if a read found no value, or returned a value that had not been written yet.
 fn zone(of_version: &[HistoryEntry]) -> Result<Option<Zone>, String> {
     let wrong = |read: &HistoryEntry, result: &str| {
         Err(format!("key {}: the read called at {:.6} s {result}", read.key, seconds(read.called)))

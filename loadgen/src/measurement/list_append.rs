@@ -1,9 +1,9 @@
-//! Histories of list-append transactions, and their check for strict serializability.
+//! Stores histories of list-append transactions, and checks them for strict serializability.
 //!
-//! The method is that of Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations*
-//! (2020). Every appended value is unique, so a read of a list reveals the order of all earlier appends to that key.
-//! These orders imply dependencies between transactions. Together with the real-time order, the dependencies form a
-//! graph, which has a cycle if no serial order explains the history.
+//! The method is that of Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations* (2020). Every appended
+//! value is unique, so a read of a list reveals the order of all earlier appends to that key. These orders imply dependencies between
+//! transactions. Together with the real-time order, the dependencies form a graph, which has a cycle if no serial order of the transactions
+//! could have produced the history.
 //!
 //! The check takes O(n log n) time and O(n) memory for a history of size n.
 

@@ -1,6 +1,6 @@
-//! Reads the server's own request counter before and after a run. A mismatch with loadgen's count reveals replies that
-//! did not come from the server, such as replies from a proxy. RESP servers are queried with INFO, and for other
-//! servers loadgen reads the counter that `--metric` names. If the counter cannot be read, no comparison is reported.
+//! Reads the server's own request counter before and after a run. A mismatch with loadgen's count reveals replies that did not come from
+//! the server, such as replies from a proxy. If `--metric` is given, loadgen reads that Prometheus counter. Otherwise, it queries a RESP
+//! server with INFO. If the counter cannot be read, no comparison is reported.
 
 use crate::plan::{Load, Protocol, connect, query_server, request_target};
 use std::io::{self, Read as _};
@@ -10,7 +10,7 @@ use tls::{BlockingStream, Credentials};
 use web::client::{BlockingResponse, ClientRequest};
 use wire::resp::Reply;
 
-/// The relative difference above which a mismatch is reported.
+/// A mismatch is reported if the two counts differ by more than this fraction of the requests sent.
 const TOLERANCE: f64 = 0.01;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAGE_BYTES_MAX: u64 = 16 << 20;
@@ -32,15 +32,16 @@ impl CounterComparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CounterReading {
     requests: u64,
-    /// The number of requests sent to take this reading. The next reading will include them.
+    /// The number of requests sent to take this reading. The server's counter will include these requests in the next reading, so `compare`
+    /// subtracts them.
     own: u64,
 }
 
 impl CounterReading {
-    /// Reads the request counter. If `metric` (`http://host:port/path#name`) is given, the result is the sum of all
-    /// series of that metric. Otherwise it is the sum over all targets. Returns `None` if the server does not provide a
-    /// counter. Fails if the server requires a password that was not given, or if the query times out, because every request of the run
-    /// would then fail too.
+    /// Reads the request counter. If `metric` (`http://host:port/path#name`) is given, the result is the sum of all series of that metric.
+    /// Otherwise, the result is the sum of the counters that INFO returns on all targets. Returns `None` if the server does not provide a
+    /// counter. Fails if the server requires a password that was not given, or if the query times out. In both cases, every request of the
+    /// run would fail too.
     pub(crate) fn read(load: &Load, metric: Option<&str>) -> Result<Option<Self>, String> {
         match (metric, &load.protocol) {
             (Some(metric), _) => scrape(metric, load.login.transport.credentials.as_deref())

@@ -1,4 +1,4 @@
-//! Detects stalls by measuring how late each tick is. A stall is a period in which the machine keeps a worker off its
+//! Detects stalls by measuring how late each tick of a periodic timer is. A stall is a period in which the machine keeps a worker off its
 //! CPU.
 
 use machine::Instant;
@@ -6,11 +6,11 @@ use std::time::Duration;
 
 /// The interval at which each core checks for timeouts and stalls.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// The longest tick delay that never counts as a stall. Imprecise timers and the runtime's own work can cause a delay
+/// A timer tick that is late by at most this much is not counted as a stall. Imprecise timers and the runtime's own work can cause a delay
 /// of this length.
 const LATE_MAX: Duration = Duration::from_millis(1);
-/// The processing time that is assumed for one request or reply, including its system calls. This is twice the actual
-/// cost.
+/// A tick is also late when the core is busy, which is not a stall. To estimate how long the core was busy, the detector assumes that each
+/// request and each reply took this long, including system calls. This is twice the actual cost.
 const WORK_MAX: Duration = Duration::from_micros(10);
 /// The additional processing time that is assumed for each KiB received.
 const WORK_MAX_KIB: Duration = Duration::from_micros(1);

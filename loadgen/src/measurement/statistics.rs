@@ -1,5 +1,6 @@
-//! The measurements of one core, which can be merged with the measurements of other cores. Recording a request does not
-//! allocate. Agents send the statistics as JSON, without the history and with the field names of protocol version 1.
+//! The measurements of one core, which can be merged with the measurements of other cores. Recording a request does not allocate. Agents
+//! send the statistics to the coordinator as JSON, without the history. The field names in the JSON are fixed by version 1 of the agent
+//! protocol, which is why some fields have a `serde(rename)`.
 
 use super::errors::{ErrorCounts, ErrorKind};
 use super::history::History;
@@ -12,8 +13,8 @@ use std::time::Duration;
 
 /// A server's error message is truncated to this many bytes.
 const REFUSAL_MAX: usize = 200;
-/// The maximum number of buckets in which the waiting times of unsent requests are recorded. Each bucket spans a
-/// ten-thousandth of the longest wait.
+/// The waiting times of unsent requests are recorded in at most this many groups, so that recording a huge number of requests stays fast.
+/// All requests in a group get the same waiting time.
 const UNSENT_STEPS: u64 = 10_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -47,7 +48,7 @@ pub(crate) struct Statistics {
     pub(crate) first_refusal: Option<String>,
     #[serde(rename = "slices")]
     pub(crate) timeline: Timeline,
-    /// The number of connections requested.
+    /// The number of connections that this core was asked to open.
     #[serde(rename = "places")]
     pub(crate) connections: u64,
     /// Connections that were open when the run began.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The maximum length of the timeline, which is four hours. Later seconds count only towards the totals.
+/// The maximum length of the timeline, which is four hours. Requests after that time count towards the run's totals, but do not appear in
+/// the timeline.
 const SECONDS_MAX: usize = 14_400;
 
 /// The errors of one kind in one second.
@@ -71,7 +72,7 @@ pub(crate) struct TimelineRow {
     pub(crate) errors: u64,
     pub(crate) kinds: BTreeMap<String, ErrorTally>,
     failed: u64,
-    /// Includes failed requests.
+    /// The response times, including those of failed requests.
     pub(crate) response: Histogram<u64>,
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct AppendArgs {
     #[arg(long, default_value = "30s", value_parser = units::duration)]
     pub(crate) final_timeout: Duration,
 
-    /// Report every period without an acknowledged write that is longer than this.
+    /// Report an outage whenever no write is acknowledged for longer than this.
     #[arg(long, default_value = "100ms", value_parser = units::duration)]
     pub(crate) outage: Duration,
 

@@ -1,5 +1,5 @@
-//! Helpers for commands that perform a series of runs. Such a command removes its own options and passes the rest to
-//! the parser of `loadgen run`. The command therefore supports every option of `run`.
+//! Helpers for commands that perform a series of runs. Such a command removes its own options and passes the remaining arguments to the
+//! parser of `loadgen run`. The command therefore supports every option of `run`.
 
 use super::cli::{Cli, Command, RunArgs};
 use super::redaction::redacted;

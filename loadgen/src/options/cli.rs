@@ -13,7 +13,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A list given as the value of a single option. The alias is needed because clap treats a `Vec` as a repeated option.
+/// A list given as the value of a single option. The alias hides the `Vec` from clap, which would otherwise expect the option to be
+/// repeated for each element.
 type List<T> = Vec<T>;
 
 /// Measures a server's throughput and latency.
@@ -35,20 +36,22 @@ pub(crate) enum Command {
     Run(Box<RunArgs>),
     /// Run a scenario file, and check that each run ends as the file expects.
     Scenario(ScenarioArgs),
-    /// Find the highest rate that meets an objective: TARGET --slo p99=1ms [--start RATE], and options of `run` except
+    /// Find the highest rate that meets a latency objective. Takes TARGET --slo p99=1ms [--start RATE], and any option of `run` except
     /// --rate.
     Saturate(SeriesArgs),
-    /// Measure a curve: TARGET with comma-separated --rates, --connections or --pipeline, and options of `run`.
+    /// Run once for each combination of values. Takes TARGET, comma-separated lists for --rates, --connections or --pipeline, and any
+    /// option of `run`.
     Sweep(SeriesArgs),
-    /// Compare two results, and exit with status 8 if the second is slower. Several runs per side are more reliable.
+    /// Compare two results, and exit with status 8 if the second is slower. The comparison is more reliable if each result consists of
+    /// several runs.
     Compare(CompareArgs),
-    /// Generate load for runs on other machines that list this agent in --agents, one run at a time.
+    /// Generate load on behalf of a `loadgen run` that lists this agent in --agents. The agent serves one run at a time.
     Agent(AgentArgs),
-    /// Run list-append transactions on Redis servers through failovers. Report outages and lost writes, and exit with
-    /// status 10 if the history is not strictly serializable.
+    /// Send transactions that append to lists and read them, and keep sending while the Redis servers fail over. Report outages and lost
+    /// writes, and exit with status 10 if the history is not strictly serializable.
     Append(Box<AppendArgs>),
-    /// Check that a history of `run` is linearizable, or that one of `append` is strictly serializable, and exit with
-    /// status 10 if it is not.
+    /// Check a recorded history, and exit with status 10 if it fails. A history from `run` must be linearizable, and a history from
+    /// `append` must be strictly serializable.
     Check {
         /// A file written by --history.
         file: PathBuf,
@@ -284,7 +287,7 @@ pub(crate) struct SeriesArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct CompareArgs {
-    /// A directory written by --out, or a directory of such directories for several runs. Separate several with commas.
+    /// A directory written by --out. For several runs, give their parent directory, or separate their directories with commas.
     pub(crate) a: PathBuf,
 
     /// The results to compare with A, in the same form.

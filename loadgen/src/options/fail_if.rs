@@ -1,4 +1,4 @@
-//! Conditions such as `--fail-if 'p99>20ms'`, which compare a figure of the result with a limit.
+//! Conditions such as `--fail-if 'p99>20ms'`, which compare a measured value with a limit. `Figure` lists the values that can be compared.
 
 use super::units::{self, format_count, format_micros};
 
@@ -8,7 +8,7 @@ const WRITE: &str =
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct FailIf {
     pub(crate) figure: Figure,
-    /// Whether the run fails above the limit rather than below it.
+    /// If this is true, a value above the limit fails the run. Otherwise, a value below the limit fails it.
     above: bool,
     /// Whether a value equal to the limit also fails the run.
     or_equal: bool,

@@ -2,7 +2,7 @@
 
 /// The default zipfian skew, as in YCSB.
 const THETA: f64 = 0.99;
-/// The maximum zipfian skew. Above this value, one key gets nearly all operations.
+/// The maximum zipfian skew. With a higher skew, one key would get nearly all operations.
 const THETA_MAX: f64 = 5.0;
 
 /// How the key of an operation is chosen.

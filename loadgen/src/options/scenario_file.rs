@@ -1,6 +1,6 @@
-//! Scenario files, such as `loadgen/scenarios/*.toml`. Each states a question and the runs that answer it. The settings
-//! in a file are options of `loadgen run`. They are converted to a command line, which is then parsed in the usual way,
-//! so each run can be repeated by hand.
+//! Scenario files, such as `loadgen/scenarios/*.toml`. Each file states a question, such as how fast a server is, and lists the runs that
+//! answer the question. The settings in a file are options of `loadgen run`. They are converted to a command line, which is then parsed in
+//! the usual way, so each run can be repeated by hand.
 
 use super::arguments::parse_run;
 use super::cli::RunArgs;
@@ -19,9 +19,9 @@ const LIST_OPTIONS: [&str; 4] = ["cores", "source", "mix", "value-size"];
 #[serde(deny_unknown_fields)]
 pub(crate) struct Scenario {
     pub(crate) question: String,
-    /// The server, unless the command line names another.
+    /// The server to measure. `--target` on the command line overrides it.
     target: String,
-    /// The prefixes of the accepted verdicts, such as `VALID` or `INVALID: generator-limited`.
+    /// A run ends as expected if its verdict starts with one of these strings, such as `VALID` or `INVALID: generator-limited`.
     pub(crate) expect: Vec<String>,
     /// Options shared by all runs.
     #[serde(default)]
@@ -85,8 +85,8 @@ impl Scenario {
     }
 }
 
-/// Normalizes each option name to the current flag name, so that a run's value overrides the shared value even if the
-/// two names are spelled differently.
+/// Converts each option name to the name of its flag: underscores become hyphens, and aliases are replaced. As a result, a run's value
+/// overrides the shared value even if the file spells the option differently in the two places.
 fn with_current_names(
     options: &BTreeMap<String, toml::Value>,
 ) -> Result<BTreeMap<String, &toml::Value>, String> {
@@ -123,7 +123,7 @@ fn option(name: &str, value: &toml::Value) -> Result<Vec<String>, String> {
     if values.len() > 1 && takes_one_value(name) {
         return Err(format!("{name} takes one value, not an array: write a [[run]] for each value"));
     }
-    // A separate argument that begins with a hyphen would be parsed as an option.
+    // If a value that begins with a hyphen were a separate argument, it would be parsed as an option. Attach it to the flag with `=`.
     let arguments = |text: String| match text.starts_with('-') {
         true => vec![format!("{flag}={text}")],
         false => vec![flag.clone(), text],

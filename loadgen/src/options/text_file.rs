@@ -37,8 +37,8 @@ pub(crate) fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
     })
 }
 
-/// Converts UTF-16 to UTF-8, removes the byte order mark, and converts CRLF and CR line ends to LF. Bytes of other encodings,
-/// such as Latin-1, are kept. Fails if the file is not text.
+/// Converts UTF-16 to UTF-8, removes the byte order mark, and converts CRLF and CR line ends to LF. Text in another encoding, such as
+/// Latin-1, is not converted to UTF-8. Fails if the file is not text.
 pub(crate) fn normalize_text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     let mut text = decode_utf16(&bytes).map_or(bytes, String::into_bytes);
     if let Some(at) = text.iter().position(|byte| *byte == 0) {
@@ -74,7 +74,7 @@ pub(crate) fn decode_utf16(bytes: &[u8]) -> Option<String> {
     char::decode_utf16(pairs.iter().copied().map(from_bytes)).map(Result::ok).collect()
 }
 
-/// Returns whether the bytes contain a control character that text does not use.
+/// Returns whether the bytes contain an ASCII control character other than whitespace.
 pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
 }

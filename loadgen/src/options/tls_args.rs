@@ -21,7 +21,7 @@ pub(crate) struct TlsArgs {
     #[arg(long, alias = "tls-key", value_name = "FILE", requires = "tls_client_cert")]
     pub(crate) tls_client_key: Option<PathBuf>,
 
-    /// TLS: the name to request, which the server's certificate must have [default: the host in the target]
+    /// TLS: the server name to request. The server's certificate must be valid for this name [default: the host in the target]
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_server_name: Option<String>,
 

@@ -10,13 +10,13 @@ use std::time::Duration;
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The maximum rate, in requests per second.
 const RATE_MAX: u64 = 1_000_000_000;
-/// The size of the largest address range, a /16.
+/// A range of IP addresses may contain at most this many addresses, which is the size of a /16 network.
 const ADDRESSES_MAX: u32 = 65_536;
 
 /// A rate in requests per second. It is never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rate {
-    /// Thousandths of a request per second. An integer avoids rounding errors.
+    /// The number of requests per second, multiplied by 1000. It is an integer to avoid rounding errors.
     pub(crate) milli: u64,
 }
 
@@ -173,8 +173,8 @@ pub(crate) fn format_count(count: u64) -> String {
     HumanCount(count).to_string()
 }
 
-/// Parses a decimal number with an optional `k`, `M` or `G` suffix into thousandths. Returns `None` if the result would
-/// not be exact.
+/// Parses a decimal number with an optional `k`, `M` or `G` suffix, and returns the number multiplied by 1000. For example, the result for
+/// `1.5` is 1500. Returns `None` if the result would not be an integer.
 fn thousandths(text: &str) -> Option<u64> {
     let unit: u64 = match text.as_bytes().last()? {
         b'k' | b'K' => 1_000,

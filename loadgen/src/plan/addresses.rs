@@ -17,9 +17,8 @@ pub(crate) fn connect(host: impl ToSocketAddrs, timeout: Duration) -> io::Result
     Err(last_error)
 }
 
-/// Returns the first address that accepts a connection, or simply the first address if none accepts. Addresses of the
-/// same family as `preferred` come first. If the host has only one address, that address is returned without
-/// connecting.
+/// Returns the first address that accepts a connection, or simply the first address if none accepts. Addresses of the same family (IPv4 or
+/// IPv6) as `preferred` are tried first. If the host has only one address, that address is returned without connecting.
 pub(super) fn resolve(
     host: impl ToSocketAddrs,
     preferred: Option<IpAddr>,
@@ -49,7 +48,8 @@ mod tests {
     fn an_address_that_refuses_is_skipped() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let open = listener.local_addr().unwrap();
-        // Use a connection's local port as the closed port, because that port is reserved and has no listener.
+        // The test needs a port that refuses connections. Use the local port of an open connection, because that port has no listener and
+        // no other test can take it.
         let client = TcpStream::connect(open).unwrap();
         let closed = client.local_addr().unwrap();
         assert_eq!(resolve(&[closed, open][..], None, TIMEOUT).unwrap(), open);

@@ -10,11 +10,12 @@ use std::net::SocketAddr;
 
 /// The number of connections is limited because each has its own thread.
 const CONNECTIONS_MAX: u64 = 1000;
-/// Together with [`COMMANDS_MAX`], this keeps the numbers of keys and of graph nodes within 32 bits.
+/// The maximum number of transactions. Together with [`COMMANDS_MAX`], this limit ensures that key numbers and the node numbers of the
+/// checker's dependency graph fit in a `u32`.
 const TRANSACTIONS_MAX: u64 = 100_000_000;
 const COMMANDS_MAX: u64 = 32;
 const ACTIVE_KEYS_MAX: u64 = 100_000;
-/// Every read returns and records a whole list, so long lists make the history large.
+/// The number of appends to one key is limited because every read returns the whole list, and the history stores that list.
 const APPENDS_PER_KEY_MAX: u64 = 10_000;
 
 #[derive(Debug)]

@@ -20,7 +20,8 @@ pub(super) struct ClusterMap {
     pub(super) replicas: BTreeSet<SocketAddr>,
     /// The index in `nodes` of each slot's owner.
     pub(super) slot_owners: Vec<u16>,
-    /// The addresses of nodes that announce a host name. Redirects use these names too.
+    /// Some nodes announce a host name instead of an IP address. This map holds the address of each such name. It is kept for the run,
+    /// because redirects contain the same names.
     pub(super) names: BTreeMap<String, IpAddr>,
 }
 
@@ -44,7 +45,7 @@ impl ClusterMap {
         Err(ExitError { status: STATUS_UNREACHABLE, sentence: format!("no cluster found at {why}") })
     }
 
-    /// Parses the reply of the node `asked`, and resolves the host names in it.
+    /// Parses a reply to CLUSTER SLOTS, and resolves the host names in it. `asked` is the address of the node that sent the reply.
     fn parse(reply: Reply<'_>, asked: IpAddr, timeout: Duration) -> Result<Self, String> {
         let mut names = BTreeMap::new();
         let mut unresolved = BTreeMap::new();
@@ -89,8 +90,8 @@ pub(crate) struct SlotRange {
     pub(crate) replicas: Vec<SocketAddr>,
 }
 
-/// Returns the address of a host that the node `sender` has named, without a DNS query. A host that is empty or `?`
-/// stands for the sender.
+/// Returns the IP address for a `host` that appears in a reply from the node `sender`. A host name is looked up in `names`, without a DNS
+/// query. A host that is empty or `?` stands for the sender.
 pub(crate) fn known_address(host: &str, sender: IpAddr, names: &BTreeMap<String, IpAddr>) -> Option<IpAddr> {
     match host {
         "" | "?" => Some(sender),

@@ -1,4 +1,4 @@
-//! Reads the bodies and URLs that `--body`, `--body-file` and `--urls` name.
+//! Reads the request bodies and URLs that are given with `--body`, `--body-file` and `--urls`.
 
 use super::http_headers::Headers;
 use super::http_url::{Site, parse_authority, request_target};
@@ -29,15 +29,15 @@ fn body_lines(bytes: Vec<u8>) -> Result<Vec<Vec<u8>>, String> {
 /// Converts the contents of a file to a single request body. Line ends are kept, because multipart bodies depend on
 /// them.
 ///
-/// Some editors automatically add a byte order mark, but most servers reject text that has one. A UTF-8 byte order mark is
-/// therefore removed. UTF-16 is refused rather than converted, because the text may declare its own encoding, as XML
-/// does.
+/// Some editors automatically add a byte order mark, but most servers reject text that has one. A UTF-8 byte order mark is therefore
+/// removed. UTF-16 is refused rather than converted to UTF-8. The text may declare its own encoding, as XML does, and a conversion would
+/// make that declaration wrong. Neither rule applies if `content_type` specifies UTF-16 or binary data.
 fn whole_body(mut bytes: Vec<u8>, content_type: &str) -> Result<Vec<u8>, String> {
     let content_type = content_type.to_ascii_lowercase();
     if content_type.contains("utf-16") || content_type.contains("application/octet-stream") {
         return Ok(bytes);
     }
-    // Random bytes can be valid UTF-16, but they rarely decode to ASCII characters.
+    // A binary file can happen to be valid UTF-16, but it rarely decodes to ASCII characters. Treat the file as text only if it does.
     let is_text = |text: String| !is_binary(text.as_bytes()) && text.bytes().any(|byte| byte.is_ascii());
     if decode_utf16(&bytes).is_some_and(is_text) {
         return Err("the file is UTF-16 text, which few servers accept: save it as UTF-8, or send it unchanged with a \

@@ -25,7 +25,7 @@ impl Headers {
         Ok(headers)
     }
 
-    /// Returns whether a `--header` option names this header, either to send it or to suppress it.
+    /// Returns whether a `--header` option either sends or suppresses the header with this name.
     pub(super) fn mentions(&self, name: &str) -> bool {
         self.named(name).next().is_some()
     }
@@ -56,7 +56,7 @@ impl Headers {
 
 impl Header {
     fn parse(typed: &str) -> Result<Self, String> {
-        // `$(cat token)` leaves a CR at the end if the file has CRLF line ends.
+        // Remove trailing whitespace. A value that the shell inserts with `$(cat token)` ends with a CR if the file has CRLF line ends.
         let text = typed.trim_ascii_end();
         let (name, value) = match (text.split_once(':'), text.strip_suffix(';')) {
             (Some((name, value)), _) => (name, (!value.is_empty()).then_some(value)),
@@ -67,7 +67,8 @@ impl Header {
         let mut head = HeadWriter::request(&mut scratch, Method::Get, "/").expect("GET / is valid");
         let bare_value = value.unwrap_or_default().trim_start_matches([' ', '\t']);
         match head.field(&name.replace(KEY, "k"), bare_value) {
-            // Framing headers are accepted here, because they are checked against the body when the request is built.
+            // `HeadWriter` rejects the framing headers Content-Length and Transfer-Encoding. Accept them here, because `frame_body` checks
+            // them against the body when the request is built.
             Ok(()) | Err(Unsayable::Framing) if !bare_value.contains(['\r', '\n']) => {
                 Ok(Self { name: name.to_owned(), value: value.map(str::to_owned) })
             }

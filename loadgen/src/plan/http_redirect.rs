@@ -7,8 +7,8 @@ use super::http_url::{Site, authority};
 use std::fmt::Write as _;
 use url::{Position, Url};
 
-/// A placeholder for the host in the base URL. The previous request's `Host` header cannot be used, because it need not
-/// be a valid host name.
+/// A relative `Location` is resolved against a base URL, and this placeholder is the host of that URL. The previous request's `Host` header
+/// cannot be used instead, because the user may have set the header to something that is not a valid host name.
 const SAME_HOST: &str = "same.invalid";
 
 /// The headers that are dropped together with the body when a redirect changes the method to GET.
@@ -61,7 +61,8 @@ pub(super) fn next_request(
     Ok([head.as_bytes(), b"\r\n", body].concat())
 }
 
-/// Percent-encodes each byte above 0x7f, so that a `Location` in any character set is requested with the same bytes.
+/// Percent-encodes each byte above 0x7f, so that the next request contains the bytes that the server sent in `Location`, whatever their
+/// character set.
 fn encode_non_ascii(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for byte in bytes {

@@ -1,5 +1,6 @@
-//! The requests sent to an HTTP server, and the expectations for their responses. A request consists of a head and a
-//! framed body, and each URL has its own head. Heads and bodies are templates that are built before the run.
+//! The requests sent to an HTTP server, and the expectations for their responses. A request consists of two parts. The head has the request
+//! line and the headers, and each URL has its own head. The body includes the framing that declares its length. Heads and bodies are
+//! templates that are built before the run.
 
 use super::http_headers::Headers;
 use super::http_redirect::next_request;
@@ -104,7 +105,8 @@ impl HttpRequest {
         }
     }
 
-    /// Returns the request that follows a redirect of `sent`, or the reason why the redirect is not followed.
+    /// Returns the next request to send after the server has answered the request `sent` with a redirect, or the reason why the redirect is
+    /// not followed.
     pub(crate) fn redirected(&self, status: u16, location: &[u8], sent: &[u8]) -> Result<Vec<u8>, String> {
         next_request(&self.site, sent, status, location)
     }
@@ -139,11 +141,11 @@ fn check_method(method: Method<'_>) -> Result<(), String> {
     written.map_err(|_| format!("--method {:?} is not a valid HTTP method", method.as_str()))
 }
 
-/// Returns the part of a request that follows the user's headers. That part consists of a `Content-Length` header, the
-/// empty line and the body. `Content-Length` is left out if the user has given a framing header or the request needs
-/// none.
+/// Returns the part of a request that follows the user's headers. That part consists of a `Content-Length` header, the empty line and the
+/// body. `Content-Length` is left out if the user has given `Content-Length` or `Transfer-Encoding`, or if the request does not need a
+/// length.
 fn frame_body(body: Option<&[u8]>, options: &HttpOptions, key_size: usize) -> Result<Template, String> {
-    // Servers such as IIS answer these methods with 411 if the request has no `Content-Length`.
+    // Servers such as IIS answer POST, PUT and PATCH with 411 Length Required if the request has no `Content-Length`.
     let needs_length = body.is_some() || matches!(&*options.method, "POST" | "PUT" | "PATCH");
     let body = body.unwrap_or_default();
     let template = if is_binary(body) { Template::literal } else { Template::new };

@@ -24,8 +24,8 @@ pub(super) fn http_request(
     let typed = as_typed(target, address, &args.http)?;
     let only = |path: String| vec![(1, path)];
     let options = match target.scheme {
-        // No Idempotency-Key is sent. A second run with the same seed would repeat the keys of the first run, so the scheduler would return
-        // its stored responses instead of creating jobs.
+        // No Idempotency-Key is sent. If it were, a second run with the same seed would repeat the idempotency keys of the first run, and
+        // the scheduler would return its stored responses instead of creating jobs.
         Scheme::Jobs => HttpOptions {
             method: args.http.method.clone().unwrap_or_else(|| "POST".to_owned()),
             paths: only(request_target(&format!("{}/api/v1/jobs", target.path.trim_end_matches('/')))?),
@@ -52,7 +52,8 @@ pub(super) fn http_request(
                 ..typed
             }
         }
-        // Starts an echo wave over a network of units; the response is the tree that the wave builds.
+        // Starts an echo wave, which is a message that spreads through the network of `waves` units and builds a spanning tree. The
+        // response contains that tree.
         Scheme::Waves => HttpOptions {
             method: "GET".to_owned(),
             paths: only("/echo".to_owned()),

@@ -1,21 +1,21 @@
 //! Encodes URLs as browsers do (the WHATWG URL Standard), and decides whether a URL belongs to the server under test.
 //!
-//! Requests only ever go to the target's addresses. However, a server can have several names. With
-//! `-H 'Host: shop.test'`, the server uses the name `shop.test` in its redirects and sitemaps. Some servers, such as nginx, append their
-//! listening port to that name.
+//! Requests only ever go to the target's addresses. However, a server can have several names, so a URL with a different host may still
+//! belong to it. For example, with `-H 'Host: shop.test'`, the server uses the name `shop.test` in its redirects and sitemaps. Some
+//! servers, such as nginx, append their listening port to that name.
 
 use super::template::KEY;
 use std::net::SocketAddr;
 use url::{Position, Url};
 
-/// Returns the encoded path and query of `path`, which is empty or begins with `/` or `?`. Dot segments are resolved, the
-/// fragment is removed, and existing escapes and `{key}` placeholders are kept.
+/// Returns the percent-encoded path and query for the request line. `path` must be empty or begin with `/` or `?`. The segments `.` and
+/// `..` are resolved, the fragment is removed, and existing escapes and `{key}` placeholders are kept.
 pub(crate) fn request_target(path: &str) -> Result<String, String> {
-    // The parser would drop tabs and line ends silently.
+    // Reject control characters, because the URL parser would silently drop tabs and line ends.
     if path.contains(|letter: char| letter.is_ascii_control()) {
         return Err(format!("{path:?} contains a control character: remove it or percent-encode it"));
     }
-    // The parser would encode the braces of a placeholder, so the placeholder is temporarily replaced by a word that
+    // The URL parser would percent-encode the braces of a `{key}` placeholder, so the placeholder is temporarily replaced by a word that
     // does not occur in the path.
     let mut marker = "KEY".to_owned();
     while path.contains(&marker) {
@@ -26,7 +26,8 @@ pub(crate) fn request_target(path: &str) -> Result<String, String> {
     Ok(url[Position::BeforePath..Position::AfterQuery].replace(&marker, KEY))
 }
 
-/// Parses `host` or `host:port`. The zone of an IPv6 address is dropped, because it has a meaning only on this machine.
+/// Parses `host` or `host:port`. The zone of an IPv6 address, such as the `%2` in `[fe80::1%2]`, is dropped, because it has a meaning only
+/// on this machine.
 pub(super) fn parse_authority(scheme: &str, authority: &str) -> Result<Url, String> {
     let text = match (authority.split_once('%'), authority.rsplit_once(']')) {
         (Some((address, _)), Some((_, port))) => format!("{scheme}://{address}]{port}"),

@@ -4,7 +4,8 @@
 use crate::options::{KeyChoice, OperationKind};
 use machine::Rng;
 
-/// A prime near 2^63 / golden ratio. Multiplying ranks by it, modulo the number of keys, scatters neighbouring ranks.
+/// A prime near 2^63 / golden ratio. A key's *rank* is its position in the order of popularity. A rank is converted to a key by multiplying
+/// it by this number, modulo the number of keys, so that the most popular keys are not adjacent.
 const SCATTER: u64 = 5_700_357_409_661_599_241;
 
 /// Appends the name of a key: `k` and its number, padded with zeros to at least `key_size` bytes.
@@ -17,7 +18,7 @@ pub(crate) fn write_key(into: &mut Vec<u8>, key: u64, key_size: usize) {
     into.extend_from_slice(digits.as_bytes());
 }
 
-/// Returns the smallest key size at which all names have the same length.
+/// Returns the length of the longest unpadded key name. With this key size or a larger one, all names have the same length.
 pub(crate) fn key_size_min(keys: u64) -> usize {
     1 + itoa::Buffer::new().format(keys.max(1) - 1).len()
 }
@@ -86,7 +87,8 @@ impl KeyPicker {
     }
 }
 
-/// Maps each rank to a distinct key. Multiplication by a number that is coprime to the modulus is a bijection.
+/// Maps each rank to a distinct key. The keys are distinct because modular multiplication is a bijection if the factor is coprime to the
+/// modulus.
 fn key_of_rank(rank: u64, keys: u64) -> u64 {
     if keys.is_multiple_of(SCATTER) {
         return rank;
@@ -131,7 +133,7 @@ impl Zipf {
         (-self.theta * x.ln()).exp()
     }
 
-    /// The integral of the height from 1 to x.
+    /// Returns the integral of `height` from 1 to `x`.
     fn area(&self, x: f64) -> f64 {
         let log = x.ln();
         let scaled = (1.0 - self.theta) * log;

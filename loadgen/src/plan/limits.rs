@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The maximum number of connections. It is above the default file descriptor limit of any machine.
 const CONNECTIONS_MAX: u64 = 10_000_000;
 const PIPELINE_MAX: u64 = 65_536;
-/// The maximum number of bytes in flight on a connection: half of the runtime's limit on buffered output.
+/// The maximum number of bytes in flight on a connection. It is half of the runtime's limit on buffered output.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 const VALUE_SIZE_MAX: usize = 16 << 20;
 const KEY_SIZE_MAX: usize = 64 << 10;

@@ -107,7 +107,7 @@ impl Default for Load {
 }
 
 impl Load {
-    /// Returns whether all keys were preloaded and none is deleted. If so, a missing key is an error.
+    /// Returns whether all keys were preloaded and the load never deletes a key. If so, a missing key is an error.
     pub(crate) fn every_key_exists(&self) -> bool {
         (self.preload || self.preloaded) && self.mix.del == 0
     }

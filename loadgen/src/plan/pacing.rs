@@ -1,8 +1,9 @@
 //! Computes when each request is due.
 //!
-//! At a fixed rate, due times depend only on the start of the run, so neither a slow server nor a late generator shifts
-//! them. A request that cannot be sent on time keeps its due time, and its wait counts towards its response time. This
-//! avoids coordinated omission. In a closed loop, a request is due whenever a connection is free.
+//! At a fixed rate, due times depend only on the start of the run, so neither a slow server nor a late generator shifts them. A request
+//! that cannot be sent on time keeps its due time, and its wait counts towards its response time. This avoids coordinated omission, the
+//! error of leaving out the requests that a stalled server kept the generator from sending. In a closed loop, a request is due whenever a
+//! connection is free.
 //!
 //! Arrivals at a fixed rate are either evenly spaced or a Poisson process, which models many independent users. The
 //! Poisson processes of all cores add up to a single Poisson process with the total rate.
@@ -65,7 +66,7 @@ impl Pacing {
         }
     }
 
-    /// Returns how many requests that are due in `[from, until)` have not been taken.
+    /// Counts the requests that are due in `[from, until)` and that `next` has not returned yet.
     pub(crate) fn untaken(&self, from: Instant, until: Instant) -> u64 {
         match self {
             Self::Closed => 0,
@@ -87,7 +88,8 @@ impl Pacing {
 pub(crate) struct Poisson {
     /// When the next request is due.
     at: Instant,
-    /// `at` in nanoseconds since the start, including the fraction, so that rounding causes no drift.
+    /// The same time as `at`, in nanoseconds since the start. It keeps fractions of a nanosecond, so that rounding errors do not
+    /// accumulate.
     since_start: f64,
     gap_nanos: f64,
     start: Instant,
@@ -111,8 +113,8 @@ impl Poisson {
         due
     }
 
-    /// Counts the requests that are due but have not been taken. This generates the due time of each request, which
-    /// takes about 20 ns. The count is large only if the server has fallen far behind.
+    /// Counts the requests that are due but have not been taken. Counting has to generate the due time of each request, which takes about
+    /// 20 ns per request. This cost is acceptable, because the count is large only if the server has fallen far behind.
     fn untaken(&self, from: Instant, until: Instant) -> u64 {
         let mut ahead = self.clone();
         let mut count = 0;
@@ -129,7 +131,7 @@ impl Poisson {
 pub(crate) struct Constant {
     /// When the next request is due.
     at: Instant,
-    /// The fraction of a nanosecond after `at`, in units of 1 / `milli`.
+    /// `at` is rounded down to a whole nanosecond. The exact due time is `remainder / milli` nanoseconds later.
     remainder: u64,
     /// The interval between two requests of this core.
     step_nanos: u64,

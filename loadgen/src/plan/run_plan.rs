@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an idle worker on a dedicated core spins. Spinning avoids the latency of waking up, which matters only at high request rates.
-/// At those rates, requests are due less than this time apart, so the worker never sleeps.
+/// How long an idle worker on a dedicated core spins before it sleeps. Spinning avoids the latency of waking up, which matters only at high
+/// request rates. At those rates, requests are due less than this time apart, so the worker never sleeps.
 const SPIN: Duration = Duration::from_millis(1);
 /// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ impl RunPlan {
         })
     }
 
-    /// Builds a plan from a command line without quotes. The seed defaults to 77.
+    /// Builds a plan from the arguments in `line`, which is split at whitespace. Quoting is not supported. The seed defaults to 77.
     #[cfg(test)]
     pub(crate) fn from_command_line(line: &str) -> Result<Self, ExitError> {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();

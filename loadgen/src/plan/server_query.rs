@@ -10,7 +10,8 @@ use wire::resp::{Replies, Reply, ReplyLimits, write_request};
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// A connection that waits for each reply. After any error, it must be dropped, because later replies could belong to earlier requests.
+/// A connection that waits for each reply. After any error, the connection must be dropped. Otherwise, a late reply to an earlier request
+/// could be mistaken for the reply to a later one.
 #[derive(Debug)]
 pub(crate) struct BlockingConnection {
     stream: BlockingStream,

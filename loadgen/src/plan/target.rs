@@ -69,7 +69,7 @@ pub(super) struct Target<'a> {
     pub(super) credentials: Option<(Cow<'a, [u8]>, Cow<'a, [u8]>)>,
     /// The addresses, each as `host:port`.
     pub(super) addresses: Vec<String>,
-    /// The path with its leading slash and query. It is empty if the target has neither.
+    /// The path, including its leading slash, followed by the query. It is empty if the target has neither a path nor a query.
     pub(super) path: &'a str,
 }
 

@@ -1,7 +1,8 @@
 //! Generates the transactions of the list-append workload.
 //!
-//! A few keys are active at a time, so that transactions conflict. The values appended to a key are 1, 2, 3 and so on.
-//! A value is never sent twice, so every element of a list identifies the transaction that appended it.
+//! Only a few keys are *active* at a time, so that transactions conflict with each other. After a fixed number of appends, a key is retired
+//! and a new key becomes active. The values appended to a key are 1, 2, 3 and so on. A value is never sent twice for the same key, so every
+//! element of a list identifies the transaction that appended it.
 
 use machine::{Rng, Seed};
 

@@ -14,7 +14,7 @@ use tls::{BlockingStream, CertificateFiles, Credentials, TlsConfig};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transport {
     pub(crate) credentials: Option<Arc<Credentials>>,
-    /// The host from which each known address was resolved.
+    /// For each known address, the host name that resolved to it.
     hosts: BTreeMap<SocketAddr, Box<str>>,
 }
 
@@ -54,8 +54,9 @@ impl Transport {
         self.hosts.insert(SocketAddr::new(ip, 0), host.into());
     }
 
-    /// Returns the name that the server's certificate must have, or `None` without TLS. For an address that is discovered
-    /// during the run, this is the host name of a known address on the same machine.
+    /// Returns the name that the server's certificate must have, or `None` without TLS. An address that is discovered during the run has no
+    /// recorded host name. In that case, this returns the host name of a known address with the same IP address, or else the IP address
+    /// itself.
     pub(crate) fn server_name(&self, server: SocketAddr) -> Option<Box<str>> {
         self.credentials.as_ref()?;
         let same_machine =

@@ -1,14 +1,14 @@
 //! Generates values that can be verified without storing what was written.
 //!
-//! A value contains its key and version, and its other bytes are derived from the key and version. The check can
-//! therefore distinguish a corrupted byte, a truncated value and the reply to another request. Values use only
-//! lower-case letters, digits and punctuation, so that no value looks like a protocol keyword.
+//! A value contains its key and its *version*, a number that identifies the write. The other bytes are derived from those two numbers. The
+//! check can therefore distinguish between a corrupted byte, a truncated value and the reply to another request. Values use only lower-case
+//! letters, digits and punctuation, so that no value looks like a protocol keyword.
 
 use crate::options::ValueSizes;
 
 /// Values of at least this size contain their key and version. Shorter values depend only on the key.
 pub(crate) const VERSIONED_VALUE_MIN: usize = 16;
-/// The number of characters that encode a key or version, at six bits each.
+/// A key or a version is encoded in this many characters. Each character holds six bits.
 const NUMBER_CHARS: usize = 6;
 /// The number of keys that six characters can encode.
 pub(crate) const KEYS_MAX: u64 = 1 << (6 * NUMBER_CHARS);
@@ -92,7 +92,7 @@ fn matches(value: &[u8], from: usize, key: u64, version: u64) -> bool {
     value[from..].chunks(8).all(|bytes| filler()[..bytes.len()] == *bytes)
 }
 
-/// Returns a generator of the filler characters of a value, eight at a time.
+/// Returns a generator of the *filler*, the pseudo-random characters that make up the rest of a value. Each call returns eight characters.
 fn filler(key: u64, version: u64, value_size: usize) -> impl FnMut() -> [u8; 8] {
     let version = if value_size < VERSIONED_VALUE_MIN { 0 } else { version };
     let mut state = scramble(scramble(key).wrapping_add(version));

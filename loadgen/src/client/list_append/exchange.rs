@@ -1,12 +1,14 @@
 //! Sends one transaction and classifies its replies.
 //!
-//! A list element is `KEY:VALUE`, so that a reply with the elements of another key is detected.
+//! Each list element has the form `KEY:VALUE`. Including the key lets the client detect a reply that contains elements of another key's
+//! list.
 
 use crate::plan::{BlockingConnection, Step};
 use std::io::{self, ErrorKind};
 use wire::resp::{Reply, write_request};
 
-/// The error codes that guarantee that the command was not executed. After any other error, its effect is unknown.
+/// The error codes that guarantee that the command was not executed. After any other error, the client cannot know whether the command took
+/// effect.
 const REFUSALS: [&str; 15] = [
     "ASK",
     "BUSY",
@@ -32,7 +34,7 @@ const QUOTED_BYTES_MAX: usize = 60;
 pub(super) enum Failure {
     /// The server did not execute the transaction, and returned this error code.
     Refused(String),
-    /// The effect is unknown after this error code or connection failure.
+    /// The transaction may or may not have taken effect. The string is the error code, or the way in which the connection failed.
     Unknown(String),
     /// The reply does not fit the request. The string describes the mismatch.
     Garbled(String),
@@ -48,8 +50,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Executes `steps` and stores their results. Several steps are sent between MULTI and EXEC in one write, as most client
-/// libraries do. The connection can be used again only after success or [`Failure::Refused`].
+/// Executes `steps` and stores their results. If there are several steps, they are wrapped in MULTI and EXEC and sent in one write, as most
+/// client libraries do. The connection can be used again only after success or [`Failure::Refused`].
 pub(super) fn execute(
     connection: &mut BlockingConnection,
     key_prefix: &str,
@@ -105,7 +107,8 @@ fn read_status(reply: Reply<'_>, expected: &str) -> Result<(), Failure> {
     }
 }
 
-/// Reads the reply to EXEC. An error among its elements leaves the effect unknown, because other commands may have run.
+/// Reads the reply to EXEC. If an element of the reply is an error, the result is `Failure::Unknown` rather than `Failure::Refused`,
+/// because the other commands of the transaction may have run.
 fn read_results(reply: Reply<'_>, steps: &mut [Step]) -> Result<(), Failure> {
     match reply {
         Reply::Array(results) if results.len() == steps.len() => {
@@ -169,7 +172,8 @@ mod tests {
     use std::net::{Shutdown, TcpListener};
     use std::time::Duration;
 
-    /// Appends to key 3 and reads it, against a server that sends `replies` and closes the connection.
+    /// Executes a transaction that appends to key 3 and then reads that key. The test server sends `replies`, with each `|` replaced by
+    /// CRLF, and then closes the connection.
     fn execute_with(replies: &str) -> Result<[Step; 2], Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

@@ -1,4 +1,5 @@
-//! Chooses the server for one client: the next address after each failure, or the master that a Sentinel names.
+//! Chooses the server to which one client sends its transactions. After each failure, the client moves to the next address. With
+//! `--sentinel`, the addresses are those of Sentinels, and the client asks the Sentinel for the address of the master.
 
 use crate::plan::{AppendPlan, BlockingConnection, Login};
 use std::collections::BTreeMap;
@@ -6,13 +7,13 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use wire::resp::Reply;
 
-/// The idle connections, by address. They stay open for as long as they work. A client retries hundreds of times per second during an
-/// outage, and would run out of local ports if it reconnected each time.
+/// The idle connections, by address. A connection stays open until it fails. During an outage, a client retries hundreds of times per
+/// second, and it would run out of local ports if it reconnected each time.
 type Pool = BTreeMap<SocketAddr, BlockingConnection>;
 
 pub(super) struct Failover<'a> {
     plan: &'a AppendPlan,
-    /// The number of the address to try next, modulo the number of addresses.
+    /// A counter that selects the address to try next. It is used as an index modulo the number of addresses.
     next: usize,
     current: Option<(SocketAddr, BlockingConnection)>,
     idle_servers: Pool,
@@ -24,7 +25,7 @@ impl<'a> Failover<'a> {
         Self { plan, next: first, current: None, idle_servers: Pool::new(), idle_sentinels: Pool::new() }
     }
 
-    /// Returns the current connection. If there is none, this makes one attempt with the next address.
+    /// Returns the current connection. If there is none, this makes one attempt to connect to the next address.
     pub(super) fn connection(&mut self) -> io::Result<&mut BlockingConnection> {
         let current = match self.current.take() {
             Some(current) => current,
@@ -33,12 +34,12 @@ impl<'a> Failover<'a> {
         Ok(&mut self.current.insert(current).1)
     }
 
-    /// Leaves the current server, and keeps its connection for a later attempt.
+    /// Stops using the current server, but keeps its connection for a later attempt.
     pub(super) fn leave(&mut self) {
         self.idle_servers.extend(self.current.take());
     }
 
-    /// Leaves the current server, and closes its connection.
+    /// Stops using the current server, and closes its connection.
     pub(super) fn disconnect(&mut self) {
         self.current = None;
     }
@@ -60,7 +61,7 @@ impl<'a> Failover<'a> {
         self.idle_sentinels.insert(address, sentinel);
         let master = master?;
         let mut server = open(&mut self.idle_servers, master, &plan.login)?;
-        // A Sentinel may name a server that has become a replica, which would answer reads with stale data.
+        // A Sentinel may return the address of a former master that has become a replica. That server would answer reads with stale data.
         if !server.query(&[b"ROLE"], is_master)? {
             self.idle_servers.insert(master, server);
             return Err(io::Error::other(format!(

@@ -1,4 +1,5 @@
-//! Runs the clients, first with random transactions and then with a final read of every key, and records the history.
+//! Runs the clients and records the history of their transactions. The clients first send random transactions, and then read every key one
+//! final time.
 
 use super::exchange::{Failure, execute};
 use super::failover::Failover;
@@ -11,12 +12,12 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The pause after a failed attempt. It bounds the load on servers that are electing a leader, but can lengthen a measured outage by one
-/// pause for each address.
+/// The pause after a failed attempt. The pause limits the load on servers that are electing a leader. The drawback is that an outage can be
+/// measured as longer than it was, by up to one pause for each address that the client tries.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// How long the first connection is retried before the target counts as unreachable.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
-/// A client that waits for its turn under `--rate` checks this often whether the run has ended.
+/// While `--rate` makes a client wait, the client checks at this interval whether the run has ended.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state that all clients share.
@@ -29,7 +30,7 @@ struct Run<'a> {
 struct Schedule {
     generator: TransactionGenerator,
     remaining: u64,
-    /// The earliest time of the next transaction under `--rate`, since the start of the run.
+    /// The earliest time at which `--rate` allows the next transaction, measured from the start of the run.
     next_turn: Duration,
 }
 
@@ -57,8 +58,8 @@ pub(crate) fn record_transactions(
     let run = Run { plan, start: Instant::now(), schedule };
     let mut clients: Vec<_> = (0..args.connections as u32).map(|number| Client::new(number, &run)).collect();
 
-    // The load ends when the first client stops. The other clients may still be waiting for a timeout, and that time must not count as an
-    // outage.
+    // The recorded duration ends when the first client stops. The other clients may still be waiting for a timeout, and that time must not
+    // count as an outage.
     let duration = in_parallel(&mut clients, Client::send_load).into_iter().min().unwrap_or_default();
     let key_count = run.schedule().generator.key_count();
     let next_key = AtomicU32::new(0);
@@ -112,8 +113,8 @@ impl Run<'_> {
             || self.schedule().remaining == 0
     }
 
-    /// Waits until `--rate` allows another transaction. Returns false if the run has ended. Unlike in `loadgen run`,
-    /// missed turns are dropped, so that no burst follows an outage.
+    /// Waits until `--rate` allows another transaction. Returns false if the run has ended. Unlike `loadgen run`, this workload does not
+    /// catch up on transactions that it could not send on time, so no burst follows an outage.
     fn wait_for_turn(&self) -> bool {
         let turn = self.plan.args.rate.map_or(Duration::ZERO, |rate| {
             let mut schedule = self.schedule();
@@ -183,7 +184,7 @@ impl<'a> Client<'a> {
         is_acknowledged
     }
 
-    /// Leaves the current server after `failure`, and returns the outcome to record for the unacknowledged transaction.
+    /// Stops using the current server after `failure`, and returns the outcome to record for the unacknowledged transaction.
     fn fail_over(&mut self, failure: Failure) -> Outcome {
         let (error, outcome) = match failure {
             Failure::Refused(code) => (code, Outcome::Failed),

@@ -1,8 +1,8 @@
 //! Sends each request to the cluster node that owns its key, and resends it after a redirect.
 //!
-//! A request for a node that refuses connections fails immediately, so that the other nodes still get their load. A
-//! request for a busy or silent node waits in that node's queue. At a fixed rate, this does not affect other nodes. In a
-//! closed loop, queued requests count as in flight, so a slow node throttles the load as it would throttle real clients.
+//! A request for a node that refuses connections fails immediately, so that the other nodes still get their load. A request for a busy or
+//! silent node waits in that node's queue. At a fixed rate, the queue does not affect the load on other nodes. In a closed loop, queued
+//! requests count as in flight, so a slow node throttles the load as it would throttle real clients.
 
 use super::Client;
 use crate::client::cluster_routing::{QueuedRequest, REDIRECTS_MAX, Redirect};
@@ -13,14 +13,15 @@ use crate::plan::{Stage, write_key};
 use machine::{Context, Instant};
 use wire::resp;
 
-/// The maximum number of queued requests per core at a fixed rate. Further requests are delayed, whatever their node.
+/// At a fixed rate, each core queues at most this many requests. When the limit is reached, all further requests are delayed, even those
+/// for healthy nodes.
 const QUEUED_MAX: usize = 1 << 20;
-/// After this many immediate failures in a row, the requests of a closed loop wait for the next dial. Otherwise the loop
-/// would spin while all nodes are unreachable.
+/// A request for an unreachable node normally fails immediately. After this many such failures in a row, a closed loop queues its requests
+/// until the next dial has ended. Otherwise, the loop would spin while all nodes are unreachable.
 const UNREACHABLE_STREAK_MAX: u32 = 64;
 
 impl Client {
-    /// Returns the number of requests that may be in flight or queued in a cluster.
+    /// Returns the limit on the total number of requests that are in flight or queued. The limit applies only if the target is a cluster.
     pub(super) fn cluster_capacity(&self) -> usize {
         let is_paced = self.stage == Stage::Running && self.pacing.is_open_loop();
         self.connections.capacity() + if is_paced { QUEUED_MAX } else { 0 }
@@ -100,7 +101,7 @@ impl Client {
         true
     }
 
-    /// Queues the request for the node that the redirect names.
+    /// Queues the request for the node to which the redirect points.
     fn on_redirect(
         &mut self,
         request: Request,
@@ -128,7 +129,8 @@ impl Client {
         }
     }
 
-    /// Counts the backlog of overloaded nodes as unsent. Sending it after the end of the run would overstate the rate.
+    /// Shortens the queues of overloaded nodes at the end of the run, and counts the removed requests as unsent. If those requests were
+    /// sent after the end, the reported rate would be too high.
     pub(super) fn discard_backlog(&mut self, now: Instant) {
         let Some(routing) = &mut self.routing else { return };
         for request in routing.truncate(self.connections.capacity()) {

@@ -32,7 +32,7 @@ struct ClusterState {
     /// Whether the nodes answer CLUSTER SLOTS.
     has_map: bool,
     map_queries: u64,
-    /// Limits the rate of a closed loop, and thereby the cost of simulating it.
+    /// The delay before each reply. It limits the rate of a closed loop, which keeps the simulation fast.
     reply_delay: Duration,
 }
 
@@ -187,7 +187,8 @@ fn endless_redirects_are_counted_as_failures() {
     assert_eq!(result.errors.sum(), 50);
 }
 
-/// A run of six seconds during which the test changes the cluster. The first nodes divide the slots, and node 3 is a replica.
+/// A run of six seconds during which the test changes the cluster. The slots are divided among the first `nodes` nodes, and node 3 is a
+/// replica.
 struct ChangingCluster {
     simulation: Simulation<Client>,
     state: Rc<RefCell<ClusterState>>,

@@ -11,8 +11,8 @@ use crate::measurement::ErrorKind;
 use crate::plan::{NextRequest, Protocol, Stage, write_key};
 use machine::{Context, Instant};
 
-/// The maximum number of connections that are reopened at the same time because requests are due. This value equals the
-/// limit on dials in flight.
+/// When requests are due, at most this many closed connections are reopened at the same time. The value equals the dialler's limit on dials
+/// in flight.
 const DUE_MAX: usize = 128;
 /// The maximum number of redirects that one request follows, as in browsers.
 const REDIRECTS_MAX: u8 = 20;
@@ -126,7 +126,8 @@ impl Client {
     /// request on this connection, so each new connection makes progress and resending cannot go on forever.
     pub(super) fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
-        // Treat a resent request like a redirected one, because a request with a non-zero redirect count keeps its original send time.
+        // Set the redirect count to at least 1, so that the resent request keeps its original send time. The send time is updated only for
+        // requests whose redirect count is zero.
         let again = |request: Request| Request { redirects: request.redirects.max(1), ..request };
         self.resend_queue.extend(unanswered.map(again));
         if !self.resend_queue.is_empty() || !self.connections.opens_after_thinking(index) {

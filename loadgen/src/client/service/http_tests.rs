@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
 
-/// Runs against a server that closes each connection after `each` responses. The final response has the head `last`.
+/// Runs against a server that closes each connection after `each` responses. `last` is the head of the final response on each connection.
 /// Later requests on that connection are not answered. Returns the statistics and the number of connections made.
 fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
     let load = RunPlan::from_command_line(&format!("http://10.9.0.1:80/x --seed 1 {options}")).unwrap().load;

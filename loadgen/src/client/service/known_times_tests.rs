@@ -11,7 +11,7 @@ use sim::{Say, Setup, Simulation};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_millis(100);
-/// Each delay in milliseconds, and the percentage of requests that get this delay. The hundredth request is never
+/// Each delay in milliseconds, and the percentage of requests that get this delay. The remaining one percent of the requests are never
 /// answered.
 const DELAYS_MS: [(u64, usize); 3] = [(10, 80), (20, 13), (40, 6)];
 

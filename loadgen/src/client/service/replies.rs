@@ -49,8 +49,8 @@ impl Client {
         }
     }
 
-    /// Adds the operation to the history. A read that returned an invalid value has no version, so that read is left
-    /// out of the history and is counted only as an error.
+    /// Adds the operation to the history. The history identifies values by the version number that is embedded in them. An invalid value
+    /// has no such number, so a read that returned an invalid value is left out of the history and is counted only as an error.
     #[inline]
     fn record_history(&mut self, index: u32, request: Request, reply: Reply<'_>, now: Instant) {
         let Some(history) = &mut self.result.history else { return };
@@ -96,9 +96,9 @@ impl Client {
     /// The first request in flight fails with `kind`, and the other requests count as lost. However, if `kind` is a timeout, all requests
     /// count as timeouts.
     ///
-    /// If no request was in flight, the connection itself counts as one error, with two exceptions. A failed dial in a fixed-rate run or in
-    /// a cluster is not counted, because the requests that could not be sent are counted instead. It is also not an error if a cluster node
-    /// without slots closes an idle connection.
+    /// If no request was in flight, the connection itself counts as one error, with two exceptions. First, a failed dial is not counted in
+    /// a fixed-rate run or in a cluster, because the requests that could not be sent are counted instead. Second, it is not an error if a
+    /// cluster node that owns no slots closes an idle connection.
     pub(super) fn on_connection_lost(&mut self, index: u32, kind: ErrorKind, now: Instant) {
         let stage = self.stage;
         let reads_back = stage == Stage::ReadingBack;
@@ -141,7 +141,8 @@ impl Client {
             true if matches!(stage, Stage::Preloading | Stage::Running | Stage::ReadingBack) => {
                 self.dialler.want(index);
             }
-            // In the connecting stage, a dial stays in flight until its ping is answered.
+            // In the connecting stage, the dialler counts a dial as in flight until its ping is answered. This ping will never be answered,
+            // so end the dial here.
             true if stage == Stage::Connecting && !was_idle => self.dialler.on_dial_ended(),
             true => {}
             false => {
@@ -151,8 +152,8 @@ impl Client {
                     // The server is unreachable. The remaining dials would only time out too, one batch after another.
                     self.dialler.want_only(core::iter::empty());
                 }
-                // A run without a duration does not retry failed dials, because the run would otherwise wait forever
-                // for a server that is gone. A cluster is not gone as long as any of its nodes replies.
+                // A run without a duration does not retry failed dials, because the run would otherwise wait forever for a server that is
+                // gone. In a cluster, however, dials are retried as long as any node still replies.
                 let is_cluster_alive = is_routing && now.since(self.last_reply) < self.load.timeout;
                 if reads_back || is_cluster_alive || stage == Stage::Running && self.load.duration.is_some() {
                     self.dialler.retry(index, now);

@@ -12,7 +12,7 @@ use machine::{ConnId, Context, Instant};
 /// The maximum number of requests sent per event. The rest are sent in the next event loop turn, after pending replies
 /// are read.
 const BURST_MAX: usize = 1024;
-/// The maximum number of value bytes in flight during preloading.
+/// Preloading limits its requests in flight so that their values add up to at most this many bytes. One request is always allowed.
 const PRELOAD_BYTES: usize = 8 << 20;
 
 impl Client {
@@ -64,8 +64,8 @@ impl Client {
                 && self.in_flight() > self.connections.capacity()
                 && self.routing.is_some()
             {
-                // With `--requests`, every request must be sent. Ending the stage now could discard requests that are
-                // queued for cluster nodes, so wait until the queues are shorter.
+                // With `--requests`, every request must be sent. Ending the stage now would call `discard_backlog`, which could drop
+                // requests that are queued for cluster nodes. Wait until the queues are shorter.
                 return;
             }
             if is_full || self.requests_left == Some(0) {

@@ -10,14 +10,14 @@ use crate::plan::{MeasurementWindow, Pacing, Stage};
 use machine::{Context, CoreId, Instant};
 use std::time::Duration;
 
-/// The number of ticks between two timeout checks of a connection. Each tick checks only a share of the connections,
-/// because replacing many timed-out connections at once would delay other requests. Replacing fifty connections takes milliseconds.
+/// Each connection is checked for a timeout once in this many ticks. Each tick checks only a share of the connections, because replacing
+/// many timed-out connections at once would delay other requests. For example, replacing fifty connections takes milliseconds.
 const OVERDUE_TICKS: u64 = 100;
 /// The delay between announcing a stage and beginning it, so that every core receives the message in time.
 const START_AHEAD: Duration = Duration::from_millis(10);
 /// The number of requests that preloading keeps in flight, across all connections of a core.
 const PRELOAD_IN_FLIGHT: usize = 64;
-/// The time limit for reading the keys back after the run. A killed node has usually restarted by then.
+/// The time limit for reading the keys back after the run. If a server was killed during the run, it usually restarts within this time.
 const READ_BACK_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
@@ -195,7 +195,7 @@ impl Client {
         }
     }
 
-    /// Fails all requests that are still in flight with a timeout.
+    /// Counts all requests that are still in flight as timeouts.
     fn give_up(&mut self, cx: &mut impl Context<Message = Message>) {
         for index in 0..self.connections.count() {
             if let Some(conn) = self.connections.conn(index) {

@@ -26,7 +26,7 @@ type WrongValue = fn(&BTreeMap<Vec<u8>, Vec<u8>>, &[u8]) -> Option<Vec<u8>>;
 #[derive(Default)]
 struct Server {
     now: Instant,
-    /// A period and a stall length. The server stalls at the start of each period.
+    /// If this is `Some((period, length))`, the server stalls for `length` at the start of each `period`.
     stalls: Option<(Duration, Duration)>,
     delay: Duration,
     /// The index of a connection on which the server answers the initial ping and nothing else.
@@ -176,8 +176,8 @@ fn a_fixed_rate_sends_each_request_when_it_is_due() {
     }
 }
 
-/// The server stalls for 200 ms of every 2 s, so one request in ten is due during a stall. A generator with coordinated
-/// omission would see only one slow request in two hundred.
+/// The server stalls for 200 ms of every 2 s, so one request in ten is due during a stall. A generator that left out the requests that it
+/// could not send during a stall (coordinated omission) would see only one slow request in two hundred.
 #[test]
 fn server_stall_adds_to_the_response_time_of_every_request_due_during_it() {
     let load = Load { rate: per_second(1_000), duration: Some(seconds(20)), ..load() };

@@ -21,13 +21,14 @@ impl Client {
         Some(&mut self.routing.as_mut()?.nodes[usize::from(self.connections.node(index))])
     }
 
-    /// Returns the node of connection `index` if that node gets no more requests.
+    /// Returns the node of connection `index` if that node is retired, which means that it owns no slots and has no queued requests.
     pub(super) fn retired_node(&mut self, index: u32) -> Option<&mut ClusterNode> {
         let has_begun = self.stage != Stage::Connecting;
         self.cluster_node(index).filter(|node| has_begun && !node.is_needed())
     }
 
-    /// Fetches the slot map if a node that gets requests has become suspect. A healthy cluster is never queried.
+    /// Fetches the slot map if a node has become suspect and that node owns slots or has queued requests. A healthy cluster is never
+    /// queried.
     pub(super) fn check_topology(&mut self, cx: &mut impl Context<Message = Message>) {
         let Some(routing) = &mut self.routing else { return };
         if self.stage == Stage::Connecting || !self.ticks.is_multiple_of(CHECK_TICKS) {
@@ -82,7 +83,8 @@ impl Client {
         self.advance(cx);
     }
 
-    /// Dials the nodes that are new, or that are needed again. A new node gets as many connections as an original one.
+    /// Dials the nodes that are new, or that are needed again. A new node gets as many connections as each node got at the start of the
+    /// run.
     pub(super) fn connect_needed_nodes(&mut self, cx: &mut impl Context<Message = Message>) {
         let Some(routing) = &mut self.routing else { return };
         let count = (self.result.connections as usize / self.load.targets.len()).max(1);

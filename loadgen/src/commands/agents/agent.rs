@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use wire::cluster_auth::{End, Key};
 
-/// Serves runs until the agent receives SIGTERM or SIGINT. If a run is in progress then, it ends early and sends its result.
+/// Serves runs until the agent receives SIGTERM or SIGINT. A run that is in progress at that moment ends early and sends its result.
 pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
     let key = args.key_file.as_deref().map(read_key).transpose()?;
     if args.inherited {
@@ -61,7 +61,7 @@ fn accept_runs(listener: &TcpListener, program: &Path, current: &Mutex<CurrentRu
     }
 }
 
-/// Starts the process of a run and waits until it ends.
+/// Starts a child process that serves one run, and waits until the process ends.
 fn run_process(program: &Path, stream: TcpStream, current: &Mutex<CurrentRun>) -> io::Result<()> {
     let socket = {
         let mut current = lock(current);

@@ -10,9 +10,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 use wire::cluster_auth::{End, Key};
 
-/// How much longer than planned a run may take.
+/// The coordinator stops waiting for an agent's result when the run has taken this much longer than its warm-up and duration.
 const OVERTIME_MAX: Duration = Duration::from_secs(120);
-/// The time limit for a run without a duration.
+/// If the run has no duration, the coordinator waits at most this long for an agent's result.
 const UNBOUNDED_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Options that apply only to the coordinator and are not forwarded to agents.
 const OWN_OPTIONS: [&str; 10] = [
@@ -75,7 +75,8 @@ pub(crate) fn run_on_agents(plan: &RunPlan) -> Result<(Vec<Statistics>, Option<f
     Ok((results, busiest))
 }
 
-/// Returns the arguments to forward. Renamed options get their old names, so that older agents understand them.
+/// Returns the arguments to forward to the agents. An option that has two names is forwarded under the older name, so that older agents
+/// understand it.
 fn arguments_for_agents(arguments: &[String]) -> Result<Vec<String>, ExitError> {
     let mut arguments = arguments.to_vec();
     take_option(&mut arguments, &OWN_OPTIONS)?;

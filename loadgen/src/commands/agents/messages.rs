@@ -1,5 +1,5 @@
-//! The messages between a coordinator and an agent, sent as length-prefixed JSON. The serialized names must match
-//! protocol version 1.
+//! The messages between a coordinator and an agent, sent as length-prefixed JSON. The names in the JSON are fixed by version 1 of this
+//! protocol, which is why some variants have a `serde(rename)`.
 
 use crate::measurement::Statistics;
 use serde::de::DeserializeOwned;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The timeout for the handshake, and for replies that the peer can send immediately.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for connecting and preloading every key.
+/// The time that the agents have to open their connections to the target and to preload every key.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(900);
 /// The maximum message size. It is large enough for a four-hour timeline with one histogram per second.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;

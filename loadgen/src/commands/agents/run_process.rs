@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How long a run may take to end when the agent is stopped.
+/// When the agent is stopped, the child has this long to end its run before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -56,8 +56,8 @@ pub(super) fn wait_for_end(mut socket: &UnixStream) -> io::Result<()> {
     io::copy(&mut socket, &mut io::sink()).map(drop)
 }
 
-/// Makes the child process exit when the agent stops the run or dies. This is called in the child. If `has_begun` is
-/// set, the run first gets time to send its result.
+/// Called in the child process. Starts a thread that exits the child when the agent stops the run or dies. If `has_begun` is set at that
+/// time, the thread first requests a shutdown and gives the run `STOP_TIMEOUT` to send its result.
 pub(super) fn end_with_agent(has_begun: Arc<AtomicBool>) -> io::Result<()> {
     let mut socket = io::stdout().as_fd().try_clone_to_owned().map(UnixStream::from)?;
     std::thread::spawn(move || {

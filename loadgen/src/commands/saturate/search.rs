@@ -1,6 +1,6 @@
-//! Searches for the highest rate at which a trial succeeds. The rate is doubled until a trial fails, and then the
-//! interval is bisected. The best rate is tried several times, because the outcome of a single trial near the limit is
-//! random.
+//! Searches for the highest rate at which a trial succeeds. The rate is doubled until a trial fails, and then the interval between the
+//! highest successful rate and the lowest failed rate is bisected. The highest successful rate is finally tried several times, because the
+//! outcome of a single trial near the limit is random.
 
 const TRIALS_MAX: usize = 64;
 /// The bisection ends when the lowest failed rate is within this factor of the highest successful rate.
@@ -13,7 +13,7 @@ pub(super) enum Trial {
     Kept,
     /// The server was too slow.
     Missed,
-    /// The generator or its machine was the limit.
+    /// The generator or its machine was the bottleneck, so the trial does not show whether the server could have met the objective.
     Unsure,
 }
 

@@ -22,11 +22,11 @@ pub(super) enum AnomalyKind {
     Garbage,
     /// Two reads of a key disagree about the order of its values.
     IncompatibleOrder,
-    /// The length that an append returned is not the position of its value.
+    /// An append returned a list length that differs from the position of the appended value in the list.
     WrongLength,
     /// The results within one transaction contradict each other.
     Internal,
-    /// Each of several transactions must come before the next, and the last before the first.
+    /// The required order of some transactions is circular. For example, T1 must come before T2, and T2 must come before T1.
     Cycle,
 }
 
@@ -45,7 +45,8 @@ impl AnomalyKind {
     ];
 }
 
-/// An explanation that calls transactions `T0`, `T1` and so on, and the indexes of those transactions.
+/// The text that explains an anomaly, and the indexes of the transactions involved. The text refers to a transaction by its index in the
+/// history, such as `T0` or `T1`.
 pub(super) type Explanation = (String, Vec<u32>);
 
 #[derive(Debug, Serialize)]

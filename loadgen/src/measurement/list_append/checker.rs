@@ -1,8 +1,8 @@
 //! Finds the anomalies of each transaction and each key, and derives the dependencies between transactions.
 //!
-//! The *reference* of a key is its final read, or its longest read if it has no final read. All other reads must be
-//! prefixes of the reference. RPUSH returns the position of its value, so acknowledged appends can be ordered even if
-//! no read returned them.
+//! For each key, one read is chosen as the *reference*. It is the final read, which is sent after the load has ended, or the longest read
+//! if the key has no final read. All other reads of the key must be prefixes of the reference. RPUSH returns the new length of the list,
+//! which is the position of the appended value. Acknowledged appends can therefore be ordered even if no read returned their values.
 
 use super::anomalies::{Anomalies, AnomalyKind, Explanation};
 use super::cycles::report_cycles;
@@ -107,7 +107,8 @@ fn group_by_key(history: &[Transaction]) -> impl Iterator<Item = KeyHistory<'_>>
     })
 }
 
-/// Returns a key whose length changed between two steps of an acknowledged transaction, other than by its own appends.
+/// Checks the steps of one acknowledged transaction. Returns a key whose list changed its length between two steps in a way that the
+/// transaction's own appends do not explain.
 fn inconsistent_key(steps: &[Step]) -> Option<u32> {
     let length_after = |step: &Step| match step {
         Step::Append { length, .. } => *length as usize,
@@ -180,7 +181,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Reports the values that must not be in a read, and returns the order of the other values.
+    /// Reports each value of a read that was never sent, occurs twice, or comes from a failed append. Returns the order of the other
+    /// values.
     fn check_values(&mut self, of_key: &KeyHistory<'_>, Read { reader, values }: Read<'_>) -> Order {
         let (mut seen, mut order) = (BTreeSet::new(), Order::new());
         for (length, &value) in (1..).zip(values) {
@@ -205,7 +207,8 @@ impl<'a> Checker<'a> {
         order
     }
 
-    /// Compares each append with the reference, and adds acknowledged appends that no read returned to `order`.
+    /// Compares each append with the reference. If the key has no final read, an acknowledged append that is missing from the reference is
+    /// added to `order`, at the position that RPUSH returned.
     fn place_appends(&mut self, of_key: &KeyHistory<'_>, reference: Option<Read<'_>>, order: &mut Order) {
         let key = of_key.key;
         let positions: BTreeMap<u32, u32> =

@@ -5,7 +5,7 @@ use super::graph::{Dependency, Edge, Graph};
 use super::transaction::Transaction;
 use std::collections::{BTreeMap, VecDeque};
 
-/// An explanation shows only this many steps of a longer cycle.
+/// If a cycle has more steps than this, its explanation shows only this many.
 const STEPS_SHOWN_MAX: usize = 8;
 
 pub(super) fn report_cycles(graph: &Graph, history: &[Transaction], anomalies: &mut Anomalies) {
@@ -14,8 +14,8 @@ pub(super) fn report_cycles(graph: &Graph, history: &[Transaction], anomalies: &
     }
 }
 
-/// Picks the dependency that points furthest back in time, because it is the most likely to be the fault, and returns the
-/// shortest cycle through it.
+/// Returns the shortest cycle through the dependency that is most likely to be the fault. That is the dependency that points furthest back
+/// in time: its `to` transaction was called the longest before its `from` transaction.
 ///
 /// Besides transactions, the graph has a node for each time at which a transaction returned. A path through such nodes is
 /// merged into one edge, so every edge in the result connects two transactions.

@@ -1,14 +1,17 @@
 //! The text format of a list-append history, with one line per transaction.
 //!
-//! In `3 1200 1900 ok a5:7=3 r5=1,2,7`, connection 3 appended the value 7 to key 5, which then had the length 3, and read
-//! the key. Only acknowledged transactions have results. The reason for a garbled outcome follows ` # `.
+//! For example, the line `3 1200 1900 ok a5:7=3 r5=1,2,7` describes a transaction on connection 3 that was called at 1200 ns, returned at
+//! 1900 ns and was acknowledged. It appended the value 7 to key 5, which made the list 3 elements long. It then read key 5 and got the
+//! values 1, 2 and 7.
+//!
+//! Only acknowledged transactions have the results after `=`. If the outcome is `garbled`, the line ends with ` # ` and the reason.
 
 use super::transaction::{Outcome, Recording, Transaction};
 use crate::plan::Step;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-/// The start of the file, which distinguishes it from a history written by `loadgen run`.
+/// The text with which the file starts. It distinguishes the file from a history written by `loadgen run`.
 pub(crate) const TRANSACTIONS_HEAD: &str = "# Each line is a list-append transaction";
 const COLUMNS: &str = "connection call_ns return_ns outcome aKEY:VALUE=LENGTH rKEY=VALUE,VALUE";
 
@@ -43,7 +46,7 @@ pub(crate) fn write_transactions(recording: &Recording, into: impl Write) -> io:
     into.flush()
 }
 
-/// Reads a file written by [`write_transactions`]. An error names the first invalid line.
+/// Reads a file written by [`write_transactions`]. An error message includes the number of the first invalid line.
 pub(crate) fn read_transactions(text: &str) -> Result<Vec<Transaction>, String> {
     let mut history = Vec::new();
     let mut appended = BTreeSet::new();

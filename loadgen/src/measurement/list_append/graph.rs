@@ -1,8 +1,8 @@
 //! The graph of ordering constraints between transactions, and its strongly connected components.
 //!
-//! An edge from every transaction to all transactions that began after it returned would need quadratic space. Instead,
-//! each return time is an extra node, and these nodes form a chain. Each acknowledged transaction has an edge to its own return time. Each
-//! transaction also has an edge from the last return time before its call.
+//! A transaction must come before every transaction that was called after it had returned. One edge for each such pair would need quadratic
+//! space. Instead, the graph has an extra node for each return time, and these nodes form a chain in time order. Each acknowledged
+//! transaction has an edge to its own return time. Each transaction also has an edge from the last return time before its call.
 
 use super::transaction::Transaction;
 
@@ -13,9 +13,9 @@ pub(super) enum Dependency {
     WriteWrite(u32),
     /// The second transaction read an append of the first.
     WriteRead(u32),
-    /// The first transaction's read lacks an append of the second.
+    /// The first transaction read the key and did not see a value that the second transaction appended.
     ReadWrite(u32),
-    /// One or both of the nodes are return times.
+    /// The order follows from real time. One or both of the nodes are return times.
     RealTime,
 }
 
@@ -26,11 +26,11 @@ pub(super) struct Edge {
     pub(super) dependency: Dependency,
 }
 
-/// The first nodes are the transactions, with their indexes in the history. The other nodes are return times.
+/// The dependency graph. A transaction's node number is its index in the history. The nodes with higher numbers are return times.
 pub(super) struct Graph {
     /// The edges, sorted by `from`.
     edges: Vec<Edge>,
-    /// The index of each node's first edge, followed by the number of edges.
+    /// For each node, the index of its first edge in `edges`. One extra element at the end holds the total number of edges.
     starts: Vec<usize>,
 }
 
@@ -71,7 +71,8 @@ impl Graph {
     pub(super) fn cyclic_components(&self) -> Vec<Vec<u32>> {
         const UNVISITED: u32 = 0;
         const FINISHED: u32 = u32::MAX;
-        // For each node in `open`, `lowest` holds the lowest position in `open` that the node is known to reach. Positions start at 1.
+        // `open` is the stack of visited nodes whose component is not complete yet. For each node in `open`, `lowest` holds the lowest
+        // position in `open` that the node is known to reach. Positions start at 1.
         let mut lowest = vec![UNVISITED; self.starts.len() - 1];
         let (mut open, mut path, mut components) = (Vec::new(), Vec::new(), Vec::new());
         for root in 0..lowest.len() as u32 {
@@ -84,7 +85,7 @@ impl Graph {
                 }
                 let Some((node, position, remaining)) = path.last_mut() else { break };
                 match remaining.first() {
-                    // The edge stays in `remaining`, so that the next arm handles it after the visit.
+                    // The edge stays in `remaining`, so that the next match arm handles the edge after `edge.to` has been visited.
                     Some(edge) if lowest[edge.to as usize] == UNVISITED => entering = Some(edge.to),
                     Some(edge) => {
                         lowest[*node as usize] = lowest[*node as usize].min(lowest[edge.to as usize]);

@@ -1,4 +1,4 @@
-//! Finds the periods in which no connection had a write acknowledged.
+//! Finds the periods in which the servers acknowledged no write on any connection.
 
 use super::transaction::{Outcome, Recording};
 use crate::plan::Step;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct Outage {
-    /// The Unix time, in seconds, of the last acknowledgement before the outage, or of the start of the run.
+    /// The Unix time, in seconds, of the last acknowledgement before the outage. If there was none, this is the start of the run.
     pub(crate) start_unix: f64,
     pub(crate) seconds: f64,
     /// This is false if the run ended during the outage.

@@ -1,4 +1,4 @@
-//! Plants each anomaly in a small history, and checks random histories of a correct and of a faulty store.
+//! Tests the checker with a small history for each kind of anomaly, and with random histories of a correct store and of a faulty store.
 
 use super::*;
 use crate::plan::{Step, TransactionGenerator};
@@ -6,7 +6,7 @@ use machine::Seed;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Parses transactions in the file format, separated by semicolons and without the connection.
+/// Parses transactions that are separated by semicolons. Each is written like a line of a history file, but without the connection number.
 fn parse(history: &str) -> Vec<Transaction> {
     read_transactions(&history.split(';').map(|line| format!("0 {line}\n")).collect::<String>()).unwrap()
 }

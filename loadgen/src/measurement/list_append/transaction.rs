@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// A description shows only this many values from the end of a list.
+/// When a long list is displayed, only this many values from its end are shown.
 const VALUES_SHOWN_MAX: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl fmt::Display for Transaction {
 pub(crate) struct Recording {
     /// The start of the run, as the time since the Unix epoch.
     pub(crate) started: Duration,
-    /// How long transactions were sent, without the final reads.
+    /// The duration of the load. The final reads are not included.
     pub(crate) duration: Duration,
     /// The transactions in the order of their calls.
     pub(crate) transactions: Vec<Transaction>,
