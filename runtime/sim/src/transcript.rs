@@ -48,7 +48,7 @@ pub struct Transcript {
 pub(crate) enum Step {
     Send(Vec<u8>),
     Expect(Vec<u8>),
-    /// The literal parts of a pattern. A wildcard lies between consecutive parts.
+    /// Expects bytes that match a pattern. The pattern is stored as the literal parts between its `*` wildcards.
     Like(Vec<Vec<u8>>),
     Listener(usize),
     Wait(Duration),

@@ -8,7 +8,7 @@ use std::time::Duration;
 const NODE: NodeId = NodeId(0);
 const BYTES: usize = 3 << 20;
 const PACE: usize = 20_000;
-/// Longer than the transfer takes at `PACE`.
+/// A timeout that is long enough to read `BYTES` bytes at `PACE` bytes per second.
 const LONG: Duration = Duration::from_secs(300);
 
 /// Sends three megabytes on each new connection and closes it.

@@ -1,11 +1,11 @@
-//! A dial tries every address of a name.
+//! Tests that a dial to a host name tries every address of the host.
 
 use machine::{Address, ConnId, Context, CoreId, Dial, DisconnectReason, Input, NodeId, Service};
 use sim::{Client, Faults, Say};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Dials `app` when a client sends a line, and stores the outcome.
+/// Dials the host `app` when a client sends a line, and stores the outcome.
 #[derive(Default)]
 struct Dialler {
     dialled: Option<ConnId>,
@@ -38,7 +38,8 @@ impl Service for Dialler {
     }
 }
 
-/// Checks the outcome of a dial. `hosts` gives the behaviour of each address of the name: `serves`, `refuses` or `hangs`.
+/// Checks the outcome of a dial. `hosts` has one word for each address of the host `app`, which gives that address's behaviour: `serves`,
+/// `refuses` or `hangs`.
 fn check(hosts: &str, expected: Result<&[u8], DisconnectReason>) {
     sim::seeds(20).faults(Faults::rough()).run::<Dialler>((), |sim| {
         let addresses: Vec<IpAddr> =

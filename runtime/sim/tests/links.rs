@@ -1,4 +1,4 @@
-//! Tests of links and disks with several nodes. Messages arrive in order while a link is up, and both sides see it go
+//! Tests of links and disks with several nodes. Messages arrive in order while a link is up, and both nodes are notified when the link goes
 //! down. Durable records survive a power cut, and a snapshot is replayed before the records that follow it.
 
 use core::time::Duration;
@@ -106,7 +106,7 @@ impl Service for Broadcaster {
         assert_ne!(was, up, "up and down events should alternate");
         self.ups += u64::from(up);
         self.downs += u64::from(!up);
-        // A restarted node counts from the beginning again.
+        // Forget the last numbers received from this node. It may have restarted, in which case its numbers begin at 1 again.
         self.received.retain(|(from, _), _| *from != node);
     }
 

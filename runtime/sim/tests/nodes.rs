@@ -1,4 +1,4 @@
-//! Nodes that differ from each other, restart themselves, and talk over ordinary connections.
+//! Tests nodes that have individual settings, that restart themselves, and that communicate over ordinary connections instead of links.
 
 use machine::{
     Address, ConnId, Context, CoreId, Dial, DisconnectReason, Input, NodeId, Opened, Recovered, Service,
@@ -13,7 +13,8 @@ const DIALLER: NodeId = NodeId(1);
 const TICK: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Listens, and dials the configured host. It writes a byte to that host on every tick, and executes clients' commands.
+/// A service that accepts connections and executes the commands that arrive on them. If a host is configured, the service also dials that
+/// host and writes a byte to it on every tick.
 #[derive(Default)]
 struct Member {
     dialled: Option<ConnId>,

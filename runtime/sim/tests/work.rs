@@ -13,7 +13,8 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A service that reads lines. A line with a number N requests N work items, and the line `stop` sets a flag. The work returns the flag.
+/// A service that reads lines. A line with a number N requests N work items, and the line `stop` sets a flag. Each work item returns the
+/// value that the flag has when the item runs.
 #[derive(Default)]
 struct Requester {
     is_stopped: Arc<AtomicBool>,

@@ -1,4 +1,5 @@
-//! Outgoing connections. As in the reactor, a dial to a host name makes one attempt for each of its addresses.
+//! Outgoing connections (dials). As in the reactor, which is the real runtime, a dial to a host name makes a separate connection attempt
+//! for each address of the host, until one attempt succeeds.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -41,7 +42,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Starts a connection attempt that arrives at time `at`, unless a fault is injected.
+    /// Starts a connection attempt, whose request reaches `to` at time `at`. An injected fault can lose the request or make the attempt
+    /// fail.
     fn attempt(&mut self, node: NodeId, core: CoreId, conn: ConnId, to: Address, at: Instant) {
         if self.inject_fault(self.setup.faults.lose_dial, "fault: lost dial") {
             return;

@@ -1,5 +1,5 @@
-//! The events of the simulation and their dispatch. An event for a node's process carries the node's generation, and is
-//! ignored if that process has ended.
+//! The events of the simulation and their dispatch. A node's generation counts how often the node has been started. An event for a node's
+//! process carries the generation for which it was scheduled, and is ignored if that run of the process has ended.
 
 use super::Simulation;
 use crate::net::Owner;
@@ -17,7 +17,7 @@ pub(super) type Generation = (NodeId, u64);
 pub(super) enum Event {
     /// An event for a node's process.
     Node(Generation, NodeEvent),
-    /// The oldest in-flight packet arrives at this side of the wire.
+    /// The oldest in-flight packet of a wire (a simulated connection) arrives. The fields are the wire and the receiving side.
     Arrive(Key, usize),
     /// A client's connection request arrives at this address.
     ConnectRequest(Owner, NodeId, Address),
@@ -31,7 +31,8 @@ pub(super) enum Event {
     Link(NodeId, NodeId),
     /// Two nodes try to connect.
     LinkTry(NodeId, NodeId),
-    /// A cut link times out. The event is ignored if the link's generation has changed.
+    /// A cut link times out. The number is the link's generation at the time of the cut. The event is ignored if the link has been repaired
+    /// since then, or if it has already ended, which changes its generation.
     LinkDies(NodeId, NodeId, u64),
     /// The first node learns that its link to the second is down.
     LinkDown(NodeId, NodeId, DisconnectReason),
@@ -62,7 +63,7 @@ pub(super) enum NodeEvent {
     DialFails(CoreId, ConnId, DisconnectReason),
     /// A dial to a host name checks whether its next attempt is due or its deadline has passed.
     AdvanceRace(CoreId, ConnId),
-    /// A batch arrives on a lane.
+    /// A batch of messages from the first core arrives at the second core. The queue between two cores is called a lane.
     Lane(CoreId, CoreId),
     /// A core reports its metrics. The fields are the requesting core, its ticket and the reporting core.
     Count(CoreId, Ticket, CoreId),
@@ -74,7 +75,7 @@ pub(super) enum NodeEvent {
     WorkEnds(CoreId, Ticket, Work),
     /// The service learns that its blocking work was refused.
     WorkRefused(CoreId, Ticket, Parcel),
-    /// A commit ends.
+    /// A commit of the core's log completes.
     Commit(CoreId),
     /// A commit that found the disk full is retried.
     Retry(CoreId),
@@ -84,7 +85,7 @@ pub(super) enum NodeEvent {
     ChildWakes(ChildId, u64),
     /// A child process terminates.
     ChildDies(ChildId),
-    /// A child's lease, or the grace period after it, may have ended.
+    /// It is time to check whether a child's lease, or the grace period that follows the lease, has ended.
     ChildLease(ChildId),
 }
 

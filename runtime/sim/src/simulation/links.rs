@@ -10,9 +10,9 @@ use machine::{CoreId, DisconnectReason, LinkEvent, NodeId, Service};
 
 /// The protocol version of all simulated nodes.
 const VERSION: u32 = 1;
-/// The range of the timeout for a link on which nothing arrives, in nanoseconds.
+/// A cut link times out after a random time in this range, in nanoseconds.
 const SILENCE: (u64, u64) = (500_000_000, 3_000_000_000);
-/// The range of the delay before a reconnection attempt, in nanoseconds.
+/// Two nodes wait for a random time in this range, in nanoseconds, before they try to connect.
 const RETRY: (u64, u64) = (20_000_000, 500_000_000);
 
 impl<S: Service> Simulation<S> {
@@ -90,7 +90,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Ends the current generation of a link. Each side is notified after its own random delay.
+    /// Takes a link down and schedules an attempt to reconnect. Each of the two nodes is notified after its own random delay.
     pub(super) fn link_ends(&mut self, one: NodeId, other: NodeId, why: DisconnectReason) {
         self.links.end_generation(one, other);
         for (node, to) in [(one, other), (other, one)] {

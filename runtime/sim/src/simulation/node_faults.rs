@@ -17,7 +17,7 @@ enum NodeFault {
     Flap,
 }
 
-/// The number of times a flapping link is cut. `FLAP_MAX` is the longest time between two changes.
+/// A flapping link is cut and repaired this many times. At most `FLAP_MAX` passes between one cut or repair and the next.
 const FLAPS: u8 = 5;
 const FLAP_MAX: Duration = Duration::from_millis(700);
 

@@ -8,16 +8,18 @@ use std::net::IpAddr;
 const DRIFT_MAX: u32 = 100_000;
 
 impl<S: Service> Simulation<S> {
-    /// Sets the configuration with which this node starts from now on. A running node is not reloaded.
+    /// Sets the configuration for all later starts of this node. If the node is running, it keeps its current configuration until it
+    /// restarts.
     pub fn set_config(&mut self, node: NodeId, config: S::Config) {
         self.node_mut(node).config = Some(config);
     }
 
-    /// Sets the number of cores with which this node starts from now on. As in the reactor, every core recovers the logs
-    /// that were written with an earlier number of cores, until all cores have committed a snapshot.
+    /// Sets the number of cores for all later starts of this node. As in the reactor, the logs that were written with the previous number
+    /// of cores are kept until all cores have committed a snapshot. Until then, every core replays those logs at each start.
     ///
     /// # Panics
-    /// If `cores` is 0, or if the node has run with another number of cores and [`all_logs`](crate::Setup::all_logs) is off.
+    /// If `cores` is 0, or if the call changes the number of cores of a node that has already run while
+    /// [`all_logs`](crate::Setup::all_logs) is off.
     pub fn set_cores(&mut self, node: NodeId, cores: u16) {
         assert!(cores > 0, "a node needs at least one core");
         let found = self.node(node);
@@ -38,14 +40,14 @@ impl<S: Service> Simulation<S> {
         self.note(None, "clock drift", u64::from(node.0), parts_per_million as u64);
         let now = self.time;
         self.node_mut(node).clock.set_drift(now, parts_per_million);
-        // Each core schedules its next timer again at the end of a turn.
+        // The drift changes when timers are due. Wake every core, because a core reschedules its next timer at the end of a turn.
         for core in self.core_ids(node) {
             self.wake_soon(node, core);
         }
     }
 
-    /// Returns the IP address at which other nodes reach this node. They can also use the host names `node0`, `node1`
-    /// and so on.
+    /// Returns the IP address at which other nodes reach this node. Nodes can also reach each other by the host names `node0`, `node1` and
+    /// so on.
     #[must_use]
     pub fn ip_address(&self, node: NodeId) -> IpAddr {
         crate::net::ip_of(node)

@@ -1,5 +1,5 @@
-//! Starts, stops, kills and restarts nodes. A process that ends loses its connections, lanes and links. Its disk keeps
-//! all durable data and a random part of the rest.
+//! Starts, stops, kills and restarts nodes. A process that ends loses its connections, its queues between cores (lanes) and its links to
+//! other nodes. The node's disk keeps all durable data, and a random part of the data that was not yet durable.
 
 use super::events::{Event, NodeEvent};
 use super::{Core, Lane, Node, Simulation, ThreadPool};
@@ -112,7 +112,8 @@ impl<S: Service> Simulation<S> {
         self.setup.nodes
     }
 
-    /// Returns the number of cores on each node, unless [`set_cores`](Self::set_cores) has changed it.
+    /// Returns the number of cores per node that the `Setup` specifies. The result does not reflect calls of
+    /// [`set_cores`](Self::set_cores).
     #[must_use]
     pub fn cores(&self) -> u16 {
         self.setup.cores
@@ -120,8 +121,8 @@ impl<S: Service> Simulation<S> {
 
     /// Cuts the node's power. Writes that are not yet durable may be torn or lost.
     ///
-    /// Other nodes receive nothing more on their connections to this node. Such a connection is reset when data that
-    /// was sent on it reaches the restarted node.
+    /// Other nodes receive nothing more on their connections to this node. Such a connection is reset only after this node has restarted,
+    /// when data from the other node reaches it.
     pub fn power_cut(&mut self, node: NodeId) {
         self.down(node, true);
     }
@@ -191,7 +192,7 @@ impl<S: Service> Simulation<S> {
         self.kill(node);
     }
 
-    /// Kills the node, and starts it again unless it was shutting down.
+    /// Handles `Context::restart`. Kills the node, and starts it again unless it was shutting down.
     pub(super) fn restart_on_request(&mut self, node: NodeId) {
         self.note(None, "restart requested", u64::from(node.0), 0);
         self.kill(node);
@@ -296,8 +297,8 @@ impl<S: Service> Simulation<S> {
         ends.any(|(end, flow)| *end == Owner::Lingering(node) && !flow.progress(0).is_delivered)
     }
 
-    /// Reloads every core of every node with a new configuration. Nodes that start later use it too, even
-    /// those that had their own configuration.
+    /// Delivers a new configuration to every core of every node. Nodes that start later also use the new configuration, because it replaces
+    /// any configuration that `set_config` has set for a single node.
     pub fn reload(&mut self, config: S::Config) {
         self.setup.config = config;
         for node in (0..self.setup.nodes).map(NodeId) {
@@ -336,7 +337,8 @@ impl<S: Service> Simulation<S> {
 }
 
 impl<S: Service> Node<S> {
-    /// Returns the log of each core for the next start. The logs are new if the number of cores has changed.
+    /// Returns the log of each core for the next start. If the number of cores has changed, the stored logs move to `earlier_logs` and the
+    /// returned logs are empty.
     fn take_logs(&mut self) -> Vec<Log> {
         let cores = usize::from(self.core_count);
         if self.kept.iter().all(|log| log.has_snapshot) {

@@ -6,11 +6,12 @@ use crate::context::{CoreReport, Ends, Request, SimContext};
 use crate::setup::Faults;
 use machine::{CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Service, Ticket};
 
-/// The minimum and maximum duration reported for an event that is not slow, in nanoseconds.
+/// `on_event_timed` reports a random duration between these two bounds, in nanoseconds, unless the `slow_event` fault is injected.
 const EVENT_NANOS_MIN: u64 = 200;
 const EVENT_NANOS_MAX: u64 = 20_000;
 
-/// Returns the event kind for a trace step named `on_<event> ...`, or `None` for the start step.
+/// Returns the kind of event that a step in the trace describes. The step's name has the form `on_<event> ...`. Returns `None` for
+/// `on_start`, which is not a timed event.
 fn event_of(step: &str) -> Option<machine::Event> {
     let name = step.split(' ').next()?.strip_prefix("on_")?;
     machine::Event::ALL.into_iter().find(|event| event.name() == name)
@@ -30,7 +31,7 @@ impl<S: Service> Simulation<S> {
         self.invoke(node, core, event_of(what), event);
     }
 
-    /// Makes a call that is not an event, so it is neither traced nor timed.
+    /// Calls a hook of the service that does not count as an event, such as `on_turn_end`. The call is neither traced nor timed.
     pub(super) fn call_unrecorded(
         &mut self,
         node: NodeId,

@@ -1,6 +1,6 @@
 //! Commits of the log. Each core runs one commit at a time. A commit makes durable all records that were appended
-//! before it began. If the disk is full, that is reported once and the commit is retried. A failed disk is reported
-//! once and stays failed until a restart.
+//! before it began. If the disk is full, the service receives one `DiskFull` event and the commit is retried. If the disk fails, the
+//! service receives one `DiskFailed` event, and nothing more is stored until the node restarts.
 
 use super::Simulation;
 use super::events::NodeEvent;

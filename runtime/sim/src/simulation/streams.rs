@@ -1,4 +1,5 @@
-//! Moves bytes over wires: splits queued output into packets, delivers the packets, and closes or resets connections.
+//! Moves bytes over wires. A wire is a simulated connection or pipe, and its two ends are side 0 and side 1. This module splits queued
+//! output into packets, delivers the packets, and closes or resets connections.
 
 use super::Simulation;
 use super::events::Event;
@@ -14,8 +15,9 @@ const PACKET_MAX: usize = 64 * 1024;
 const RESEND: Duration = Duration::from_millis(200);
 
 impl<S: Service> Simulation<S> {
-    /// Returns the packets and the payload bytes that a node has sent on its open connections, in all its runs. Without
-    /// faults, the output of one turn to one connection is one packet, if it fits into 64 KiB and the peer's window.
+    /// Returns how many packets and how many payload bytes a node has sent, summed across restarts. Output that is sent after the service
+    /// has closed the connection is not counted. Without faults, everything that one turn writes to a connection is sent as one packet,
+    /// provided that it fits into 64 KiB and into the peer's window.
     #[must_use]
     pub fn sent_by(&self, node: NodeId) -> (u64, u64) {
         (self.node(node).sent_packets, self.node(node).sent_bytes)
@@ -210,7 +212,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Ends a graceful close when the peer has received all output, or has accepted none for the flush timeout.
+    /// Checks the progress of a graceful close. The close completes once the peer has received all output. If the peer accepts no bytes for
+    /// the duration of the flush timeout, the connection is reset.
     pub(super) fn check_closing(&mut self, key: Key, side: usize) {
         let Some(wire) = self.wires.get_mut(key) else { return };
         if !matches!(wire.ends[side], Owner::Lingering(_)) {

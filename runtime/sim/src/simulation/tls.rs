@@ -25,8 +25,9 @@ pub(super) enum Acceptor<'a> {
 }
 
 impl<S: Service> Simulation<S> {
-    /// Like [`connect`](Self::connect), for a listener that requires TLS. The service sees `session`, whose `identity` is the
-    /// client's certificate. After a refused handshake, [`disconnected`](Self::disconnected) reports `Untrusted`.
+    /// Like [`connect`](Self::connect), but for a listener that requires TLS. The service sees `session` as the connection's TLS session.
+    /// `session.identity` stands for the client's certificate. After a refused handshake, [`disconnected`](Self::disconnected) reports
+    /// `Untrusted`.
     #[track_caller]
     pub fn connect_tls(
         &mut self,
@@ -47,7 +48,7 @@ impl<S: Service> Simulation<S> {
         self.is_alive(node).then_some(bound.is_tls)
     }
 
-    /// Makes the mock server at this address require TLS. A dial succeeds only if its server name is `name`.
+    /// Makes the mock server at this address require TLS. A dial to the server succeeds only if it asks for the TLS server name `name`.
     pub fn set_certificate(&mut self, server: impl Into<Address>, name: &str) {
         self.tls.servers.insert(server.into(), name.into());
     }
@@ -67,8 +68,8 @@ impl<S: Service> Simulation<S> {
         self.tls.requires_client_certificates = true;
     }
 
-    /// Returns the session that the acceptor sees, or `None` if both ends are plain. If the caller is a service, this also
-    /// stores the client-side session on its connection.
+    /// Simulates a handshake between `caller`, which opened the connection, and `acceptor`. Returns the session that the acceptor sees, or
+    /// `None` if neither end uses TLS. If `caller` is a service, the client-side session is also stored on that service's connection.
     pub(super) fn handshake(
         &mut self,
         caller: Owner,
@@ -101,7 +102,7 @@ impl<S: Service> Simulation<S> {
         Ok(Some(offer))
     }
 
-    /// Returns the server name and the identity with which the caller begins a handshake, or `None` for a plain caller.
+    /// Returns the server name and the identity that `caller` offers in a handshake, or `None` if `caller` does not use TLS.
     fn offer_of(&mut self, caller: Owner) -> Option<TlsSession> {
         match caller {
             Owner::Client(client) => self.clients[client].tls.clone(),

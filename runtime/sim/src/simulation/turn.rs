@@ -15,7 +15,8 @@ const STEP_MAX: u64 = 256;
 impl<S: Service> Simulation<S> {
     pub(super) fn turn(&mut self, node: NodeId, core: CoreId) {
         self.begin_turn(node, core);
-        // With causal delivery, the messages of other cores come first.
+        // With `Service::CAUSAL_DELIVERY`, messages that cores have already published must be handled before any timer or input. Without
+        // that setting, `published` is empty.
         while let Some(from) = self.core_mut(node, core).context.published.pop_front() {
             self.receive_from_core(node, core, from);
         }
@@ -32,7 +33,7 @@ impl<S: Service> Simulation<S> {
         self.sleep(node, core);
     }
 
-    /// Chooses how long the core is busy, so that its turns never overlap.
+    /// Chooses a random duration for this turn. The core's next turn cannot begin until that time has passed.
     fn begin_turn(&mut self, node: NodeId, core: CoreId) {
         let mut busy = core::time::Duration::from_nanos(self.rngs.schedule.between(1_000, 20_000));
         if self.inject_fault(self.setup.faults.slow_turn, "fault: slow turn") {
@@ -116,7 +117,7 @@ impl<S: Service> Simulation<S> {
         let queues = &mut self.core_mut(node, core).context.from_links;
         let Some(items) = queues.get_mut(&from) else { return };
         let item = items.pop_front();
-        // Every turn visits all queues. Keeping empty queues would make that slow with hundreds of nodes.
+        // Remove an empty queue. Every turn visits all queues, which would be slow with one queue for each of hundreds of nodes.
         if items.is_empty() {
             queues.remove(&from);
         }
@@ -193,8 +194,9 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Whether a batch wakes its receiver. Unlike a real core, a simulated one can sleep forever, so a test fails if it
-    /// depends on a lazy parcel being handled promptly.
+    /// Returns whether a batch wakes the receiving core. With causal delivery, a batch that holds only lazy parcels (see
+    /// `send_parcel_lazily`) does not wake the core until enough bytes are queued. Unlike a real core, a simulated core can sleep forever.
+    /// A test therefore fails if the service relies on a lazy parcel being handled promptly.
     fn must_wake(&self, node: NodeId, to: CoreId, batch: &[MessageBytes]) -> bool {
         let queued = self.node(node).cores.iter().map(|sender| sender.context.lane_waiting[to.index()]);
         !S::CAUSAL_DELIVERY

@@ -1,6 +1,6 @@
 //! The simulated thread pool for blocking work. Work occupies one of its node's threads for a random duration. The
-//! closure runs at the end of that duration, so it sees a flag that the service has set in the meantime. Work is dropped
-//! without running if its process ends first.
+//! closure runs at the end of that duration, so if the service sets a shared flag in the meantime (to cancel the work, for example), the
+//! closure sees the flag. If the node's process ends first, the closure is dropped without running.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -10,7 +10,8 @@ use core::time::Duration;
 use machine::time::nanos;
 use machine::{CoreId, NodeId, Parcel, Service, Ticket, WORK_THREADS_MAX, Work};
 
-/// A refusal takes time, so that the clock advances even if a service retries immediately.
+/// The service learns after this delay that its work was refused. Without a delay, a service that retries immediately would keep virtual
+/// time from advancing.
 const REFUSAL_DELAY: Duration = Duration::from_micros(10);
 
 impl<S: Service> Simulation<S> {

@@ -7,7 +7,7 @@ type ParseError = (usize, String);
 
 /// The longest name of a connection.
 const NAME_MAX: usize = 16;
-/// The largest count allowed in `\(n)`.
+/// The escape `\(n)c` may repeat the byte `c` at most this many times.
 const REPEAT_MAX: usize = 64 << 20;
 
 pub(super) fn steps(text: &str) -> Result<Vec<(usize, String, Step)>, ParseError> {
@@ -90,7 +90,7 @@ fn directive(line: &str) -> Option<(&str, Result<Step, String>)> {
         ["ended"] => ("", Ok(Step::Ended)),
         ["ended", name] => (name, Ok(Step::Ended)),
         ["leave", name] => (name, Ok(Step::Leave)),
-        // `door` is the former name of this directive.
+        // `door` is an alias of `listener`.
         ["listener" | "door", nth] => ("", listener(nth)),
         ["listener" | "door", name, nth] => (name, listener(nth)),
         _ => return None,

@@ -1,5 +1,5 @@
-//! Conformance tests. Each guarantee of the runtime is a transcript in `promises/`, which runs against the probe
-//! service in the simulator (with and without faults, for many seeds) and on the reactor.
+//! Conformance tests. Each guarantee of the runtime is checked by a transcript in `promises/`. Every transcript runs against the service in
+//! `probe.rs`, both in the simulator (with and without faults, for many seeds) and on the reactor.
 
 use crate::probe::{Addresses, Probe};
 use crate::real::{DEADLINE, Scratch, Server};
@@ -18,7 +18,7 @@ const CORES: usize = 2;
 /// The directory of the transcripts.
 const PROMISES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/proofs/promises");
 
-/// The events and faults that the simulated runs must exercise in total.
+/// Each of these events and faults must occur in at least one of the simulated runs.
 const EXERCISED: &str = "\
     on_bytes, on_bytes held, on_child exited, on_child killed, on_child started, on_child unstarted, \
     on_end closed, on_end half, on_end overfull, on_end refused, on_end reset, on_gathered, on_listen, \
@@ -85,7 +85,8 @@ fn real(name: &str) {
 }
 
 pub(crate) fn serve(data: Option<PathBuf>) -> ! {
-    // While this listener is open, no other test can listen on its port at the wildcard address.
+    // The probe needs an address that refuses connections, and uses this listener's port on another loopback address. While the listener is
+    // open, no other test can bind that port on the wildcard address and accept the probe's dials.
     let held = std::net::TcpListener::bind("127.0.0.1:0").expect("bind failed");
     let nobody = ([127, 0, 0, 9], held.local_addr().expect("local_addr failed").port()).into();
     let config = |at: &[_]| Addresses { control: at[0], data: at[1], nobody };

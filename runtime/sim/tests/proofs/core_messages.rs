@@ -1,6 +1,6 @@
-//! Tests the guarantees for messages between cores. Parcels stay in order with messages, and messages sent from
-//! `on_turn_end` leave in the same turn. With causal delivery, a message reaches its destination core before any
-//! message or client request that causally follows it, even if it was sent lazily.
+//! Tests the guarantees for messages between cores. Parcels and messages arrive in the order in which they were sent, and messages sent
+//! from `on_turn_end` leave in the same turn. With causal delivery, a message reaches its destination core before any message or client
+//! request that causally follows it. This also holds for a parcel that is sent lazily.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;
@@ -14,7 +14,7 @@ use std::net::{SocketAddr, TcpStream};
 const CORES: u16 = 3;
 const CLIENTS: usize = 6;
 
-// A request is one of these bytes and a number. A reply is one byte.
+// A request has two bytes: one of the following command bytes, and a number. A reply is one byte.
 /// Stores the number on every core, and replies without waiting for the other cores.
 const WRITE: u8 = b'w';
 /// Replies with the number stored on this core.

@@ -27,7 +27,7 @@ pub(crate) struct Config {
 #[derive(Default)]
 pub(crate) struct EchoLog {
     waits: bool,
-    /// The replies to send once the log is durable up to their position.
+    /// The replies that wait for a commit. Each reply is sent once the log is durable up to the position stored with it.
     waiting: VecDeque<(LogPosition, ConnId, Vec<u8>)>,
     conns: BTreeSet<ConnId>,
     full: bool,
@@ -130,7 +130,8 @@ fn line(client: Client, number: u64) -> Vec<u8> {
 
 pub(crate) fn setup(waits: bool) -> Setup<Config> {
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
-    // Make the disk fill up often. Connection resets are not injected, because they would only end the connection.
+    // Make the disk fill up often. Connection resets are not injected, because they would end a client's connection without testing the
+    // log.
     let faults = Faults { full: 20, full_max: Duration::from_millis(400), ..Faults::rough() };
     Setup::new(Config { listen, waits }).faults(faults)
 }

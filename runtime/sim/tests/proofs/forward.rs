@@ -107,13 +107,15 @@ fn at(port: u16) -> SocketAddr {
 }
 
 pub(crate) fn setup(faults: Faults) -> Setup<Config> {
-    // A forwarder that respects backpressure never exceeds the high watermark by more than twice `READ_SLACK`.
+    // If the forwarder respects backpressure, the output queued on a connection never exceeds the high watermark (256 KiB) by more than
+    // twice `READ_SLACK`. With that sum as the limit, a forwarder that queues more loses its connection and fails the test.
     let limits = Limits { output_max: (256 << 10) + 2 * machine::READ_SLACK, ..Limits::default() };
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
     Setup { limits, ..Setup::new(Config { listen, to: at(2) }).faults(faults) }
 }
 
-/// Sends `bytes` bytes on each connection, and then shuts down its write side if `finishes` is set.
+/// The mock server behind the forwarder. It sends `bytes` bytes on each connection, and then shuts down its write side if `finishes` is
+/// set.
 struct Origin {
     bytes: usize,
     finishes: bool,
@@ -219,7 +221,8 @@ fn receive(mut stream: TcpStream, expected: usize, stall: Duration) -> usize {
     }
 }
 
-/// Transfers the given number of bytes in both directions at once. Each receiver stalls for its given duration.
+/// Transfers data in both directions at once. `bytes` gives the size of each transfer, and `stalls` gives how long its receiver stops
+/// reading. In both arrays, index 0 is the direction from the client to `origin`.
 fn exchange(server: &Server, origin: &TcpListener, bytes: [usize; 2], stalls: [Duration; 2]) {
     let client = TcpStream::connect(server.addresses[0]).expect("connect failed");
     let (accepted, _) = origin.accept().expect("accept failed");

@@ -1,5 +1,6 @@
-//! Relays a child that prints endlessly to a reader that connects late. Output must not accumulate before the reader
-//! connects, all of it must arrive afterwards, and the child is killed when the reader disconnects.
+//! A service that relays the output of a child process to a client, called the reader. The child prints endlessly, and the reader connects
+//! late. Output must not accumulate in memory before the reader connects, no output may be lost, and the child is killed when the reader
+//! disconnects.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;
@@ -13,7 +14,7 @@ use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The service. Its child is `yes`.
+/// The service. It runs the program `yes` as its child.
 #[derive(Default)]
 pub(crate) struct Pipe {
     child: Option<ChildId>,

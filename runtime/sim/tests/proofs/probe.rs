@@ -47,7 +47,7 @@ pub(crate) struct Probe {
     returned: Vec<u64>,
     log_position: LogPosition,
     children: Vec<ChildId>,
-    /// The number of facts when metrics were last requested.
+    /// How many facts had been recorded when the probe last requested metrics.
     facts_at_request: i64,
 }
 
@@ -239,8 +239,8 @@ impl Service for Probe {
 
     fn on_event_timed(&mut self, what: EventTiming, cx: &mut impl Context<Message = Message>) {
         assert!(what.count > 0 && !what.took.is_zero(), "{what:?}");
-        // The event name is in uppercase, so that the `facts` command does not match this fact when searching for a
-        // lowercase word.
+        // The command `facts WORD` lists all facts that contain the word. The event name is in uppercase so that a command such as
+        // `facts timer` does not list this fact too.
         let fact = format!("spent {}", what.event.name().to_ascii_uppercase());
         if !self.facts.contains(&fact) {
             self.fact(&fact, cx);

@@ -11,7 +11,8 @@ use std::time::Duration;
 /// The timeout for every wait on a real process.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// The flush timeout for closed connections. It is short so that a test can observe it.
+/// A closed connection is reset if its peer accepts none of the remaining output for this long. The timeout is short so that a test can
+/// wait for it to expire.
 pub(crate) const FLUSH: Duration = Duration::from_secs(2);
 
 /// A running server process, which is killed on drop.
