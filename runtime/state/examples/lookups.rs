@@ -1,6 +1,6 @@
 //! Measures random lookups and overwrites in a table that is much larger than the CPU caches. Lookups are measured with
 //! and without batched prefetching. The machine may be busy, so the cases are interleaved and medians are printed.
-//! Compare the ratios.
+//! Rely on the ratios between the cases rather than on the absolute times.
 //!
 //! `cargo run --profile profiling -p state --example lookups -- KEYS LOOKUPS ROUNDS`
 //!

@@ -1,7 +1,6 @@
-//! The fixed hashes: XXH64, and the CRC that maps a key to its slot. Both are implemented from their specifications and
-//! pinned by test vectors. Other nodes, data on disk and clients depend on their results, so any change would lose
-//! data. An attacker who chooses the input can produce collisions in both, so hash tables whose keys come from clients
-//! use a keyed hash instead.
+//! The hash functions whose results must never change: XXH64, and the CRC that maps a key to its slot. Both are implemented from their
+//! specifications and pinned by test vectors. Other nodes, data on disk and clients depend on their results, so any change would lose data.
+//! An attacker who chooses the input can produce collisions in both, so hash tables whose keys come from clients use a keyed hash instead.
 
 const PRIME_1: u64 = 0x9E37_79B1_85EB_CA87;
 const PRIME_2: u64 = 0xC2B2_AE3D_27D4_EB4F;
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
     use machine::Seed;
 
-    /// The buffer and the seed of xxHash's own self-test.
+    /// The seed of xxHash's own self-test. `sanity` generates the input buffer of that test.
     const SEED: u64 = 2_654_435_761;
     fn sanity(len: usize) -> Vec<u8> {
         let mut state = SEED;

@@ -2,8 +2,8 @@
 //! queue.
 //!
 //! The crate uses two kinds of hash, which are never mixed. The [fixed hash](hash) gives the same result on every
-//! machine and in every version. It is used for slot placement and for anything sent between nodes or written to disk.
-//! Lookups inside a [`Table`] use a hash that is keyed randomly at startup, because clients choose the keys.
+//! machine and in every version. It is used to assign keys to slots and slots to their owners, and for anything sent between nodes or
+//! written to disk. Lookups inside a [`Table`] use a hash that is keyed randomly at startup, because clients choose the keys.
 //!
 //! This crate does not use clocks, sockets, disks or other cores. Callers pass in the current time.
 

@@ -1,5 +1,5 @@
 //! The placement maps each slot to the core that owns it. The map is derived from the hash ring and versioned by an
-//! epoch. Nodes agree on the map itself rather than on the ring.
+//! epoch. The nodes of a cluster agree on the finished map. They do not each derive it from the ring.
 //!
 //! A placement has three competing goals: no core owns more than 1.05 times its even share, few slots move, and no slot
 //! moves between two cores that both remain members. Each placement is therefore computed from the previous one, and
@@ -15,8 +15,9 @@
 //!    requires that.
 //! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. If the previous placement
 //!    was within its bound and a single core joins, the bound always holds as long as `n` is at most
-//!    [`CERTAIN_MEMBERS_MAX`]. With more members, shares are so small that, because of rounding, keeping the bound can
-//!    require moving more slots than the new core may own. Rule 2 then takes precedence.
+//!    [`CERTAIN_MEMBERS_MAX`]. With more members, shares are so small that rounding matters: the existing cores may have
+//!    more excess slots in total than the new core may own. Rule 2 forbids moving those slots to any other core, so some cores
+//!    then stay above the bound.
 
 use crate::hash::hash64;
 use crate::ring::{Member, Ring, points_of};
@@ -26,11 +27,11 @@ use core::fmt;
 use machine::{CoreId, NodeId};
 use std::collections::BinaryHeap;
 
-/// The maximum number of cores in a placement. With more, a share would be less than four slots.
+/// The maximum number of cores in a placement. With more cores, an even share would be less than four slots.
 pub const MEMBERS_MAX: usize = 4_096;
 
-/// The largest member count for which a single join always preserves the bound. A test checks the worst case for each
-/// count.
+/// When one core joins and the placement then has at most this many members, every core is certain to stay within `bound` (see rule 5
+/// above). A test checks the worst case for each member count.
 pub const CERTAIN_MEMBERS_MAX: usize = 43;
 
 /// The maximum load of a core, as a percentage of its even share.
@@ -77,13 +78,13 @@ pub struct Placement {
     epoch: u64,
     /// The members, in sorted order.
     members: Vec<Member>,
-    /// The packed owner of each slot, indexed by slot.
+    /// The owner of each slot, encoded as `node << 16 | core` and indexed by slot.
     owners: Box<[u32]>,
 }
 
 impl Placement {
-    /// Computes the first placement, with epoch 1. Each slot in turn is assigned by walking the ring from the slot's
-    /// position to the first core that is not full. The result does not depend on the order of `members`.
+    /// Computes the first placement, with epoch 1. The slots are assigned one after another. Each slot goes to the first core that follows
+    /// the slot's position on the ring and is not yet full. The result does not depend on the order of `members`.
     pub fn propose(members: &[Member]) -> Result<Self, Refused> {
         if let [only] = *members {
             return Ok(Self { epoch: 1, members: vec![only], owners: vec![pack(only); Slot::COUNT].into() });
@@ -154,7 +155,8 @@ impl Placement {
     }
 
     /// Serializes the placement. The output holds the low and high half of the epoch, the member count, each member
-    /// (`node << 16 | core`), and the owner indexes of each pair of slots (`first << 16 | second`).
+    /// (`node << 16 | core`), and the owners of the slots. An owner is written as its index in the member list, and the owners of two
+    /// consecutive slots share one number (`first << 16 | second`).
     #[must_use]
     pub fn to_numbers(&self) -> Vec<u32> {
         let mut numbers = vec![self.epoch as u32, (self.epoch >> 32) as u32, self.members.len() as u32];
@@ -166,8 +168,8 @@ impl Placement {
         numbers
     }
 
-    /// Deserializes the output of [`Placement::to_numbers`], or returns `None` if it is malformed. Rules 2 to 5 are not
-    /// checked, because nodes may have agreed on a map that deviates from them.
+    /// Deserializes the output of [`Placement::to_numbers`], or returns `None` if it is malformed. Rules 2 to 5 of the module documentation
+    /// are not checked, because nodes may have agreed on a map that deviates from them.
     #[must_use]
     pub fn from_numbers(numbers: &[u32]) -> Option<Self> {
         let [low, high, count, rest @ ..] = numbers else { return None };
@@ -223,10 +225,10 @@ fn ring_position(slot: Slot) -> u64 {
     hash64(&slot.number().to_le_bytes(), SLOT_SEED)
 }
 
-/// A placement under construction. Members are identified by their index.
+/// A placement under construction. A member is identified by its index in `members`.
 struct Plan {
     members: Vec<Member>,
-    /// `None` for a slot whose owner left.
+    /// The owner of each slot, or `None` if the slot has not been assigned yet or its owner has left.
     owners: Vec<Option<u32>>,
     loads: Vec<usize>,
     bound: usize,
@@ -262,10 +264,9 @@ impl Plan {
         }
     }
 
-    /// Repeatedly moves a slot from the fullest existing core (the donor) to the emptiest joining core (the joiner). Of
-    /// the donor's slots, it picks the one that lies closest before one of the joiner's ring points. It continues until
-    /// every joiner has an even share. After that, it continues only while a core exceeds the bound and a joiner has
-    /// room.
+    /// Repeatedly moves a slot from the fullest existing core (the donor) to the emptiest joining core (the joiner). Among the donor's
+    /// slots, the chosen slot has the shortest distance along the ring to the joiner's next point. Slots are moved until every joiner has
+    /// an even share. After that, more slots are moved only while an existing core exceeds the bound and a joiner is still below it.
     fn fill_joiners(&mut self, joined: &[Member]) {
         let share = Slot::COUNT / self.members.len();
         let mut donors: BinaryHeap<(usize, Reverse<usize>)> = (0..self.members.len())
@@ -312,7 +313,7 @@ impl Plan {
     }
 }
 
-/// The slots that one joiner could take, grouped by owner. The preferred slot of each group comes last.
+/// The slots that one joiner could take, grouped by owner. Each group is sorted so that the slot to take first is at the end.
 struct Candidates(Vec<Vec<Slot>>);
 
 impl Candidates {

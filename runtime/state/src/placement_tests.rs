@@ -13,7 +13,7 @@ fn loads(placement: &Placement) -> Vec<usize> {
     placement.members().iter().map(|member| placement.slots_of(*member).count()).collect()
 }
 
-/// Applies a change and checks rules 1 to 4, and that no core exceeds the bound.
+/// Applies a change and checks the result against rules 1 to 4 in `placement.rs`. Also checks that no core exceeds the bound.
 #[track_caller]
 fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placement {
     let after = before.with(joined, left).expect("a legal change");
@@ -119,8 +119,8 @@ fn long_histories_of_joins_and_leaves_follow_the_rules() {
     }
 }
 
-/// Checks rule 5. The worst valid placement has as many full cores as possible, and a single joiner must be able to
-/// take all their slots above the new bound.
+/// Checks rule 5 in `placement.rs`. A join lowers the bound, so cores that were full must give slots away. In the worst case, as many cores
+/// as possible were full, and the one joining core must have room for all the slots that they give away.
 #[test]
 fn single_join_preserves_the_bound_up_to_certain_members_max() {
     let suffices = |before: usize| {

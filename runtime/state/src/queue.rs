@@ -2,15 +2,16 @@
 //! of four states: ready, delayed, leased or dead.
 //!
 //! Taking an item returns a *lease* with an attempt number. Only the holder of the current attempt can complete the
-//! item, and results from earlier attempts are ignored. When a lease is lost, the item is retried with exponential
-//! backoff. When its last attempt is lost, the item becomes dead and stays in the queue until it is revived or removed.
+//! item, and results from earlier attempts are ignored. A lease that ends without a result is called *lost*, and the item is then retried
+//! with exponential backoff. When the lease of the last allowed attempt is lost, the item becomes dead and stays in the queue until it is
+//! revived or removed.
 //!
 //! Ready items wait in one FIFO *line* per priority and group. Higher priorities are served first. Within a priority,
 //! the groups are served round-robin, so a group with a large backlog does not delay a group with a small one.
 //!
 //! Cancelling an item must not require a search through its line or the delay heap. Each entry in a line or in the heap
-//! therefore carries a version number, called a stamp. An entry whose stamp no longer matches its item's stamp is
-//! skipped when it reaches the front.
+//! therefore carries a version number, called a stamp. An item's own stamp changes when the item leaves its line or the heap early. The old
+//! entry then no longer matches, and is skipped when it reaches the front.
 
 pub mod keys;
 #[cfg(test)]
@@ -31,14 +32,14 @@ pub use keys::Keys;
 pub struct RetryPolicy {
     /// The number of attempts after which an item is dead. Must be at least 1.
     pub attempts_max: u32,
-    /// The delay after the first lost attempt. It doubles with each further one.
+    /// The delay after the first lost attempt. The delay doubles with each further lost attempt.
     pub pause: Duration,
     /// The maximum delay.
     pub pause_max: Duration,
 }
 
 impl RetryPolicy {
-    /// Returns the delay after the given attempt, counted from 1, was lost.
+    /// Returns how long an item waits for its retry after attempt number `attempt` was lost. The first attempt has the number 1.
     #[must_use]
     pub fn pause_after(&self, attempt: u32) -> Duration {
         let doubled = self.pause.saturating_mul(1 << attempt.saturating_sub(1).min(20));
@@ -125,8 +126,9 @@ struct Line {
 pub struct Queue<H> {
     items: Slab<Item<H>>,
     lines: BTreeMap<LineKey, Line>,
-    /// For each priority, the groups in round-robin order, each with the stamp of its line. An entry is skipped if its line no longer
-    /// exists. There are few priorities, so a priority stays in the map even when it has no groups left.
+    /// For each priority, the groups in round-robin order, each with the stamp of its line. An entry is skipped if its line has been
+    /// removed, or has been replaced by a newer line with a different stamp. There are few priorities, so a priority stays in the map even
+    /// when it has no groups left.
     turns: BTreeMap<Reverse<i8>, VecDeque<(u32, u64)>>,
     /// The lines that `pass` has set aside, with their stamps.
     passed: Vec<(LineKey, u64)>,
@@ -212,8 +214,7 @@ impl<H: Copy + Eq> Queue<H> {
     }
 
     /// Restores an item's attempt counters from storage. `attempt` is the number of attempts that were started, and
-    /// `tried` is how many of them count against the limit. The next attempt gets the following number, so no number is
-    /// used twice.
+    /// `tried` is how many of them count against the limit. The next attempt gets the number `attempt + 1`, so no number is used twice.
     pub fn resume(&mut self, item: Key, attempt: u32, tried: u32) {
         if let Some(found) = self.items.get_mut(item) {
             (found.attempt, found.forgiven) = (attempt, attempt.saturating_sub(tried));
@@ -235,7 +236,7 @@ impl<H: Copy + Eq> Queue<H> {
         Some(lease)
     }
 
-    /// Leases an item to `holder` as attempt number `attempt`, whatever its state. Use this when a holder continues an
+    /// Leases an item to `holder` as attempt number `attempt`, regardless of the item's current state. Use this when a holder continues an
     /// attempt that it began earlier. Any other lease on the item ends. `tried` is as in [`resume`](Self::resume).
     pub fn reassign(&mut self, item: Key, attempt: u32, tried: u32, holder: H) {
         if self.replace_state(item, State::Leased(holder)) {
@@ -263,7 +264,7 @@ impl<H: Copy + Eq> Queue<H> {
         }
     }
 
-    /// Restores the lines that were set aside, in their previous order.
+    /// Restores the lines that `pass` has set aside, in their previous order.
     pub fn end_passes(&mut self) {
         while let Some(((priority, group), stamp)) = self.passed.pop() {
             if let Some(turns) = self.turns.get_mut(&priority) {
@@ -344,7 +345,7 @@ impl<H: Copy + Eq> Queue<H> {
         true
     }
 
-    /// Makes a dead item ready, with a full set of attempts. Returns `false` if the item was not dead.
+    /// Makes a dead item ready. Its earlier attempts stop counting against the limit. Returns `false` if the item was not dead.
     pub fn revive(&mut self, item: Key) -> bool {
         let Some(found) = self.items.get_mut(item).filter(|found| found.state == State::Dead) else {
             return false;

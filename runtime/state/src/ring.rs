@@ -1,6 +1,6 @@
 //! The consistent-hash ring. Each core has many points on a circle of 2^64 positions, and a hash belongs to the first
-//! point at or after it. Adding or removing a member only affects the ranges just before that member's points. The
-//! points are derived from a stable name with the fixed hash, so every node computes the same ring.
+//! point at or after it. Adding or removing a member only affects the ranges just before that member's points. A member's points are hashes
+//! of its node and core numbers. The hash function (`hash64`) never changes, so every node computes the same ring.
 
 use crate::hash::hash64;
 use machine::{CoreId, NodeId};
@@ -16,7 +16,8 @@ pub const POINTS_PER_CORE: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ring {
     members: Vec<Member>,
-    /// The position and member index of each point, sorted. The smaller member wins if two positions are equal.
+    /// The position and member index of each point, sorted. If two points have the same position, the member with the lower index comes
+    /// first.
     points: Vec<(u64, u32)>,
 }
 

@@ -82,8 +82,8 @@ impl FromIterator<Slot> for SlotSet {
     }
 }
 
-/// Returns the part of a key that determines its slot. This is the text between the first `{` and the next `}`. If that
-/// text is missing or empty, the whole key is returned (Redis Cluster specification, "Hash tags").
+/// Returns the part of a key that determines its slot. This is the text between the first `{` and the next `}`. If the key has no such
+/// braces, or nothing is between them, the whole key is returned (Redis Cluster specification, "Hash tags").
 #[must_use]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = find(b'{', key) else { return key };

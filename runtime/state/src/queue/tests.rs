@@ -195,8 +195,9 @@ impl Model {
     }
 }
 
-/// Applies random operations to the queue and the model. With `accept_late`, the queue is always given the current
-/// attempt number, which simulates a bug that the comparison must detect.
+/// Applies random operations to the queue and the model. If `accept_late` is set, `done` is always called with the item's current attempt
+/// number, even for a result of another attempt. This simulates a queue that wrongly accepts late results, a bug that the comparison must
+/// detect.
 fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
     let mut stream = Seed::new(seed).stream("work");
     let (mut queue, mut model): (Queue<u8>, Model) = (Queue::new(), Model::default());

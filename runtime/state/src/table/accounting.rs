@@ -22,7 +22,7 @@ impl Table {
     /// Returns a segment with room for an entry of this hash, creating one if necessary.
     pub(super) fn make_room(&mut self, slot: Slot, hash: u32) -> u32 {
         self.allocate_slots();
-        // A second split is needed only if all 64 entries fall into the same half.
+        // One split usually makes room. Another split is needed only if all 64 entries end up in the same half as the new hash.
         loop {
             let table = self.slots[slot.index()].get_or_insert_with(|| {
                 let table = Box::new(SlotTable::new());
@@ -60,8 +60,9 @@ impl Table {
         large
     }
 
-    /// Applies `change` to a segment and updates the bookkeeping. `deadline` is the deadline that the change may give to an entry, or
-    /// `NEVER` if it sets none. `change` returns the number of entries that it moved.
+    /// Applies `change` to a segment and updates the bookkeeping. If the change gives an entry a deadline, pass that deadline as
+    /// `deadline`, so that the segment's expiry hint can be moved earlier. Otherwise pass `NEVER`. `change` returns the number of entries
+    /// that it moved.
     pub(super) fn change(
         &mut self,
         slot: Slot,
@@ -85,11 +86,12 @@ impl Table {
         }
     }
 
-    /// Finishes the removal of entries from a segment. `deadline` is the earliest deadline among them.
+    /// Cleans up after entries were removed from a segment: corrects the expiry hint, merges sparse segments and releases the slot's table
+    /// if it is empty. `deadline` is the earliest deadline among the removed entries.
     pub(super) fn after_removal(&mut self, name: SegmentName, deadline: u64) {
         let segment = named_mut(&mut self.slots, name);
-        // The next expiry check would correct the hint, but the `volatile-ttl` policy picks its victim by the hints, so
-        // correct the hint now.
+        // If the hint was the deadline of a removed entry, the hint is now too early. The next expiry check would correct it, but the
+        // `volatile-ttl` policy uses the hints to pick its victim and needs the correct value at once.
         if deadline != NEVER && segment.walk_at == deadline {
             let earliest = segment.earliest();
             self.hints.set(name, segment, earliest);
@@ -140,7 +142,8 @@ impl Table {
         self.list(name, |_, _| 0);
     }
 
-    /// In each segment index, moves a segment to the level that matches the number of entries that `count` returns.
+    /// Updates a segment's level in both segment indexes (see `segment_index.rs`). `count` returns the number of entries for which the
+    /// segment is to be listed. A count of 0 removes the segment from that index.
     fn list(&mut self, name: SegmentName, count: fn(&Segment, Scope) -> usize) {
         for (scope, index) in Scope::BOTH.into_iter().zip(&mut self.indexes) {
             let segment = named_mut(&mut self.slots, name);

@@ -1,8 +1,8 @@
 //! Storage for the records of a segment, in chunks of a fixed size. Any segment can reuse a chunk that another segment
 //! has freed, and a segment can grow without copying its records.
 //!
-//! One contiguous buffer per segment was tried and rejected. The buffers grew through a dozen size classes, which left
-//! a fifth of all memory in free blocks that the allocator could not reuse.
+//! One contiguous buffer per segment would waste more memory. Such buffers grow through a dozen of the allocator's size classes. In
+//! measurements, that left a fifth of all memory in free blocks that the allocator could not reuse.
 
 use super::relocation::Relocator;
 
@@ -10,7 +10,8 @@ use super::relocation::Relocator;
 /// waste more space in the partly filled last chunk of each segment. This size wasted the least in measurements.
 pub(super) const CHUNK: usize = 384;
 
-/// The number of chunks that can be reached without an extra cache miss. They hold 56 records of 53 bytes.
+/// The pointers to this many chunks are stored in the segment itself. Reaching any further chunk costs an extra cache miss. These chunks
+/// hold, for example, 56 records of 53 bytes.
 const FIRST_CHUNKS: usize = 8;
 
 type Chunk = Box<[u8; CHUNK]>;
@@ -56,7 +57,7 @@ impl Chunks {
         self.count > 0 && self.end as usize + size <= CHUNK
     }
 
-    /// Reserves `size` bytes, at most [`CHUNK`], at the end and returns their offset.
+    /// Reserves `size` bytes after the last record and returns their offset. `size` must not exceed [`CHUNK`].
     pub(super) fn take(&mut self, size: usize) -> u16 {
         if !self.has_room(size) {
             self.add_chunk();

@@ -23,11 +23,12 @@ const WASTE_SHARE: usize = 16;
 /// many bytes.
 const SURVEY_TURNOVER: usize = 128 << 10;
 
-/// The work budget of a step while the waste is at its threshold. One unit of work corresponds to visiting one block or
-/// copying about one KiB.
+/// The work budget of one step of a pass, as long as the waste is no higher than the threshold at which a pass starts. One unit of work
+/// corresponds to visiting one block or copying about one KiB.
 const STEP_WORK_MIN: usize = 1024;
 
-/// The work budget of a step once the waste is twice its threshold. Steps grow so that they keep up with fast writers.
+/// The work budget of a step once the waste is twice its threshold. The budget grows linearly up to this value, so that compaction keeps up
+/// with fast writers.
 const STEP_WORK_MAX: usize = 32 * STEP_WORK_MIN;
 
 type ByClass = [usize; CLASSES];
@@ -40,7 +41,7 @@ pub struct Compactor {
     turnover: usize,
     /// The peak size of each size class, in bytes, since the last complete pass began.
     peaks: ByClass,
-    /// The estimated free bytes in partly used pages, at the last survey.
+    /// The number of free bytes in partly used pages, as estimated by the last survey.
     waste: usize,
     threshold: usize,
     pass: Option<Pass>,

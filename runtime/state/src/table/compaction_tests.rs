@@ -1,4 +1,5 @@
-//! Tests of compaction with mimalloc, the allocator that the programs use. They count the pages that contain values.
+//! Tests of compaction with mimalloc, the allocator that the programs use. The tests measure its effect by counting the memory pages that
+//! contain values.
 
 use super::*;
 use crate::table::place_tests::{List, put};

@@ -7,9 +7,9 @@ use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
-/// The average memory overhead of a small entry in bytes, when segments are two thirds full. It consists of 5 bytes for
-/// the record header, 5 for the hash tag and offset, 5 for the entry's share of the segment and slot table, 5 for
-/// unused space at the ends of chunks, and 2 for allocator overhead.
+/// The average memory overhead of a small entry in bytes, when segments are two thirds full. The overhead consists of 5 bytes for the
+/// record header, 5 for the hash tag and offset, 5 for the entry's share of the segment and slot table, 5 for unused space at the ends of
+/// chunks, and 2 for allocator overhead.
 pub const ENTRY_OVERHEAD: usize = 22;
 
 /// A value to be stored in a table.
@@ -17,7 +17,7 @@ pub const ENTRY_OVERHEAD: usize = 22;
 pub enum Value<'a> {
     /// Bytes that the table copies.
     Bytes(&'a [u8]),
-    /// A blob that the table shares, or copies if it is shorter than [`BLOB_MIN`](machine::blob::BLOB_MIN).
+    /// A blob that the table stores without copying its bytes. A blob shorter than [`BLOB_MIN`](machine::blob::BLOB_MIN) is copied.
     Blob(Blob),
 }
 
@@ -47,9 +47,9 @@ impl From<Blob> for Value<'_> {
 /// A borrowed value in a table. Values of at least [`BLOB_MIN`](machine::blob::BLOB_MIN) bytes are blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View<'a> {
-    /// Bytes that must be copied to outlive the borrow.
+    /// Plain bytes. To keep them after the borrow of the table ends, copy them.
     Bytes(&'a [u8]),
-    /// A blob, which can be cloned cheaply to outlive the borrow.
+    /// A blob. To keep it after the borrow of the table ends, clone it, which does not copy its bytes.
     Blob(&'a Blob),
 }
 
@@ -82,15 +82,16 @@ pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Returns an independent copy.
     fn duplicate(&self) -> Box<dyn Object>;
 
-    /// Returns the typical size of the object's heap blocks, in bytes. Compaction counts the whole object in that size
-    /// class, so a change in the result can start a compaction pass. The result should therefore change rarely. Like
-    /// the result of [`bytes`](Self::bytes), it may change only during an edit.
+    /// Returns the typical size of the object's heap blocks, in bytes. Compaction attributes all of the object's memory to the size class
+    /// of such blocks. If the result changes, that memory appears to have been freed in the old class, which can start a compaction pass.
+    /// The result should therefore change rarely. Like the result of [`bytes`](Self::bytes), it may change only during an edit.
     fn block_bytes(&self) -> usize {
         0
     }
 
-    /// Passes the object's heap blocks to `relocator`, starting at position `from`, which is 0 in the first call. If
-    /// the relocator's work budget runs out before the end, returns a later position at which to continue.
+    /// Passes the object's heap blocks to `relocator`, starting at position `from`, which is 0 in the first call. Returns `None` once all
+    /// blocks have been passed. If the relocator's work budget runs out first, returns the position at which the next call should continue,
+    /// which must be greater than `from`.
     ///
     /// The object may change between calls, so this method must accept any value of `from`. Relocating must not change
     /// the result of [`bytes`](Self::bytes).
@@ -109,8 +110,8 @@ pub struct Entry<'a> {
     pub value: View<'a>,
     /// The time at which the entry expires, if any.
     pub expiry: Option<WallTime>,
-    /// The wall-clock second of the last lookup or write, modulo 2^32. In an entry returned by random sampling, it is
-    /// modulo 2^24.
+    /// The wall-clock second of the last lookup or write, modulo 2^32. In an entry returned by random sampling, only the low 24 bits are
+    /// meaningful.
     pub used_second: u32,
     pub(super) tag: u8,
     pub(super) object: Option<&'a dyn Object>,

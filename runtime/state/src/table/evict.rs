@@ -1,8 +1,8 @@
 //! Eviction: which entry is removed when memory is full.
 //!
-//! LRU and LFU are approximated as in Redis: the victim is the best of a few random entries, so no list has to be kept.
-//! Finding the entry that expires first needs no sampling, because the expiry hints identify the segment that contains
-//! it.
+//! LRU and LFU are approximated as in Redis: the table samples a few random entries and evicts the least recently or least frequently used
+//! of them, so it needs no list in order of use. Finding the entry that expires first needs no sampling, because the expiry hints identify
+//! the segment that contains it.
 
 use super::Table;
 use super::entry::Entry;
@@ -11,9 +11,9 @@ use super::segment_index::{Scope, SegmentName};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
-/// The maximum number of times that sampling retries after it picks an empty position. After the last retry, sampling
-/// returns an existing entry from the segment that it picked last. More than a quarter of all positions in the index
-/// hold an entry, so fewer than one sample in a million reaches this limit.
+/// Sampling picks a random position in a random segment. If that position holds no entry, it retries up to this many times. After the last
+/// retry, sampling returns an existing entry from the segment that it picked last. More than a quarter of all positions in the index hold
+/// an entry, so fewer than one sample in a million reaches this limit.
 const REDRAWS_MAX: usize = 48;
 
 /// Selects the entries to evict when memory is full. The names in parentheses are those of the Redis configuration.
@@ -44,12 +44,14 @@ impl Table {
         self.draw(Scope::All, rng)
     }
 
-    /// Returns a uniformly random entry among those with an expiry, or `None` if there is none. It may have expired.
+    /// Returns a uniformly random entry among those with an expiry, or `None` if no entry has an expiry. The returned entry may already
+    /// have expired.
     pub fn sample_expiring(&self, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
         self.draw(Scope::Expiring, rng)
     }
 
-    /// Returns the slot and key of the entry to evict next, or `None` if the policy allows none. The caller removes it.
+    /// Returns the slot and key of the entry to evict next, or `None` if the policy allows no entry to be evicted. The caller must remove
+    /// the entry.
     ///
     /// LRU and LFU compare `samples` random entries; the default of Redis is 5.
     #[must_use]

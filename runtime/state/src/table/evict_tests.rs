@@ -15,7 +15,7 @@ fn slot(number: u32) -> Slot {
     Slot::new(number as u16).unwrap()
 }
 
-/// Builds a table from `(slot, entry count)` pairs. Every `expiring`th entry has an expiry.
+/// Builds a table from `(slot, entry count)` pairs. One in every `expiring` entries has an expiry, or no entry if `expiring` is 0.
 fn table(slots: &[(u32, u32)], expiring: u32) -> Table {
     let mut table = Table::new(&mut Seed::new(1).stream("keys"));
     for (of, count) in slots {
@@ -95,7 +95,7 @@ fn volatile_ttl_evicts_in_expiry_order() {
     }
 }
 
-/// Uses half of 4,000 entries, evicts 1,000, and returns how many of the evicted entries had been used.
+/// Stores 4,000 entries, reads half of them and then evicts 1,000. Returns how many of the evicted entries had been read.
 fn mistakes_per_mille(track: Track, policy: Policy) -> usize {
     let mut table = Table::new(&mut Seed::new(1).stream("keys"));
     table.track(track);

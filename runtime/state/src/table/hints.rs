@@ -38,7 +38,7 @@ impl Hints {
         segment.walk_at = deadline;
     }
 
-    /// Returns the segment with the earliest hint, if that is due at `now`.
+    /// Returns the segment with the earliest hint, if the time of that hint is at or before `now`.
     pub(super) fn due(&self, now: WallTime) -> Option<SegmentName> {
         let (at, name) = self.by_time.first()?;
         (*at <= now.micros()).then_some(*name)

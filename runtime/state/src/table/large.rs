@@ -21,7 +21,8 @@ const LONG_KEY: u8 = u8::MAX;
 /// The large entries of one segment.
 #[derive(Debug, Default)]
 pub(super) struct LargeEntries {
-    /// The entries by index. A free index has a [vacant](Large::is_vacant) entry, because an `Option` would be larger.
+    /// The entries by index. A free index holds a [vacant](Large::is_vacant) placeholder instead of `None`, because `Option<Large>` would
+    /// be larger than `Large`.
     places: Vec<Large>,
     /// The memory allocated by the entries in bytes, excluding `places` itself.
     bytes: usize,
@@ -36,7 +37,7 @@ pub(super) enum Large {
 
 const _: () = assert!(size_of::<Large>() == 2 * size_of::<usize>(), "each large entry pays for this size");
 
-/// A key whose value has allocations of its own.
+/// A large entry whose value is a blob or an object, and is therefore allocated separately from the key.
 #[derive(Debug)]
 pub(super) struct Indirect {
     key: Box<[u8]>,
@@ -45,8 +46,8 @@ pub(super) struct Indirect {
 
 #[derive(Debug)]
 enum IndirectValue {
-    /// A value that is shared instead of copied. The box keeps this enum small for entries that hold an object, and its cost is negligible
-    /// compared with the blob.
+    /// A value that is shared instead of copied. The blob is boxed so that this variant does not enlarge the enum for entries that hold an
+    /// object. The box's cost is negligible compared with the size of the blob.
     Blob(Box<Blob>),
     Object(Box<dyn Object>),
 }

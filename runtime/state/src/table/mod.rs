@@ -1,12 +1,12 @@
 //! The key-value table of one core. It consists of a small hash table for each slot, so slots can be moved, counted,
 //! snapshotted and scanned independently.
 //!
-//! No call moves more than [`MOVES_MAX`] entries, regardless of the table's size. To keep that bound, a slot grows by
-//! splitting one segment and shrinks by merging sparse segments. Expired entries are removed one segment at a time, and
-//! cleared data is set aside and freed incrementally.
+//! A slot's entries are stored in segments of up to 64 entries. No call moves more than [`MOVES_MAX`] entries in memory, regardless of the
+//! table's size, so there are no long pauses for rehashing. To keep that bound, a slot grows by splitting one segment and shrinks by
+//! merging sparse segments. Expired entries are removed one segment at a time, and cleared data is set aside and freed incrementally.
 //!
-//! The hash function for lookups gets a random key at startup, because clients choose the table's keys and could
-//! otherwise cause collisions. The order of a scan depends only on the seed and the history of operations.
+//! The hash function for lookups gets a random seed at startup, because clients choose the table's keys and could otherwise cause
+//! collisions. The order of a scan depends only on that seed and on the operations applied to the table so far.
 
 mod accounting;
 mod cache_line;
@@ -98,7 +98,7 @@ pub struct Table {
     /// One segment index for each [`segment_index::Scope`].
     indexes: [SegmentIndex; 2],
     track: Track,
-    /// Decides whether an access increments the frequency counter.
+    /// The random generator that decides whether an access increments the entry's frequency counter.
     rng: Rng,
     /// Cleared slot tables that are waiting to be freed incrementally.
     #[expect(clippy::vec_box, reason = "the tables are boxed already, and clearing must not copy them")]
@@ -112,9 +112,10 @@ pub struct Table {
 }
 
 impl Table {
-    /// Creates an empty table. It allocates nothing until the first insertion, after which each unused slot costs eight
-    /// bytes. The random generator `keys` provides the key of the hash function. It must be seeded by the operating
-    /// system in production, and from the simulation's seed in a simulation.
+    /// Creates an empty table. It allocates nothing until the first insertion. From then on, each unused slot costs eight bytes.
+    ///
+    /// The secret key of the hash function is drawn from the random generator `keys`. That generator must be seeded by the operating system
+    /// in production, and from the simulation's seed in a simulation.
     #[must_use]
     pub fn new(keys: &mut Rng) -> Self {
         let [a, b, c, d] = core::array::from_fn(|_| keys.next_u64());
@@ -135,8 +136,8 @@ impl Table {
         }
     }
 
-    /// Selects whether accesses record recency or frequency. Changing this invalidates the data recorded so far, so
-    /// call it at startup or expect poor eviction choices for a few minutes.
+    /// Selects whether accesses record recency or frequency. Call this at startup. A later change invalidates the usage data recorded so
+    /// far, so eviction makes poor choices for a few minutes.
     pub fn track(&mut self, track: Track) {
         self.track = track;
     }
@@ -158,8 +159,8 @@ impl Table {
         (!segment.record(at).is_expired(now)).then(|| segment.entry(at, self.track, now))
     }
 
-    /// Returns the bytes of a value for modification in place, and marks the entry as used. Returns `None` if the key
-    /// is missing, or if the value is an object or a blob, which may be shared.
+    /// Returns the bytes of a value for modification in place, and marks the entry as used. Returns `None` if the key is missing or if the
+    /// value is an object or a blob. A blob cannot be modified because it may be shared.
     pub fn get_mut(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<&mut [u8]> {
         let (segment, at) = self.find_used(slot, key, now)?;
         of_slot_mut(&mut self.slots, slot)?.segment_mut(segment).value_mut(at)
@@ -214,7 +215,7 @@ impl Table {
         true
     }
 
-    /// Sets the expiry of a key, or removes it if `at` is `None`. Returns `false` if the key is missing or has expired.
+    /// Sets the expiry of a key, or removes the expiry if `at` is `None`. Returns `false` if the key is missing or has expired.
     pub fn expire_at(&mut self, slot: Slot, key: &[u8], at: Option<WallTime>, now: WallTime) -> bool {
         let Some((segment, place)) = self.find_live(slot, key, now) else { return false };
         let deadline = at.map_or(NEVER, WallTime::micros);
@@ -242,11 +243,11 @@ impl Table {
 
     /// Returns the memory used by all entries, in bytes.
     ///
-    /// This is the allocated memory, rounded up to the allocator's size classes, minus half the size of the holes that
-    /// removed entries have left. Subtracting the holes makes every removal lower the result immediately. Resident
-    /// memory is about 4% higher for a table that has only grown, and about 10% higher under constant eviction. The
-    /// slot array takes a further 128 KiB after the first insertion. Cleared entries are not counted, even before
-    /// [`Table::free_some`] frees them.
+    /// The result is the allocated memory, rounded up to the allocator's size classes. A removed entry leaves a hole that is freed only
+    /// later. Half the size of each hole is subtracted, so that every removal lowers the result immediately.
+    ///
+    /// Resident memory is about 4% higher for a table that has only grown, and about 10% higher under constant eviction. The slot array
+    /// takes a further 128 KiB after the first insertion. Cleared entries are not counted, even before [`Table::free_some`] frees them.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
@@ -325,8 +326,7 @@ impl Table {
         match expiry {
             Expiry::Never => NEVER,
             Expiry::Keep => kept,
-            // A time of `u64::MAX` would be mistaken for `NEVER`. That is harmless, because it is about 580,000 years
-            // away.
+            // A time of `u64::MAX` would be mistaken for `NEVER`. That is harmless, because that time is about 580,000 years away.
             Expiry::At(at) => at.micros(),
         }
     }

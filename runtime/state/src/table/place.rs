@@ -55,8 +55,8 @@ impl Table {
         self.mark_used(place.slot, place.segment, place.at(), now)
     }
 
-    /// Sets an entry's idle time if the table tracks recency, or its access counter if the table tracks frequency. The value that the table
-    /// does not track is ignored. The idle time is capped at 97 days.
+    /// Sets an entry's idle time if the table tracks recency, or its access counter if the table tracks frequency. The other argument is
+    /// ignored. The idle time is capped at 97 days.
     pub fn set_usage(
         &mut self,
         place: Place,
@@ -114,7 +114,7 @@ impl Table {
         result
     }
 
-    /// Removes an entry. Returns its value if that is an object, so that the caller can free it in steps.
+    /// Removes an entry. If its value is an object, the object is returned so that the caller can free it in steps.
     pub fn remove_at(&mut self, place: Place) -> Option<Box<dyn Object>> {
         self.take(place.slot, place.segment, place.at()).and_then(Large::into_object)
     }
@@ -163,7 +163,8 @@ impl Table {
         });
     }
 
-    /// Replaces a value and keeps its usage data. Bytes of the same length are overwritten in place.
+    /// Replaces a value and keeps its usage data. If the old and the new value have the same length, the bytes are overwritten in place
+    /// where possible.
     #[inline]
     pub(super) fn replace(
         &mut self,

@@ -61,7 +61,7 @@ pub(super) fn put(table: &mut Table, key: &[u8], content: Content<'_>, expiry: O
     find(table, key).unwrap()
 }
 
-/// The tag, the bytes, the number of elements if it is an object, and the expiry of an entry.
+/// Describes an entry by its type tag, its bytes, its number of elements (for an object only) and its expiry.
 type Description = (u8, Vec<u8>, Option<usize>, Option<WallTime>);
 
 fn describe(table: &Table, key: &[u8]) -> Description {

@@ -1,15 +1,15 @@
 //! Prefetching for batches of lookups.
 //!
-//! A lookup has about three cache misses, and each address depends on the previous load. The misses of one key cannot
-//! overlap, but the CPU can keep about a dozen misses for different keys in flight. Prefetching therefore runs in three
-//! stages across the batch: slot tables, segments and records. Each stage reads only memory that the previous stage
-//! prefetched, so the stage itself rarely waits for memory. Plain loads were tried instead of prefetch instructions,
-//! but they filled the CPU's reorder window after about eight keys and removed only half of the stalls.
+//! A lookup has about three cache misses, and each address depends on the previous load. The misses of one key therefore cannot overlap,
+//! but the CPU can keep about a dozen misses for different keys in flight. To exploit that, prefetching runs in three stages across the
+//! batch: slot tables, segments and records. Each stage reads only memory that the previous stage prefetched, so the stage itself rarely
+//! waits for memory. The stages use prefetch instructions because plain loads fill the CPU's reorder window after about eight keys. In
+//! measurements, plain loads removed only half of the stalls.
 
 use super::segment::Segment;
 use super::{EntryLocation, Table, of_slot};
 
-/// The maximum number of keys prefetched in one batch. Their data fits into a 32 KiB L1 cache.
+/// The maximum number of keys prefetched in one batch. The data of that many keys fits into a 32 KiB L1 cache.
 pub const PREFETCH_MAX: usize = 32;
 
 /// The progress of prefetching a batch: the number of keys that each stage has handled.
@@ -25,14 +25,15 @@ pub struct Warming {
 const LAG: usize = 4;
 
 impl Table {
-    /// Prefetches the memory for lookups of these keys, without changing the table. This pays off from about four keys
-    /// in a table that is larger than the CPU caches. Locations after the first [`PREFETCH_MAX`] are ignored.
+    /// Prefetches the memory for lookups of these keys, without changing the table. Prefetching pays off if the batch has at least about
+    /// four keys and the table is larger than the CPU caches. Locations after the first [`PREFETCH_MAX`] are ignored.
     #[inline]
     pub fn prefetch(&self, locations: &[EntryLocation]) {
         self.warm_rest(locations, Warming::default());
     }
 
-    /// Advances prefetching while a batch is still growing. `locations` holds all keys of the batch so far.
+    /// Advances prefetching while the caller is still adding keys to a batch. `locations` holds all keys of the batch so far. Pass the same
+    /// `warming` to every call for the batch, and finish with `warm_rest`.
     #[inline]
     pub fn warm_along(&self, locations: &[EntryLocation], warming: &mut Warming) {
         let all = locations.len().min(PREFETCH_MAX);

@@ -200,8 +200,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Returns whether an entry is stored inline. The result depends only on the lengths, so adding or removing a deadline
-/// never changes how an entry is stored.
+/// Returns whether a key and a value of these lengths are stored inline, in the record itself. The result depends only on the lengths, so
+/// adding or removing a deadline never changes how an entry is stored.
 pub(super) const fn fits(key_len: usize, value_len: usize) -> bool {
     key_len.saturating_add(value_len) <= RECORD_MAX - HEAD_MAX
 }

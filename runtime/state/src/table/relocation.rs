@@ -1,5 +1,5 @@
-//! Moves heap blocks out of sparsely used allocator pages. It needs only ordinary allocations, and no special allocator
-//! API.
+//! Moves heap blocks out of sparsely used allocator pages. A block is moved by copying it into an ordinary new allocation, so no special
+//! allocator API is needed.
 //!
 //! mimalloc serves each size class from one page until that page is full. A page that has received a copied block
 //! during a pass is therefore full or soon will be, so the blocks in that page need not move. All remaining blocks are
@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 const KIB: usize = 1024;
 
-/// A larger block has an allocator page to itself, so moving it would gain nothing.
+/// A block that is larger than this has an allocator page to itself, so moving it would gain nothing.
 pub(super) const SHARED_PAGE_BLOCK_MAX: usize = 512 * KIB;
 
 /// The smallest allocator page.
 const PAGE_MIN: usize = 64 * KIB;
 
-/// The size of the bitmap of filled pages, in bits. It covers 64 GiB of addresses. Beyond that, several pages share a
-/// bit, so some blocks are not moved although they could be.
+/// The number of bits in `Relocator::filled`, which has one bit per page. The bitmap covers 64 GiB of addresses. In a larger heap, several
+/// pages share a bit, so some blocks are not moved although they could be.
 const PAGE_BITS: usize = 1 << 20;
 
 /// A block costs one unit of work, plus one unit for every `BYTES_PER_WORK` bytes of its size.
@@ -84,8 +84,8 @@ impl Relocator {
         self.relocate(items, bytes, address, |items| super::room::moved(items, items.capacity()));
     }
 
-    /// Replaces `owner` with the result of `copy`, unless its heap block is in a filled page. `bytes` is the size of
-    /// that block.
+    /// Moves the heap block that `owner` holds, by replacing `owner` with the result of `copy`. The block stays where it is if its page has
+    /// already received a copied block in this pass. `bytes` is the size of the block.
     pub(super) fn relocate<T>(
         &mut self,
         owner: &mut T,
@@ -121,7 +121,8 @@ fn page_size(block: usize) -> Option<usize> {
 
 /// Makes the allocator return free pages to the operating system, if they have been free for at least its purge delay.
 ///
-/// mimalloc purges only when it allocates or frees a page, so an idle process would otherwise keep its free pages.
+/// mimalloc returns pages (it calls this purging) only when it allocates or frees a page, so an idle process would otherwise keep its free
+/// pages.
 pub fn purge_free_pages() {
     // Each of these allocations makes mimalloc purge at least a quarter of its arenas, so four allocations cover them
     // all. The allocated memory is never touched.

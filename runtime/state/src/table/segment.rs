@@ -1,11 +1,11 @@
-//! A segment holds up to 64 entries of a slot whose hashes share a prefix.
+//! A segment holds up to 64 entries of one slot. The hashes of these entries all begin with the same bits.
 //!
 //! For each entry, the segment stores one byte of the hash, called the tag, and the offset of the entry's record in the
 //! segment's chunks. A lookup compares eight tags at a time, and reads a record only if its tag matches. A lookup
-//! therefore has two cache misses, for the segment and the record, and a small entry needs no allocation of its own.
+//! therefore has two cache misses, one for the segment and one for the record. A small entry needs no allocation of its own.
 //!
-//! A record leaves a hole when it is removed, or when it grows and is therefore rewritten after the last record. When
-//! the holes add up to more than the contents of the last chunk, the segment is compacted by rewriting its records.
+//! A record leaves a hole when it is removed, or when it grows and is therefore rewritten after the last record. Once the holes add up to
+//! more bytes than are used in the last chunk, closing them would free that chunk. The segment is then compacted by rewriting its records.
 
 mod records;
 mod reshape;
@@ -23,11 +23,11 @@ use super::size_classes::{Footprint, SizeClasses};
 use super::usage::{Track, Usage};
 use machine::WallTime;
 
-/// The number of entries in one group of the index.
+/// A segment's tags and offsets are stored in groups of this many entries.
 const GROUP: usize = 16;
 const GROUPS_MORE: usize = SEGMENT_ENTRIES_MAX / GROUP - 1;
 
-/// A part of the index, with the hash tag and the record offset of each entry.
+/// The tags and the record offsets of `GROUP` consecutive entries.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(C)]
 struct Group {
@@ -35,8 +35,8 @@ struct Group {
     offsets: [u16; GROUP],
 }
 
-/// Up to 64 entries, indexed by hash tag. The fields are declared in the order in which a lookup reads them. The first
-/// cache line ends with the pointer to the first chunk, so a lookup in a small segment needs only that line.
+/// Up to 64 entries, which are found by their tags. The fields are declared in the order in which a lookup reads them. The first cache line
+/// ends with the pointer to the first chunk, so a lookup in a small segment needs only that line.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct Segment {
@@ -45,7 +45,8 @@ pub(super) struct Segment {
     pub(super) depth: u8,
     /// The total size of the holes in bytes.
     hole_bytes: u16,
-    /// The overflow segment. It is needed only if a full segment cannot be split any further.
+    /// The index of this segment's overflow segment, which takes further entries. An overflow segment is needed only if a full segment
+    /// cannot be split any further.
     pub(super) next: Option<core::num::NonZeroU32>,
     first: Group,
     /// The records, with holes.
@@ -112,8 +113,9 @@ impl Segment {
         }
     }
 
-    /// Returns the memory of the segment's allocations and its hint, in bytes. Half the size of the holes is
-    /// subtracted, because compaction is deferred but eviction must see the effect of each removal immediately.
+    /// Returns the memory of the segment's allocations and its hint, in bytes. A removed record's space is not freed until the segment is
+    /// compacted, but eviction must see the effect of each removal immediately to know when to stop. Half the size of the holes is
+    /// therefore subtracted.
     pub(super) fn allocated(&self) -> usize {
         let large_entries = self.large_entries.as_ref().map_or(0, |large_entries| large_entries.allocated());
         let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentName>() };
@@ -196,7 +198,7 @@ impl Segment {
         prefetch_line(&self.more[1]);
     }
 
-    /// Searches the index for `hash` and prefetches the first matching record.
+    /// Prefetches the record of the first entry whose tag matches `hash`.
     #[inline]
     pub(super) fn prefetch_record(&self, hash: u32) {
         if let Some(at) = self.find_by_tag(hash, |_| true) {
@@ -232,7 +234,8 @@ impl Segment {
         }
     }
 
-    /// Returns the entry at a position. Its last use is assumed to be before `now`.
+    /// Returns the entry at a position. A record stores only the low bits of the time of its last use. The full time is reconstructed on
+    /// the assumption that the last use was not after `now`.
     #[inline]
     pub(super) fn entry(&self, at: usize, track: Track, now: WallTime) -> Entry<'_> {
         let record = self.record(at);
@@ -297,8 +300,8 @@ impl Segment {
         true
     }
 
-    /// Tries to overwrite an entry's value and deadline in place, and returns whether it succeeded. The old value must be unshared bytes
-    /// with the same length and type tag, and either both values or neither must have a deadline.
+    /// Tries to overwrite an entry's value and deadline in place, and returns whether it succeeded. It succeeds only if the old value is
+    /// neither a blob nor an object, both values have the same length and type tag, and the change neither adds nor removes a deadline.
     #[inline]
     pub(super) fn overwrite(&mut self, at: usize, content: &Content<'_>, deadline: u64) -> bool {
         let Body::Bytes(value) = &content.body else { return false };
@@ -436,8 +439,7 @@ const LINE: usize = 64;
 
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 
-/// Returns the tag of a hash. The tag is the lowest byte, because the hashes in a segment share their leading bits, so
-/// those bits would not distinguish them.
+/// Returns the tag of a hash. The tag is the lowest byte, because the leading bits are the same for all hashes in a segment.
 const fn tag(hash: u32) -> u8 {
     hash as u8
 }

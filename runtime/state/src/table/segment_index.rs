@@ -1,9 +1,9 @@
 //! The segment index: the list of segments from which random entries are drawn.
 //!
-//! A draw picks a random segment and a random position in it, and retries until the position holds an entry. Every
-//! entry then has the same probability. To limit the retries in a sparse table, segments are listed by level. A
-//! segment's level depends on its number of entries. For a segment on level `n`, a draw picks only among the first
-//! `2^n` positions, and more than a quarter of those positions hold an entry.
+//! A draw picks a random segment and a random position in it, and retries until the position holds an entry. Every entry is then equally
+//! likely to be drawn. To limit the retries in a sparse table, segments are listed by level. A segment's level is roughly the base-2
+//! logarithm of its number of entries. For a segment on level `n`, a draw picks only among the first `2^n` positions, and more than a
+//! quarter of those positions hold an entry.
 
 use crate::slot::Slot;
 use machine::Rng;
@@ -23,7 +23,7 @@ pub(super) const SEGMENT_ENTRIES_MAX: usize = 64;
 /// The memory that one expiry hint uses, in bytes, assuming B-tree nodes that are two thirds full.
 pub(super) const HINT_BYTES: usize = size_of::<(u64, SegmentName)>() * 3 / 2;
 
-/// The entries that an index covers.
+/// Selects which entries a segment index covers: all entries, or only the entries that have an expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
@@ -37,7 +37,7 @@ impl Scope {
 const LEVELS: usize = SEGMENT_ENTRIES_MAX.ilog2() as usize;
 const LEVEL_BITS: u32 = 3;
 
-/// The number of segment names per allocation. It limits how many names are copied when the list grows.
+/// A list of segment names is split into vectors of this many names, so that growing the list never copies more names than this.
 const CHUNK_NAMES: usize = 4096;
 
 /// A segment's level in a [`SegmentIndex`], and its position within that level. Level 0, the default, means that the
@@ -66,7 +66,7 @@ impl Listing {
 /// The segments that have entries of one [`Scope`].
 #[derive(Debug, Default)]
 pub(super) struct SegmentIndex {
-    /// The names on level `n` are at index `n - 1`.
+    /// `levels[n - 1]` lists the segments on level `n`.
     levels: [Names; LEVELS],
 }
 

@@ -25,15 +25,15 @@ const fn class_of(block: usize) -> usize {
     1 + (power - BLOCK_MIN.ilog2()) as usize * 4 + (last_byte >> (power - 2)) % 4
 }
 
-/// The memory of one entry outside the chunks.
+/// The memory that one large entry uses in its own allocations, outside its segment's chunks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Footprint {
-    /// The size in bytes of the heap blocks that hold most of the entry.
+    /// The size in bytes of one of the heap blocks that hold most of the entry. It selects the class in which all `bytes` are counted.
     pub(super) block: usize,
     pub(super) bytes: usize,
 }
 
-/// The bytes of a table's entries outside the chunks, by class.
+/// The memory that a table's large entries use outside the chunks, summed for each size class.
 #[derive(Debug)]
 pub(super) struct SizeClasses {
     turnover: usize,
@@ -69,10 +69,11 @@ impl SizeClasses {
         self.turnover
     }
 
-    /// Returns the size of each class in bytes, given that the whole table uses `total` bytes.
+    /// Returns the memory in each class, in bytes. `total` is the memory of the whole table. The part of `total` that belongs to no other
+    /// class is assigned to `STRUCTURE`.
     pub(super) fn with_structure(&self, total: usize) -> [usize; CLASSES] {
         let mut bytes = self.bytes;
-        // Cleared entries stay in their classes until they are freed, but are no longer part of `total`.
+        // The classes can add up to more than `total`, because they include cleared entries that have not been freed yet.
         bytes[STRUCTURE] = total.saturating_sub(bytes.iter().sum());
         bytes
     }

@@ -1,10 +1,11 @@
 //! The table of one slot. A directory maps the leading bits of a hash to a segment (extendible hashing: Fagin,
 //! Nievergelt, Pippenger, Strong 1979).
 //!
-//! The table grows by splitting one full segment, so no call moves more than 64 entries. Besides those entries, growth
-//! copies only two things. First, the directory is copied when it doubles; it needs only four bytes for about thirty
-//! entries. Second, when a vector of segments grows, its segments (at most 64) are copied, but their records are not. A
-//! small directory is stored inline, which saves a cache miss per lookup.
+//! The table grows by splitting one full segment, so no call moves more than 64 entries. Besides those entries, growth copies only two
+//! things. First, the directory is copied when it doubles. That is cheap, because the directory has only about four bytes per thirty
+//! entries. Second, when a vector of segments grows, its segments (at most 64) are copied, but their records are not.
+//!
+//! A small directory is stored inline, which saves a cache miss per lookup.
 
 use super::cache_line::prefetch_line;
 use super::relocation::Relocator;
@@ -14,14 +15,15 @@ use super::segment_index::SEGMENT_ENTRIES_MAX;
 use super::segment_index::SegmentName;
 use core::num::NonZeroU32;
 
-/// The maximum depth of the directory, which allows 2^24 segments or about 750 million entries per slot. Beyond that, a
-/// full segment gets an overflow segment. The remaining eight hash bits are the tag used within a segment.
+/// The directory is indexed by at most this many leading bits of a hash. The number of bits in use is called its depth. The limit allows
+/// 2^24 segments, or about 750 million entries per slot. Beyond that, a full segment gets an overflow segment. The remaining eight hash
+/// bits are the tag used within a segment.
 const DEPTH_MAX: u8 = 24;
 
-/// The maximum depth of the inline directory, which allows 32 segments or about 1,400 entries.
+/// Up to this depth, the directory is stored inline. That is enough for 32 segments, or about 1,400 entries.
 const NEAR_DEPTH_MAX: u8 = 5;
 
-/// The number of segments per allocation.
+/// Segments are stored in vectors of at most this many segments.
 const CHUNK_SEGMENTS: usize = 64;
 
 /// Sibling segments are merged when they have at most this many entries together. This is half the number of entries at
@@ -136,7 +138,8 @@ impl SlotTable {
         }
     }
 
-    /// Returns the first segment in the chain for `hash` that has room, or the last one if all are full.
+    /// Returns the index of the segment for `hash`, or, if that segment is full, of the first of its overflow segments that has room. If
+    /// all of them are full, returns the index of the last one.
     pub(super) fn open_index(&self, hash: u32) -> u32 {
         let mut index = self.index_of(hash);
         while let Some(next) = self.segment(index).next.filter(|_| self.segment(index).is_full()) {
@@ -261,8 +264,8 @@ impl SlotTable {
         segment
     }
 
-    /// Returns the memory of the table's own structure and its segment names in bytes, excluding the segments'
-    /// allocations.
+    /// Returns the memory of the table's own structure in bytes: the directory, the `Segment` structs and one `SegmentName` per segment for
+    /// the segment index. The memory that the segments allocate for their entries is not included.
     pub(super) fn structure(&self) -> usize {
         let directory = match &self.directory {
             Directory::Near(_) => 0,

@@ -25,7 +25,8 @@ const LOG_FACTOR: u64 = 10;
 
 const SECONDS: u32 = 0xff_ffff;
 
-/// The longest idle time that can be set, in seconds. A longer one would soon wrap around and look recent.
+/// An idle time that a caller sets is capped at this many seconds (97 days). Idle times wrap around after 194 days, so with a longer idle
+/// time the entry would soon look recently used.
 const IDLE_MAX: u64 = SECONDS as u64 / 2;
 
 /// The encoded usage data. With `Track::Recency`, it is the second of the last use, modulo 2^24 (194 days). With

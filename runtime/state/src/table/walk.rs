@@ -25,8 +25,8 @@ pub struct Expired {
 
 impl Table {
     /// Removes entries that have expired at `now`, and passes the slot and key of each to `on_expired`. It visits whole
-    /// segments, of at most [`MOVES_MAX`](super::MOVES_MAX) entries each, until it has examined `budget` entries. If
-    /// any segment is due, at least one is visited.
+    /// segments, of at most [`MOVES_MAX`](super::MOVES_MAX) entries each, until it has examined `budget` entries. Even with a budget of 0,
+    /// one segment is visited if any segment is due for an expiry check.
     pub fn expire_some(
         &mut self,
         now: WallTime,
@@ -62,7 +62,7 @@ impl Table {
         self.hints.earliest()
     }
 
-    /// Visits the unexpired entries of one segment of a slot, at most 64, and returns the cursor for the next call. A
+    /// Visits the unexpired entries of one segment of a slot, and returns the cursor for the next call. A segment has at most 64 entries. A
     /// scan starts with the cursor 0 and is complete when 0 is returned. All cursors are below 2^32.
     ///
     /// An entry that exists for the whole scan is visited exactly once, regardless of changes between calls, and no key
@@ -86,8 +86,8 @@ impl Table {
         }
     }
 
-    /// Visits the unexpired entries that have the slot and hash of `location`. There is almost never more than one, and
-    /// only the segment for that hash is searched.
+    /// Visits the unexpired entries that have the slot and hash of `location`. There is more than one such entry only if the hashes of two
+    /// keys collide, which is very rare. Only the segment for that hash is searched.
     pub fn twins(&self, location: EntryLocation, now: WallTime, mut visit: impl FnMut(Entry<'_>)) {
         let Some(table) = of_slot(&self.slots, location.slot) else { return };
         let mut index = Some(table.index_of(location.hash));
@@ -108,7 +108,7 @@ impl Table {
         Slot::new((from.index() + after) as u16)
     }
 
-    /// Empties a slot, in time proportional to its number of segments. [`Table::free_some`] frees the memory. Returns
+    /// Empties a slot, in time proportional to its number of segments. The memory is freed by later calls of [`Table::free_some`]. Returns
     /// how many entries the slot had.
     pub fn clear_slot(&mut self, slot: Slot) -> usize {
         for segment in 0..of_slot(&self.slots, slot).map_or(0, SlotTable::segments) as u32 {
@@ -121,7 +121,8 @@ impl Table {
     /// segments and large entries. A scan of the slot can continue in the other table.
     ///
     /// # Panics
-    /// Panics if `to` has entries in the slot, or if the tables were created from different random generators.
+    /// Panics if `to` has entries in the slot, or if the two tables hash keys differently. To get the same hash function, create both
+    /// tables from random generators that are in the same state.
     pub fn move_slot(&mut self, slot: Slot, to: &mut Self) {
         assert_eq!(to.slot_len(slot), 0, "the slot is empty in the receiving table");
         if self.clear_slot(slot) == 0 {
@@ -144,7 +145,7 @@ impl Table {
         segments.for_each(|segment| to.register(SegmentName { slot, segment }));
     }
 
-    /// Empties all slots, in O([`Slot::COUNT`]) time. [`Table::free_some`] frees the memory.
+    /// Empties all slots, in O([`Slot::COUNT`]) time. The memory is freed by later calls of [`Table::free_some`].
     pub fn clear(&mut self) {
         self.hints = Hints::default();
         self.indexes = Default::default();
@@ -177,7 +178,8 @@ impl Table {
         !self.pending_free.is_empty()
     }
 
-    /// Sets aside the table of a slot whose segments are no longer registered. Returns how many entries it had.
+    /// Moves a slot's table to `pending_free`, and returns how many entries the slot had. The slot's segments must already have been
+    /// removed from the expiry hints and the segment indexes.
     fn free_later(&mut self, slot: Slot) -> usize {
         let Some(table) = self.slots.get_mut(slot.index()).and_then(Option::take) else { return 0 };
         let len = table.len;

@@ -31,7 +31,8 @@ impl Segment {
         self.write_draft(at, &Draft::outside(tag, place, deadline, used), old)
     }
 
-    /// Writes a record over the old one if it fits there, and otherwise at the end. Returns how many entries moved.
+    /// Writes `draft` as the record for position `at`. It overwrites the old record, which has `old` bytes, if it fits there. Otherwise it
+    /// is written after the last record. Returns how many entries moved.
     pub(super) fn write_draft(&mut self, at: usize, draft: &Draft<'_>, old: usize) -> usize {
         let size = draft.size();
         if size <= old {
@@ -74,8 +75,8 @@ impl Segment {
         moved
     }
 
-    /// Removes an entry, leaving a hole, and moves the last entry to its position. Returns its [`Large`] allocation, if
-    /// any.
+    /// Removes an entry, leaving a hole, and gives its position to the segment's last entry. Returns the removed entry's [`Large`]
+    /// allocation, if it has one.
     pub(super) fn remove_record(&mut self, at: usize, sizes: &mut SizeClasses) -> Option<Large> {
         let record = self.record(at);
         let (size, outside) = (record.size(), record.outside());
