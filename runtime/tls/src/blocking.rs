@@ -14,7 +14,8 @@ pub struct BlockingStream {
 }
 
 impl BlockingStream {
-    /// Performs a TLS handshake with `host` if there are credentials. The socket's timeouts apply to the handshake.
+    /// Wraps a connected socket. If `credentials` is given, this performs a TLS handshake with `host`. Otherwise the connection stays
+    /// unencrypted. The socket's timeouts apply to the handshake.
     ///
     /// # Errors
     /// Fails if the socket fails, or with `InvalidData` if the handshake is refused.

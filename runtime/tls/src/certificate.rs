@@ -10,7 +10,7 @@ use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Expiry {
-    /// The file, as the configuration names it.
+    /// The path of the file, as given in the configuration.
     pub file: PathBuf,
     /// The end of the validity period, in seconds since 1970.
     pub unix_seconds: i64,

@@ -1,6 +1,6 @@
 //! The certificate authority for a cluster that has a cluster key but no certificate files. Every node derives the same
 //! Ed25519 CA key from the cluster key, generates its own key pair, and signs its own certificate with the CA key.
-//! Nothing is stored. The certificates are valid from 1975 to 4096, so a wrong clock cannot break a link.
+//! Nothing is stored. The certificates are valid from 1975 to 4096, so a wrong clock cannot prevent two nodes from connecting.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519};
 use reactor::ClusterKey;

@@ -7,35 +7,38 @@ use std::path::{Path, PathBuf};
 
 /// The TLS settings of a process. All files are in PEM format, and are reloaded on SIGHUP or when they change.
 ///
-/// The default has no certificate, so it can only dial servers that the operating system trusts.
+/// With the default settings, the process has no certificate and cannot accept TLS connections. It can only connect to servers whose
+/// certificates the operating system trusts.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TlsConfig {
-    /// The certificates of listeners. A client gets the one that matches its requested host name, or else the first.
+    /// The certificates that listeners present. A client receives the certificate that matches the host name it requests (SNI), or the
+    /// first certificate if none matches.
     pub certificates: Vec<CertificateFiles>,
-    /// Further certificates of listeners, which take precedence for their host names. The set may still be empty.
+    /// Listener certificates that the program adds and replaces while it runs. For the same host name, they take precedence over
+    /// `certificates`. The set may be empty at startup.
     pub managed: Option<ManagedCertificates>,
     /// A file or directory of certificate authorities. If set, clients must present a certificate that one of them issued.
     pub client_ca: Option<PathBuf>,
-    /// Whether clients without a certificate are accepted despite `client_ca`. They have no identity.
+    /// Whether clients without a certificate are accepted even though `client_ca` is set. The TLS session of such a client has no identity.
     pub is_client_certificate_optional: bool,
     /// The application protocols (ALPN) of listeners, in order of preference. If the list is not empty, a client that
     /// offers only other protocols is refused.
     pub protocols: Vec<String>,
     /// The TLS versions that are allowed for accepted and outgoing connections.
     pub versions: TlsVersions,
-    /// The maximum number of clients whose handshake is incomplete, divided evenly among the cores. At the limit, a new
-    /// client replaces the oldest one. The default is 10,000.
+    /// The maximum number of clients whose handshake is incomplete, divided evenly among the cores. At the limit, the client with the
+    /// oldest incomplete handshake is disconnected to make room for a new client. The default is 10,000.
     pub handshakes_max: usize,
     /// The settings of outgoing connections, or `None` if the program dials no TLS server.
     pub dial: Option<DialConfig>,
     /// The certificates of links between nodes.
     pub links: Option<LinkConfig>,
-    /// Whether plain links are accepted as well. It has no effect without `links`.
+    /// Whether links between nodes may also be unencrypted. This setting has no effect unless `links` is set.
     pub link_tls: LinkTls,
 }
 
-/// The files of a certificate and its private key. Both may be the same file.
+/// The paths of a certificate chain and its private key. Both paths may refer to the same file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
     pub(crate) chain: PathBuf,
@@ -63,7 +66,7 @@ pub struct DialConfig {
     pub ca: Option<PathBuf>,
     /// The certificate to present if a server asks for one.
     pub certificate: Option<CertificateFiles>,
-    /// A name that replaces the server name of every dial.
+    /// If set, every outgoing connection requests and verifies this server name, instead of the name given in its dial.
     pub server_name: Option<String>,
     /// Whether any server certificate is accepted. Anyone on the network path can then read and change the traffic.
     pub skips_verification: bool,
@@ -79,7 +82,8 @@ pub enum LinkConfig {
     Key(ClusterKey),
     /// The operator provides the certificates.
     Files {
-        /// The cluster's certificate authority. It must issue certificates only to nodes.
+        /// The cluster's certificate authority. It must issue certificates only to nodes, because any certificate that it has issued is
+        /// accepted as a node's.
         ca: PathBuf,
         /// This node's certificate.
         certificate: CertificateFiles,
@@ -95,7 +99,7 @@ impl CertificateFiles {
 }
 
 impl TlsConfig {
-    /// Returns the default settings with one [certificate](CertificateFiles::new) for listeners.
+    /// Returns the default settings, with one [certificate](CertificateFiles::new) for listeners to present.
     pub fn with_certificate(chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self { certificates: vec![CertificateFiles::new(chain, key)], ..Self::default() }
     }
@@ -105,7 +109,7 @@ impl TlsConfig {
         !self.certificates.is_empty() || self.managed.is_some()
     }
 
-    /// Returns every file and directory that these settings name.
+    /// Returns every file and directory that these settings refer to.
     #[must_use]
     pub fn paths(&self) -> Vec<&Path> {
         let mut certificates: Vec<&CertificateFiles> = self.certificates.iter().collect();

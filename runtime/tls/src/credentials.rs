@@ -23,10 +23,12 @@ pub struct Credentials {
 #[derive(Debug)]
 struct State {
     loaded: Arc<Loaded>,
-    /// The state of the files before the last attempt to read them.
+    /// The stamp of each file, taken just before the last attempt to read the files. A different stamp shows that the file has changed
+    /// since then.
     stamps: Vec<Option<Stamp>>,
-    /// The error of the last reload. It is reported only if the files are still unchanged at the next check. A
-    /// certificate and its key are replaced one after the other, so a brief mismatch is normal.
+    /// The error of the last reload, if it has not been reported yet. A certificate and its key are replaced one after the other, so a
+    /// reload between the two replacements fails harmlessly. The error is therefore reported only if the files are still unchanged at the
+    /// next check.
     unreported: Option<String>,
     reloads: u64,
     failed_reloads: u64,
@@ -45,7 +47,7 @@ fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
 }
 
 impl Credentials {
-    /// Reads the files.
+    /// Loads the certificates and keys from the files that `config` refers to.
     ///
     /// # Errors
     /// Returns a sentence that names the unusable file and its problem.
@@ -65,8 +67,8 @@ impl Credentials {
         }))
     }
 
-    /// Replaces the settings for new connections. A change to `handshakes_max` has no effect. Call it on the main thread,
-    /// which also performs the reloads.
+    /// Replaces the settings for new connections. A change to `handshakes_max` has no effect. Call this method on the main thread. Reloads
+    /// run on that thread too, and a concurrent reload could restore the previous settings.
     ///
     /// # Errors
     /// Fails like [`load`](Self::load). The previous settings then stay in use.
@@ -84,7 +86,8 @@ impl Credentials {
         self.loaded().expiries.clone()
     }
 
-    /// Returns each host name, wildcard and IP address in the listeners' certificate files, with its expiry.
+    /// Returns each host name, wildcard and IP address in the listeners' certificate files, together with the expiry of the certificate
+    /// that lists it.
     #[must_use]
     pub fn hosts(&self) -> Vec<(String, Expiry)> {
         self.loaded().hosts.clone()

@@ -1,8 +1,7 @@
-//! TLS 1.2 and 1.3 for the reactor, on rustls.
+//! TLS 1.2 and 1.3 for the reactor, implemented with rustls.
 //!
-//! A [`TlsConfig`] names the PEM files of a process. [`Credentials`] loads them, reloads them when they change, and
-//! creates the TLS state of each connection. A connection keeps the certificates with which it began, so a reload
-//! disturbs no connection.
+//! A [`TlsConfig`] lists the PEM files of a process. [`Credentials`] loads them, reloads them when they change, and creates the TLS state
+//! of each connection. A connection keeps the certificates with which it began, so a reload does not affect open connections.
 
 #![forbid(unsafe_code)]
 

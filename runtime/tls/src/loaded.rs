@@ -84,7 +84,8 @@ impl Loader {
         };
         let mut server = self.server(config.versions, verifier, Resolver::new(keys, config.managed.clone()));
         server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
-        // All cores share these ticket keys. A reload replaces them, so the clients of a removed CA cannot resume sessions.
+        // All cores share these keys for session tickets. A reload replaces the keys, which invalidates all tickets. Otherwise, a client
+        // whose CA has been removed could still resume its session.
         server.ticketer =
             aws_lc_rs::Ticketer::new().map_err(|error| format!("cannot create ticket keys: {error}"))?;
         server.send_tls13_tickets = 1;
@@ -133,7 +134,7 @@ impl Loader {
         Ok((server.into(), self.client(TlsVersions::Tls13, of_servers, Some(key)).into()))
     }
 
-    /// Returns a configuration that resumes no sessions.
+    /// Returns a server configuration with session resumption disabled. `accept` then enables session tickets for listeners.
     fn server(
         &self,
         versions: TlsVersions,
@@ -179,7 +180,8 @@ impl Loader {
         Ok(Authorities::new(listed, &self.crypto))
     }
 
-    /// Records the latest expiry of the certificates, because a bundle often keeps an old authority beside its successor.
+    /// Records when the certificates in `file` expire. If there are several, the latest expiry is recorded, because a CA bundle often keeps
+    /// an old authority beside its successor.
     fn record_expiry(&mut self, file: &Path, certificates: &[impl AsRef<[u8]>]) {
         if self.expiries.iter().all(|expiry| expiry.file != file) {
             let parsed = certificates.iter().filter_map(|der| certificate::parse(der.as_ref()).ok());

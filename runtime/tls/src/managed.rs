@@ -24,7 +24,7 @@ impl HostCertificate {
     /// Reads a PEM file that holds both the chain and the key. `host` must be in lower case.
     ///
     /// # Errors
-    /// Returns a sentence that names the file if it is unusable, or if the certificate does not list `host`.
+    /// Fails if the file is unusable, or if the certificate does not list `host`. The error is a sentence that includes the file's path.
     pub fn read(host: &str, file: &Path) -> Result<Self, String> {
         let key = Arc::new(pem::read_certified_key(file, file)?);
         let parsed = certificate::parse(&key.cert[0])

@@ -34,7 +34,7 @@ pub(crate) fn read_certified_key(chain_file: &Path, key_file: &Path) -> Result<C
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Reads the certificates of a file, or of all PEM files in a directory. Returns at least one.
+/// Reads the certificates of a file, or of all PEM files in a directory. Fails if there is no certificate.
 pub(crate) fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let Ok(entries) = path.read_dir() else { return read_certificates(path) };
     let files = entries.flatten().map(|entry| entry.path()).filter(|file| file.is_file());

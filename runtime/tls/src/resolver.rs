@@ -9,8 +9,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 thread_local! {
-    /// The host name in the hello that this thread has just processed. The unbuffered connections of rustls reveal it
-    /// only to the resolver.
+    /// The host name in the ClientHello that this thread has just processed. The unbuffered API of rustls passes that name only to the
+    /// resolver, so the resolver stores it here for the connection to take.
     static REQUESTED_NAME: Cell<Option<Box<str>>> = const { Cell::new(None) };
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn take_requested_name() -> Option<Box<str>> {
 #[derive(Debug)]
 pub(crate) struct Resolver {
     all: Vec<Arc<CertifiedKey>>,
-    /// The certificates for each name. The key of the wildcard `*.example.com` is `.example.com`.
+    /// The certificates for each host name. A wildcard such as `*.example.com` is stored as `.example.com`.
     by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
     managed: Option<ManagedCertificates>,
 }

@@ -1,4 +1,4 @@
-//! The TLS state of one connection, on the unbuffered interface of rustls.
+//! The TLS state of one connection, implemented with the unbuffered API of rustls.
 //!
 //! Complete records are decrypted in the reactor's receive buffer. Only an incomplete record is kept, and its memory is
 //! freed when the rest arrives, so an idle connection has no buffers.
@@ -16,10 +16,11 @@ use rustls::unbuffered::{
 use rustls::{ClientConfig, CommonState, Error, HandshakeKind, ServerConfig};
 use std::sync::Arc;
 
-/// The maximum number of bytes of incomplete input to buffer. A record has at most 18 KiB, but a handshake
+/// The connection fails if more than this many bytes of incomplete input must be buffered. A record has at most 18 KiB, but a handshake
 /// message of up to 64 KiB may span many records.
 const INCOMPLETE_MAX: usize = 80 * 1024;
-/// The space that is reserved for the headers and tags of one call's records. It is enough for four records.
+/// When plaintext is encrypted, this many extra bytes are reserved for record headers and authentication tags. That is enough for four
+/// records. If more space is needed, the buffer is enlarged and the encryption is retried.
 const OVERHEAD_ESTIMATE: usize = 128;
 
 pub(crate) fn server(config: Arc<ServerConfig>) -> Result<Box<dyn Stream>, String> {
@@ -209,7 +210,8 @@ impl<E: Endpoint> RustlsStream<E> {
     }
 }
 
-/// Appends a record of the handshake, or an alert. Encoding into an empty buffer returns the record's size.
+/// Appends a handshake record or an alert to `records`. The first call of `data.encode` has an empty buffer and only serves to learn the
+/// record's size.
 fn encode<Data>(mut data: EncodeTlsData<'_, Data>, records: &mut Vec<u8>) {
     if let Err(EncodeError::InsufficientSize(needed)) = data.encode(&mut []) {
         let start = records.len();

@@ -3,8 +3,9 @@
 //! rustls verifies chains by the rules of the public web. Those rules refuse two kinds of certificates that the usual
 //! `openssl` commands create, and that OpenSSL accepts. This module accepts them too:
 //!
-//! - A certificate that is itself listed as an authority, such as a self-signed one from `openssl req -x509`.
-//! - A version 1 certificate, as `openssl x509 -req` creates without extensions, if a listed authority signed it directly.
+//! - A certificate that is itself listed among the trusted authorities, such as a self-signed one from `openssl req -x509`.
+//! - An X.509 version 1 certificate that a listed authority has signed directly. `openssl x509 -req` creates such a certificate when it is
+//!   given no extensions.
 
 use crate::certificate::{self, check_validity};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -100,8 +101,8 @@ impl Authorities {
     }
 }
 
-/// Returns whether a listed certificate is an authority that has not expired. If it is not, it can identify only its
-/// own holder, and certificates that it has signed are not trusted.
+/// Returns whether a listed certificate is an authority that has not expired. Any other listed certificate is accepted only when a peer
+/// presents that very certificate. Certificates that were signed with it are not trusted.
 fn may_issue(listed: &X509Certificate<'_>) -> bool {
     let is_authority = listed.basic_constraints().is_ok_and(|constraints| match constraints {
         Some(constraints) => constraints.value.ca,
@@ -200,9 +201,9 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     authorities: Arc<Authorities>,
-    /// `None` if none of the listed certificates may issue others.
+    /// The verifier of rustls for ordinary certificate chains. It is `None` if none of the listed certificates may issue others.
     chains: Option<Arc<dyn ClientCertVerifier>>,
-    /// The subjects of the listed certificates, by which a client chooses among its own certificates.
+    /// The subjects of the listed certificates. They are sent to the client, which uses them to choose the certificate to present.
     hints: Vec<DistinguishedName>,
     is_optional: bool,
 }
@@ -246,7 +247,8 @@ impl ClientCertVerifier for ClientVerifier {
     signature_methods!();
 }
 
-/// Verifies a node's own certificate chain as the other nodes would, both as a client's and as a server's.
+/// Verifies a node's own certificate chain as the other nodes would. A node can be either end of a link, so the chain must be valid both as
+/// a client certificate and as a server certificate.
 pub(crate) fn verify_both_roles(
     chain: &[CertificateDer<'_>],
     of_clients: &ClientVerifier,
@@ -257,7 +259,7 @@ pub(crate) fn verify_both_roles(
     of_servers.verify_server_cert(own, intermediates, &link_server_name(), &[], UnixTime::now()).map(drop)
 }
 
-/// rustls requires a server name, although links do not check it.
+/// Returns a placeholder server name for links between nodes. rustls requires a name, although links do not check it.
 pub(crate) fn link_server_name() -> ServerName<'static> {
     IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()
 }

@@ -1,11 +1,12 @@
-//! A program that never calls `Runtime::tls` makes HTTP and HTTPS requests to Python's HTTP server.
+//! Tests that a program can make HTTP and HTTPS requests without configuring TLS through `Runtime::tls`. The requests go to Python's HTTP
+//! server.
 
 use ringwise::http::client::{ClientError, ClientErrorKind, ClientRequest, ClientResponse, HttpClient};
 use ringwise::prelude::*;
 use std::process::Command;
 
-/// Starts a plain and a TLS echo server, and runs its arguments as the client. `SSL_CERT_FILE` replaces the operating
-/// system's authorities for that process.
+/// A Python script that starts two echo servers, one plain and one with TLS. It then runs the client, whose command line is given in the
+/// script's arguments. `SSL_CERT_FILE` makes the client trust the server's certificate instead of the operating system's authorities.
 const SERVERS: &str = r#"
 import http.server, os, ssl, subprocess, sys, threading
 

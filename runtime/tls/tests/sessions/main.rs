@@ -1,4 +1,4 @@
-//! A service learns the result of its handshakes, on real sockets and in the simulator.
+//! Tests that a service learns the results of its TLS handshakes, both on real sockets and in the simulator.
 
 mod https;
 
@@ -14,7 +14,7 @@ struct Mirror {
     events: Vec<String>,
 }
 
-/// The server name to dial, and the address of another server.
+/// The TLS server name to request, and the address to dial. If the address is `None`, the service dials its own listener.
 type Config = (&'static str, Option<SocketAddr>);
 
 const SUCCESS: [&str; 3] = ["Some(\"node0\") opened by node0", "None opened by node0", "received early"];
@@ -67,7 +67,7 @@ impl Service for Mirror {
 }
 
 impl Mirror {
-    /// Ends a real run. A simulated node stays alive, so that the test can inspect it.
+    /// Stops the service if it runs on real sockets. A simulated node stays alive, so that the test can inspect it.
     fn finish(&self, cx: &mut impl Context<Message = ()>) {
         if cx.shard().node == REAL_NODE {
             cx.shutdown_complete();
