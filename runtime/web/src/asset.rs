@@ -18,7 +18,7 @@ pub struct Asset {
 const TAG_LENGTH: usize = 18;
 
 impl Asset {
-    /// Creates an asset. In a constant, the ETag is computed at compile time.
+    /// Creates an asset. If the asset is declared as a `const`, its ETag is computed at compile time.
     #[must_use]
     pub const fn new(path: &'static str, media: &'static str, bytes: &'static [u8]) -> Self {
         Self { path, media, bytes, tag: tag(fingerprint(bytes)) }

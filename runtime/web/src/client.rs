@@ -1,10 +1,10 @@
 //! An HTTP/1.1 client for one core of a service, with host names, TLS, pooled connections, timeouts and size limits.
 //!
-//! A service owns one [`HttpClient`], gives it [`ClientRequest`]s, forwards the events of its connections, and takes the
-//! results from [`HttpClient::finished`]. All I/O goes through the context, so the client also runs in the simulator.
+//! A service owns one [`HttpClient`] and gives it [`ClientRequest`]s. The service forwards connection and timer events to the client, and
+//! takes the results from [`HttpClient::finished`]. All I/O goes through the context, so the client also runs in the simulator.
 //!
-//! The client does not follow redirects, decompress bodies, store cookies or use proxies. It connects to any host that
-//! a URL names, including hosts of the local network, so check URLs that come from users.
+//! The client does not follow redirects, decompress bodies, store cookies or use proxies. It connects to whichever host is in the URL, even
+//! a host on the local network. Validate any URL that comes from a user, or that user can reach internal servers through the service.
 //!
 //! Code that manages its own connection, for example to read an endless response, can use [`ClientRequest::to_bytes`]
 //! and [`ResponseDecoder`].

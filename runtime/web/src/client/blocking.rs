@@ -7,11 +7,12 @@ use super::request::ClientRequest;
 use machine::{DisconnectReason, Input, Instant};
 use std::io::{self, ErrorKind, Read, Write};
 
-/// The maximum number of bytes in one read from the stream, and therefore in the buffered part of the body.
+/// One read from the stream takes at most this many bytes. The next read happens only after the caller has consumed the buffered body, so
+/// this also limits how much of the body is buffered.
 const READ_MAX: usize = 16 * 1024;
 
-/// A response whose body is streamed through [`Read`]. A truncated body causes `UnexpectedEof`. The caller sets the
-/// stream's timeouts, and limits how much it reads.
+/// A response whose body is streamed through [`Read`]. A truncated body causes `UnexpectedEof`. This type has no timeout and no limit on
+/// the body's size, so the caller must set the stream's timeouts and limit how much it reads.
 #[derive(Debug)]
 pub struct BlockingResponse<S> {
     stream: S,
@@ -21,7 +22,8 @@ pub struct BlockingResponse<S> {
 }
 
 impl<S: Read + Write> BlockingResponse<S> {
-    /// Sends the only request of a connection, and reads the head of the response.
+    /// Sends a request and reads the head of the response. The request has `Connection: close`, so the stream cannot be used for another
+    /// request.
     ///
     /// # Errors
     /// Returns `InvalidInput` for an invalid request. Also fails if the stream fails or the response is malformed.

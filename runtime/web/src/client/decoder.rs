@@ -64,7 +64,8 @@ impl ResponseDecoder {
     /// Handles the end of the connection. Pass `Closed` if the server has shut down its write side.
     ///
     /// # Errors
-    /// Fails if the response is incomplete. A body without a length is complete only if the reason is `Closed`.
+    /// Fails if the response is incomplete. A body that has neither a Content-Length nor chunked framing ends with the connection, and
+    /// counts as complete only if `reason` is `Closed`.
     pub fn end(&mut self, reason: DisconnectReason) -> Result<(), ClientError> {
         let is_complete =
             |body: &mut Body| body.is_done() || (reason == DisconnectReason::Closed && body.end().is_ok());

@@ -17,24 +17,25 @@ pub struct ClientError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientErrorKind {
-    /// The request has the described mistake, and was not sent.
+    /// The request is invalid and was not sent. The string describes the mistake.
     InvalidRequest(String),
     /// Too many requests are unfinished, so this request was not sent.
     Overloaded,
-    /// No connection could be established. The reason is `Untrusted` if TLS has failed. A POST or PATCH was not sent,
-    /// but an idempotent request may have been sent on a reused connection before this attempt.
+    /// No connection could be established. The reason is `Untrusted` if TLS has failed. A POST or PATCH that fails in this way was never
+    /// sent. An idempotent request may have been sent once: if it was sent on a reused connection that then ended, this error comes from
+    /// the retry.
     Connect(DisconnectReason),
     /// The connection ended before the response was complete. The server may have processed the request.
     Disconnected(DisconnectReason),
     /// The response was not complete within this time. The server may have processed the request.
     TimedOut(Duration),
-    /// The response is not valid HTTP, or its head is too large. Contains the violated rule.
+    /// The response is not valid HTTP, or its head is too large. The string describes the rule that the response violates.
     InvalidResponse(String),
     /// The body of the response exceeds this number of bytes.
     BodyTooLarge(usize),
     /// [`error_for_status`](super::ClientResponse::error_for_status) found this status.
     Status(u16),
-    /// [`json`](super::ClientResponse::json) failed for the described reason.
+    /// [`json`](super::ClientResponse::json) failed. The string gives the reason.
     Json(String),
 }
 

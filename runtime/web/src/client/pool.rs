@@ -1,7 +1,7 @@
 //! Assigns requests to connections, and enforces their deadlines.
 //!
-//! A connection carries one request at a time. It is reused only if the whole request was written and the input ended
-//! exactly with the response. Requests wait only while their origin has no idle connection and may not open another.
+//! A connection carries one request at a time. It is reused only if the whole request was written and no extra bytes followed the response.
+//! A request waits only if its origin (scheme, host and port) has no idle connection and has reached `origin_connections_max`.
 
 use super::config::ClientConfig;
 use super::decoder::ResponseDecoder;
@@ -14,17 +14,17 @@ use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Instant, Metrics, TimerId, Tls};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The maximum number of requests that time out in one event. The rest are handled by the next event.
+/// One timer event fails at most this many requests whose deadlines have passed. The next timer event handles the rest.
 const DUE_MAX: usize = 64;
 
-/// One in this many of the `requests_max` places is reserved for requests that need not wait. Otherwise, the queues of a
-/// few slow origins could make the requests to all other origins fail.
+/// The last `requests_max / RESERVE_DIVISOR` requests below the limit are admitted only if they need not wait for a connection. Otherwise,
+/// the queues of a few slow origins could make the requests to all other origins fail.
 const RESERVE_DIVISOR: usize = 4;
 
 /// The number of a request. Numbers increase in the order of sending.
 type ExchangeId = u64;
 
-/// Requests may share connections if they have the same origin.
+/// The server that a request goes to. Requests with the same origin can reuse each other's connections.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Origin {
     address: Address,
@@ -72,8 +72,8 @@ struct Counts {
 
 /// The HTTP client of one core. `T` is a tag of the service's choice, which is returned with the request's result.
 ///
-/// The service forwards each event to the method of the same name. These methods ignore connections that the client
-/// does not [own](Self::owns). After forwarding an event, and after [`send`](Self::send), the service calls
+/// The service forwards each of its events (`on_open`, `on_bytes` and so on) to the client's method of the same name. These methods ignore
+/// connections that the client does not [own](Self::owns). After forwarding an event, and after [`send`](Self::send), the service calls
 /// [`finished`](Self::finished) until it returns `None`.
 ///
 /// A server may close an idle connection just as the client reuses it. If no byte of the response has arrived, an
@@ -110,8 +110,8 @@ impl<T> HttpClient<T> {
         }
     }
 
-    /// Starts a request, which has exactly one result unless it is cancelled. If the request is invalid or the client
-    /// is overloaded, the result is available immediately, and no event follows.
+    /// Starts a request. Unless the request is cancelled, `finished` returns exactly one result for it. If the request is invalid or the
+    /// client is overloaded, that result is available immediately and no event announces it, so call `finished` after this method.
     pub fn send(&mut self, mut request: ClientRequest, tag: T, cx: &mut impl Context) {
         self.counts.requests += 1;
         let id = self.counts.requests;
@@ -151,7 +151,7 @@ impl<T> HttpClient<T> {
         self.finished.pop_front()
     }
 
-    /// Cancels the requests whose tags match, and discards their results. The server may still process a request that
+    /// Cancels the requests for whose tags `matches` returns true, and discards their results. The server may still process a request that
     /// was already sent. The cost is linear in the number of requests.
     pub fn cancel(&mut self, mut matches: impl FnMut(&T) -> bool, cx: &mut impl Context) {
         self.finished.retain(|(tag, _)| !matches(tag));
@@ -163,13 +163,13 @@ impl<T> HttpClient<T> {
         }
     }
 
-    /// Returns the number of requests whose results have not been taken.
+    /// Returns the number of requests that are unfinished or whose results `finished` has not returned yet.
     #[must_use]
     pub fn len(&self) -> usize {
         self.exchanges.len() + self.finished.len()
     }
 
-    /// Returns whether the results of all requests have been taken.
+    /// Returns whether all requests have ended and `finished` has returned all their results.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -221,7 +221,7 @@ impl<T> HttpClient<T> {
         input.consume(input.bytes().len());
     }
 
-    /// Handles the end of a server's output.
+    /// Handles a connection whose server has shut down its write side.
     pub fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
         self.on_close(conn, DisconnectReason::Closed, cx);
     }
@@ -390,7 +390,7 @@ impl<T> HttpClient<T> {
         exchange
     }
 
-    /// Closes the idle connections that have expired, and the oldest beyond `count_max`.
+    /// Closes the idle connections that have expired, and then the oldest idle connections until at most `count_max` remain.
     fn trim_idle(&mut self, count_max: usize, cx: &mut impl Context) {
         while let Some(&(until, conn)) = self.idle_deadlines.first()
             && (until <= cx.now() || self.idle_deadlines.len() > count_max)
