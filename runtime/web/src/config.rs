@@ -8,10 +8,10 @@ use core::fmt::Write as _;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
 
-/// Formats the body of an error response from a status and a message, and returns its media type.
+/// Formats the body of an error response from a status and a message, and returns the media type of that body.
 pub type Refusal = fn(status: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str;
 
-/// Formats the JSON for `/live` from the metrics of all cores, indexed by core.
+/// Formats the JSON of a `/live` event. `cores` holds the metrics of all cores, indexed by core number.
 pub type View = fn(now: Now, cores: &[Metrics], into: &mut String);
 
 /// The configuration of an HTTP server. By default, it serves only `/healthz`, `/metrics`, `/live` and the page kit
@@ -30,8 +30,8 @@ pub struct HttpConfig {
     pub watched: Watched,
     /// Formats the events of `/live`.
     pub view: View,
-    /// Other origins, such as `http://localhost:3000`, whose pages may change state, open WebSockets and read
-    /// responses. The server's own pages may always do these things.
+    /// The trusted origins, such as `http://localhost:3000`. Pages from these origins may send requests that change
+    /// state, open WebSockets and read responses. The server's own pages may always do these things.
     pub origins: Vec<Box<str>>,
     /// The server's host names, in addition to `localhost` and IP addresses. Requests for other hosts are refused.
     pub host_names: Vec<Box<str>>,
@@ -43,7 +43,7 @@ pub enum Watched {
     /// The server provides `/metrics`, `/healthz` and `/live`.
     #[default]
     Here,
-    /// The server leaves these paths to the service.
+    /// The server does not provide `/metrics`, `/healthz` and `/live`. The service may define its own routes for them.
     Elsewhere,
 }
 
@@ -62,7 +62,7 @@ impl Default for HttpConfig {
     }
 }
 
-/// Formats an error response as the plain message.
+/// Formats the body of an error response as plain text: the message and a newline.
 pub fn plain(_: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str {
     into.extend_from_slice(sentence.as_bytes());
     into.push(b'\n');

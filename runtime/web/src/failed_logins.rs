@@ -7,7 +7,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 /// The failure count of a source is reset this long after the first failure.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
-/// The maximum number of sources. At the limit, the half with the fewest failures is forgotten.
+/// The maximum number of sources that are tracked. When the table is full, only the half of the sources with the most
+/// failures is kept.
 pub(crate) const SOURCES_MAX: usize = 8192;
 
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +17,8 @@ struct Window {
     end: Instant,
 }
 
-/// The failed logins of the last minute, for up to 8,192 sources. A source `K` should include the client's [`login_network`].
+/// Counts the failed logins of the last minute for each of up to 8,192 sources. The key `K` identifies a source of
+/// logins, and should include the client's [`login_network`].
 #[derive(Clone, Debug)]
 pub struct FailedLogins<K>(BTreeMap<K, Window>);
 
@@ -27,8 +29,8 @@ impl<K> Default for FailedLogins<K> {
 }
 
 impl<K: Copy + Ord> FailedLogins<K> {
-    /// Returns how long a source must wait, if it has failed `failures_max` times. If `failures_max` is 0, there is no
-    /// limit.
+    /// If a source has failed at least `failures_max` times, returns how long it must wait before its next login.
+    /// Otherwise, returns `None`. If `failures_max` is 0, there is no limit.
     #[must_use]
     pub fn lockout(&self, source: K, failures_max: u32, now: Instant) -> Option<Duration> {
         let window = self.0.get(&source)?;
@@ -52,8 +54,8 @@ impl<K: Copy + Ord> FailedLogins<K> {
     }
 }
 
-/// Returns an IPv4 address unchanged. For an IPv6 address, returns its /64 network, because a single host can use every
-/// address in that network.
+/// Returns the address under which a client's failed logins are counted. An IPv4 address is returned unchanged. An IPv6
+/// address is reduced to its /64 network, because a single host can use every address in that network.
 #[must_use]
 pub fn login_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {

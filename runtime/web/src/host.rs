@@ -17,16 +17,16 @@ pub fn is_own_host(head: &RequestHead<'_>, names: &[Box<str>]) -> bool {
         || (head.host.is_some_and(|host| !name_of(host).contains('.')) && !is_from_browser(head))
 }
 
-/// Returns whether the request has any header that identifies a browser. Every browser sends at least one of them.
-/// `Accept-Language: *` does not count, because Node.js sends it.
+/// Returns whether the request has a header that is typical of browsers. Every browser sends at least one of the
+/// headers that are checked here. `Accept-Language: *` does not count, because Node.js sends it.
 pub(crate) fn is_from_browser(head: &RequestHead<'_>) -> bool {
     ["origin", "referer", "sec-fetch-site"].iter().any(|name| head.fields.get(name).is_some())
         || head.fields.get("accept-language").is_some_and(|languages| languages != b"*")
         || head.fields.get("user-agent").is_some_and(|agent| agent.starts_with(b"Mozilla/"))
 }
 
-/// Accepts the configured names, `localhost` and its subdomains, and IP addresses. Also accepts a missing host, because
-/// browsers always send one, so such a request cannot be a rebinding attack.
+/// Accepts the configured names, `localhost` and its subdomains, and IP addresses. Also accepts a request without a
+/// host. Browsers always send a host, so such a request cannot be a rebinding attack.
 fn is_own_name(host: Option<&str>, names: &[Box<str>]) -> bool {
     let name = host.map_or("", name_of);
     name.is_empty()
@@ -47,7 +47,7 @@ pub fn misdirected(host: Option<&str>) -> String {
     format!("{name} is not a name of this server; to allow it, {advice}")
 }
 
-/// The status of a request for another host (RFC 9110, section 15.5.20).
+/// The status with which a request for an unknown host is refused (RFC 9110, section 15.5.20).
 pub const MISDIRECTED: u16 = 421;
 
 /// Removes the port and a trailing dot from a host.

@@ -4,8 +4,8 @@
 //! order and enforces limits and timeouts. Like a service, the server only reacts to events and does all I/O through a
 //! context, so it runs unchanged in the simulator.
 //!
-//! A service owns one [`HttpServer`], forwards each connection event to the method of the same name, and responds to
-//! the requests that the server returns:
+//! A service owns one [`HttpServer`], forwards each connection event, such as `on_bytes`, to the server's method of the
+//! same name, and responds to the requests that the server returns:
 //!
 //! ```
 //! # use machine::{ConnId, Context, Input};
@@ -36,8 +36,8 @@
 //! Cross-site requests are refused for every route that is not marked [`Route::read_only`]. Requests for unknown host
 //! names are also refused (see [`HttpConfig::host_names`]).
 //!
-//! A request may be answered later, and on any core of the process. Its [`RequestId`] can be a field of a
-//! message. Responses are always sent in request order.
+//! A request may be answered later, and on any core of the process. To let another core answer, send that core the
+//! [`RequestId`] in a message. Responses are always sent in request order.
 #![forbid(unsafe_code)]
 
 mod asset;

@@ -10,12 +10,12 @@ pub struct Limits {
     pub connections_max: usize,
     /// The size limits for request heads and body framing. Violations get status 414, 431 or 400.
     pub http: http::Limits,
-    /// The maximum number of pipelined requests on one connection that may be waiting for their responses to be sent.
-    /// At the limit, the server stops reading until a response is sent. A higher limit hides more latency from
-    /// pipelining clients, and costs memory for each pending request.
+    /// How many pipelined requests of one connection may wait for their responses at the same time. At the limit, the
+    /// server stops reading until a response is sent. A higher limit lets the service work on more of a client's
+    /// requests concurrently, but costs memory for each pending request.
     pub places_max: usize,
-    /// The maximum number of response bytes that one connection buffers while an earlier request is still unanswered.
-    /// At the limit, the server stops reading.
+    /// Responses are sent in request order, so a response is buffered while an earlier request is still unanswered.
+    /// When a connection has buffered this many bytes of responses, the server stops reading from it.
     pub held_max: usize,
     /// The time allowed for receiving a request head, measured from its first byte to its last byte. A request that
     /// takes longer gets status 408.
@@ -28,9 +28,9 @@ pub struct Limits {
     pub body_rate: u64,
     /// How long a connection may be idle before its first or next request. It is then closed without a response.
     pub idle: Duration,
-    /// How long a client may make no progress in reading its output before the connection is reset. The server
-    /// estimates how long the client needs to read the data that it has already received, and starts the timeout only
-    /// after that time. A slow reader therefore gets all its output.
+    /// How long a client may make no progress in reading its output before the connection is reset. A client may still
+    /// be working through data that has already been delivered to it. The server estimates how long that takes, and
+    /// starts the timeout only afterwards. A client that reads slowly but steadily therefore gets all its output.
     pub stall: Duration,
     /// The maximum size of a WebSocket message, in bytes. A longer message closes the socket with code 1009.
     pub message_max: usize,

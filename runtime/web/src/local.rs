@@ -12,7 +12,8 @@ const FORWARDING_HEADERS: [&str; 3] = ["x-forwarded-for", "x-real-ip", "forwarde
 
 /// Returns whether a request originated on this machine. `from` is the peer's address, or `None` for a Unix socket.
 ///
-/// A forwarded request is local only if it comes from a trusted proxy and all earlier hops are loopback addresses.
+/// A forwarded request is local only if it comes from a proxy in `trusted`, and every address in its forwarding headers
+/// is a loopback address.
 #[must_use]
 pub fn is_local(from: Option<IpAddr>, fields: &Fields<'_>, trusted: &[Network]) -> bool {
     let from = from.map(|ip| ip.to_canonical());

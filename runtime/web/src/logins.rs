@@ -20,7 +20,7 @@ pub enum Login {
     ReadOnly,
     /// The request has no valid token.
     Anonymous,
-    /// The token was not checked, because the client has sent too many wrong ones.
+    /// The token was not checked, because the client has sent too many wrong tokens.
     LockedOut,
 }
 
@@ -28,7 +28,8 @@ impl Login {
     /// The `Retry-After` value for a client that is locked out. No lockout lasts longer.
     pub const RETRY_AFTER: &str = "60";
 
-    /// For a request that needs a token, returns the error status and message, or `None` if the request is allowed.
+    /// Decides on a request that needs a token. Returns `None` if the request is allowed, and otherwise the error
+    /// status and message. `only_reads` is true if a read-only token is enough for the request.
     #[must_use]
     pub const fn refusal(self, tokens: &Tokens, only_reads: bool) -> Option<(u16, &'static str)> {
         match self {
@@ -45,7 +46,8 @@ impl Login {
         }
     }
 
-    /// Like [`refusal`](Self::refusal), but in our programs the message names the option that lists the tokens.
+    /// Like [`refusal`](Self::refusal), but in this project's own programs, the message also mentions the command-line
+    /// option for the token file, such as `--auth-file`.
     #[doc(hidden)]
     #[must_use]
     pub fn refusal_with_advice(self, tokens: &Tokens, only_reads: bool) -> Option<(u16, &'static str)> {

@@ -5,14 +5,14 @@
 //!
 //! Over plain HTTP to a non-local address, however, browsers omit those headers for links and images, and the linking
 //! page can also suppress `Referer`. If a browser sends neither `Origin` nor `Sec-Fetch-Site`, the server therefore
-//! requires a `Referer` that names this server. A URL that is typed into the address bar has no `Referer`. On a
-//! non-local HTTP address, such a request is therefore refused if its route may change state.
+//! requires a `Referer` that points to this server. This has a side effect on a non-local HTTP address: a URL that is
+//! typed into the address bar has no `Referer`, so the request is refused if its route may change state.
 
 use crate::host::is_from_browser;
 use wire::http::RequestHead;
 
-/// Returns whether a browser sent the request for a page whose origin is neither this server nor one of `friends` (such
-/// as `http://localhost:3000`).
+/// Returns whether a browser sent the request on behalf of a page of another site. The pages of this server and of the
+/// origins in `friends` (such as `http://localhost:3000`) do not count as another site.
 ///
 /// `Sec-Fetch-Site` takes precedence, because it is also sent for images and links, which have no `Origin`. Another
 /// port of the same host counts as another origin, because a different program may listen there.
@@ -33,7 +33,8 @@ pub fn is_of_another_site(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool 
     }
 }
 
-/// Returns whether a request that arrived over TLS comes from a plain HTTP page that is not one of `friends`.
+/// Returns whether a request that arrived over TLS was sent by a page that was loaded over plain HTTP. Pages whose
+/// origin is in `friends` are exempt.
 ///
 /// This check is needed because a WebSocket handshake may lack `Sec-Fetch-Site`, and the host alone does not
 /// distinguish `http://host` from `https://host`. The result is false if a proxy reports that the browser sent this

@@ -1,4 +1,5 @@
-//! The names of released versions, as aliases and adapters for the current API. Do not add new features here.
+//! Keeps code that was written for earlier releases compiling. The names from those releases are defined here as
+//! aliases and adapters for the current API. Do not add new features here.
 
 use crate::request::{Request, RequestId};
 use crate::response::Response;
@@ -29,14 +30,14 @@ pub type AskId = RequestId;
 #[doc(hidden)]
 pub type Answer<'a> = Response<'a>;
 
-/// `config`.
+/// The former name of the module `config`.
 #[doc(hidden)]
 pub mod face {
     pub use super::Face;
     pub use crate::config::{Refusal, View, Watched, everything, plain, value};
 }
 
-/// [`HttpEvent`].
+/// An [`HttpEvent`] with the variant names of earlier releases.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "it lives on the stack for one match")]
 pub enum Event<'i, R> {
@@ -79,7 +80,8 @@ impl<R> DerefMut for Site<R> {
     }
 }
 
-/// Defines methods that differ from the current ones only in taking a time and an outbox instead of a context.
+/// Defines adapter methods. Each takes a time and an outbox, wraps them in a context, and calls the `HttpServer` method
+/// after the `=>`.
 macro_rules! with_outbox {
     ($($old:ident($($name:ident: $type:ty),*) $(-> $result:ty)? => $new:ident;)*) => {
         $(#[doc = concat!("`HttpServer::", stringify!($new), "`.")]

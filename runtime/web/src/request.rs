@@ -51,7 +51,7 @@ const NODE_SHIFT: u32 = 37;
 pub(crate) const REQUESTS_MAX: u64 = 1 << (NODE_SHIFT - 1);
 
 impl ArchivedRequestId {
-    /// Returns the id that was sent.
+    /// Converts an id that was received in a message from its archived form back into a `RequestId`.
     #[must_use]
     pub fn to_native(&self) -> RequestId {
         machine::FromArchived::from_archived(self)
@@ -98,7 +98,8 @@ impl RequestId {
 /// An HTTP request, which borrows from the connection's input.
 #[derive(Debug)]
 pub struct Request<'i, R> {
-    /// The id to respond with. Every request must be answered, or its connection waits forever.
+    /// The id to respond with. The service must answer every request. Otherwise, the request's connection waits
+    /// forever.
     pub id: RequestId,
     /// The value that the service assigned to the matching route.
     pub to: R,

@@ -36,7 +36,7 @@ pub struct Route<R> {
     path: &'static str,
     pub(crate) to: R,
     pub(crate) kind: RouteKind,
-    /// Whether cross-site requests are allowed.
+    /// Whether the route never changes state. Only such routes accept cross-site requests.
     pub(crate) is_read_only: bool,
     /// Whether a read-only token is enough.
     pub(crate) is_for_readers: bool,
@@ -60,7 +60,7 @@ impl<R> Route<R> {
     }
 
     /// A route for GET and HEAD. The route is assumed to change state, so other sites cannot request it or link to it.
-    /// Mark it [`read_only`](Self::read_only) to allow that.
+    /// To allow requests and links from other sites, mark the route as [`read_only`](Self::read_only).
     #[must_use]
     pub const fn get(path: &'static str, to: R) -> Self {
         Self::new(Method::Get, path, to)
@@ -103,7 +103,7 @@ impl<R> Route<R> {
         self.for_readers(true)
     }
 
-    /// Sets whether a read-only token may request the route. It does not affect cross-site requests.
+    /// Sets whether a read-only token may request the route. This setting does not affect cross-site requests.
     #[must_use]
     pub const fn for_readers(mut self, is_allowed: bool) -> Self {
         self.is_for_readers = is_allowed;

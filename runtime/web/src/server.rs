@@ -33,18 +33,19 @@ pub const TICKET: Ticket = Ticket(u64::from_be_bytes(*b"web face"));
 /// The maximum number of expired deadlines that one timer event handles. The rest are handled by the next event.
 const DUE_MAX: usize = 256;
 
-/// The deadline id of the next `/live` update. The other ids are connection keys, which never have all bits set.
+/// The id under which `deadlines` stores the time of the next `/live` update. All other ids in `deadlines` are
+/// connection keys. A connection key never has all bits set, so it cannot collide with this id.
 pub(crate) const LIVE: TimerId = TimerId(u64::MAX);
 
 /// The HTTP server of one core.
 ///
-/// A service forwards each event to the method of the same name. If the service has other connections too, it can use
-/// [`owns`](Self::owns) to distinguish them.
+/// A service forwards each event, such as `on_bytes`, to the server's method of the same name. If the service also has
+/// connections that do not belong to the server, it can use [`owns`](Self::owns) to tell the two kinds apart.
 ///
 /// Methods that write to a client work on every core of the process. If such a method is called on a core that did not
-/// accept the connection, the call is forwarded to the accepting core. Forwarded calls stay in order with the service's
-/// own messages. Flow control ([`has_room`](Self::has_room), [`pause`](Self::pause)) and [`ended`](Self::ended) work
-/// only on the accepting core.
+/// accept the connection, the call is forwarded to the accepting core. Forwarded calls and the service's own messages
+/// to that core arrive in the order in which they were sent. Flow control ([`has_room`](Self::has_room),
+/// [`pause`](Self::pause)) and [`ended`](Self::ended) work only on the accepting core.
 #[derive(Debug)]
 pub struct HttpServer<R: 'static> {
     pub(crate) config: HttpConfig,
@@ -66,8 +67,8 @@ pub struct HttpServer<R: 'static> {
     is_shutting_down: bool,
 }
 
-/// Reports that a WebSocket or a streamed request body has ended. The service should release any state that it keeps
-/// for that socket or request.
+/// Reports that a WebSocket has closed, or that a streamed request body was cut short. The service should release any
+/// state that it keeps for that socket or request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// A WebSocket has closed.
@@ -123,9 +124,9 @@ impl<R: Copy> HttpServer<R> {
         self
     }
 
-    /// Requires one of `tokens` for every route for which `is_open` returns false. A request without a valid token is
-    /// refused before its body is read. `/healthz` needs no token. Static files, `/metrics` and `/live` need one only if
-    /// there are [read-only tokens](Tokens::with_readers).
+    /// Protects the routes with `tokens`. A route needs a token unless `is_open` returns true for it. A request without
+    /// a valid token is refused before its body is read. `/healthz` needs no token. Static files, `/metrics` and
+    /// `/live` need a token only if there are [read-only tokens](Tokens::with_readers).
     pub fn guard(&mut self, tokens: Tokens, is_open: fn(R) -> bool) {
         (self.guard.tokens, self.guard.is_open) = (tokens, is_open);
     }
@@ -136,8 +137,8 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Refuses requests from other users of this machine, except on routes for which `but_for` returns true. This
-    /// applies only while no tokens are configured. Use this method if the server runs programs that clients submit,
-    /// and runs them under its own user account.
+    /// applies only while no tokens are configured. Use this method if the server runs submitted programs under its own
+    /// user account, because another user could otherwise run code as that account.
     pub fn refuse_other_users(&mut self, but_for: fn(R) -> bool) {
         self.guard.is_for_others = but_for;
     }
@@ -327,8 +328,8 @@ impl<R: Copy> HttpServer<R> {
         into.gauge("web_listeners", "clients connected to event streams", self.live.listeners() as i64);
     }
 
-    /// Handles a connection's timer. The timer is not reset when the connection's deadline moves later, so the actual
-    /// deadline may not have passed yet.
+    /// Handles the expiry of a connection's timer. When a deadline is postponed, the timer keeps its earlier time, so
+    /// the actual deadline may not have passed yet.
     fn on_deadline(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         session.armed = None;
         let conn = session.conn;
@@ -348,7 +349,8 @@ impl<R: Copy> HttpServer<R> {
                 self.counts.slow += 1;
                 self.cut_short(&mut session, 408, "the request was not received in time", cx);
             }
-            // The client is still reading earlier output, so it may not have seen the ping yet.
+            // The client is still reading earlier output, so it may not have seen the ping yet. Wait for another
+            // interval instead of disconnecting it.
             Some((_, DeadlineKind::Heartbeat)) if is_reading && session.awaits_pong => {
                 session.heartbeat_at = cx.now()
             }

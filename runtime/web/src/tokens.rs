@@ -1,5 +1,5 @@
 //! Authentication by token. If no tokens are configured, a server can instead check which local user owns the client
-//! process. Servers that run programs submitted by clients use this check.
+//! process. That check is meant for servers that run programs submitted by clients.
 //!
 //! Credentials are checked as soon as the head is parsed, so the body of an unauthenticated request is never buffered.
 //! Clients other than browsers send `Bearer TOKEN`. A browser prompts its user for a password (RFC 7617), and the user
@@ -38,14 +38,15 @@ impl Tokens {
     }
 
     /// Adds read-only tokens, which allow only static files, metrics and the routes that are marked `read_only` or
-    /// `for_readers`. If there are any, static files and metrics are no longer open to everybody. [`know`](Self::know) and
-    /// [`allow`](Self::allow) do not accept these tokens.
+    /// `for_readers`. If there is at least one read-only token, every request for a static file or for metrics needs a
+    /// token. [`know`](Self::know) and [`allow`](Self::allow) do not accept these tokens.
     #[must_use]
     pub fn with_readers(self, readers: Vec<Box<str>>) -> Self {
         Self { readers, ..self }
     }
 
-    /// Sets how many wrong tokens one core checks per minute for one client address. The default, 0, means no limit.
+    /// Sets how many wrong tokens one client address may send to one core within a minute. At the limit, that core
+    /// refuses all tokens from the address until the minute has passed. The default, 0, means no limit.
     #[must_use]
     pub fn with_failed_logins_max(self, failed_logins_max: u32) -> Self {
         Self { failed_logins_max, ..self }
@@ -63,15 +64,15 @@ impl Tokens {
         self.full.is_empty() && self.readers.is_empty()
     }
 
-    /// Returns whether `shown` is a valid token, or the set is empty. The running time does not reveal how close a
-    /// guess is.
+    /// Returns whether `shown` is a token with full access. An empty set accepts any value. The running time does not
+    /// reveal how close a guess is.
     #[must_use]
     pub fn know(&self, shown: &[u8]) -> bool {
         self.is_empty() | is_one_of(&self.full, shown)
     }
 
-    /// Returns whether an `Authorization` header grants access. It must be `Bearer TOKEN`, or `Basic` with a token as
-    /// the password.
+    /// Returns whether an `Authorization` header grants access. The header's value must be `Bearer TOKEN`, or `Basic`
+    /// with a token as the password.
     #[must_use]
     pub fn allow(&self, field: Option<&[u8]>) -> bool {
         self.is_empty() || has_one_of(&self.full, field)

@@ -13,8 +13,8 @@ use wire::http::{Asked, Framing, HeadWriter, Method, Unsayable, has_token};
 
 /// An outgoing HTTP request.
 ///
-/// The builder methods do not fail. A mistake, such as an invalid URL or a line break in a header, becomes the result
-/// of the request, and nothing is sent.
+/// The builder methods do not fail. If an argument is invalid, such as a malformed URL or a header with a line break,
+/// the error is returned when you try to send the request, and nothing is sent.
 ///
 /// ```
 /// # use web::client::ClientRequest;
@@ -41,7 +41,7 @@ impl ClientRequest {
     ///
     /// Spaces and non-ASCII characters in the path and query are percent-encoded, a fragment is dropped, and
     /// `user:password@` is sent as basic authentication. A URL that is only a path, such as `/jobs`, has the host
-    /// `localhost`. Use it with [`connect_to`](Self::connect_to), or to call the service in a simulated test.
+    /// `localhost`. Use such a URL with [`connect_to`](Self::connect_to), or to call the service in a simulated test.
     pub fn new(method: Method<'_>, url: impl AsRef<str>) -> Self {
         let url = Url::parse(url.as_ref());
         Self {
@@ -198,7 +198,8 @@ impl ClientRequest {
         for (name, value) in &self.headers {
             match head.field(name, value) {
                 Ok(()) | Err(Unsayable::Framing) => {}
-                // The name is not quoted, because it may be a whole header line with a secret.
+                // The error omits the name, because the caller may have passed a whole header line, including a secret,
+                // as the name.
                 Err(Unsayable::Name) => {
                     return Err("a header name is empty or contains an invalid character".into());
                 }

@@ -6,7 +6,8 @@ use machine::Address;
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// The response to a [`ClientRequest`](super::ClientRequest). Redirects and error statuses are responses too.
+/// The response to a [`ClientRequest`](super::ClientRequest). A redirect or an error status is returned as an ordinary
+/// response, not as an error.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientResponse {
     /// The status code, such as 200.
@@ -58,7 +59,8 @@ impl ClientResponse {
     }
 }
 
-/// Describes a JSON error without the unexpected value, which serde quotes and which may be a secret.
+/// Describes a JSON error. Serde's message quotes the unexpected value, which may be a secret, so that value is left
+/// out.
 fn without_values(error: &serde_json::Error) -> String {
     let message = error.to_string();
     if !error.is_data() || message.starts_with("missing field") {

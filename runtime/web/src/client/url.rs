@@ -1,8 +1,8 @@
 //! Splits a URL into the server's address and the parts of a request head.
 //!
-//! The path and the query may contain any text, which is percent-encoded. The authority is parsed strictly, so that the
-//! client never connects to a different host than another parser would find. Errors do not quote the URL, because it
-//! may contain secrets.
+//! The path and the query may contain any text, which is percent-encoded. The authority (user, host and port) is parsed
+//! strictly, so that the client and another URL parser cannot disagree about which host a URL refers to. Errors do not
+//! quote the URL, because it may contain secrets.
 
 use core::fmt::Write as _;
 use machine::Address;

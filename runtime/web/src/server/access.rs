@@ -1,4 +1,5 @@
-//! Decides whether a request is allowed, by its token or by the local user who sent it.
+//! Decides whether a request is allowed. The decision depends on the request's token or, if no tokens are configured,
+//! on the local user who sent the request.
 
 use crate::logins::{Login, Logins};
 use crate::route::Route;
@@ -8,7 +9,7 @@ use machine::{Context, User};
 use wire::advice::option_or_api;
 use wire::http::RequestHead;
 
-/// The error message for a request from another local user, sent when only the user who runs the server is allowed.
+/// Returns the error message that other local users get if only the user who runs the server may send requests.
 fn other_user() -> &'static str {
     option_or_api(
         "without --auth-file only the user who runs this program may send requests, \

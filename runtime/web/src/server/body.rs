@@ -1,7 +1,8 @@
 //! Reads request bodies. A body is delivered whole, delivered in parts, or skipped.
 //!
-//! A body that is delivered whole is not copied, because its request stays in the input buffer until it is complete.
-//! The head is therefore parsed twice: once to find the body's length, and once to deliver the request.
+//! If a body is delivered whole, the entire request stays in the input buffer until the body is complete. This avoids
+//! copying the body, unless it is chunked. The head is therefore parsed twice: once to find the body's length, and once
+//! to deliver the request.
 
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::route::{BODY_MAX, BodyRule, Route};
@@ -19,7 +20,8 @@ use wire::http::{Body, Framing, Limits, RequestHead};
 /// body is longer, the server closes the connection instead.
 const SKIP_MAX: u64 = BODY_MAX as u64;
 
-/// The maximum ratio of a chunked body's encoded size to its payload. A body with more overhead gets status 413.
+/// Limits the overhead of chunked encoding in a buffered body. If the encoded body is more than this many times as
+/// large as its payload, beyond a fixed allowance, the request gets status 413.
 const RAW_FACTOR: usize = 8;
 
 impl<R: Copy> HttpServer<R> {
@@ -157,9 +159,9 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Skips a request's body, and returns the id to respond with. If the body is long, or if the client is waiting for
-    /// `100 Continue` and may never send the body, the returned id is marked so that the connection closes after the
-    /// response.
+    /// Skips a request's body, and returns the id to respond with. The body is not skipped if it is too long, or if the
+    /// client is waiting for `100 Continue` and so may never send it. In those cases, the returned id is marked so that
+    /// the connection closes after the response.
     pub(crate) fn skip_body<'i>(
         &self,
         session: &mut Session,

@@ -26,8 +26,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     topics: BTreeMap<u16, Vec<ConnId>>,
-    /// Requests that arrived during a collection. They wait for the next collection, so that they never get stale
-    /// values.
+    /// Requests for `/metrics` that arrived while metrics were being collected. They wait for the next collection, so
+    /// that they never get values from before their arrival.
     next: Vec<RequestId>,
     /// Requests that the collection in progress will answer.
     current: Vec<RequestId>,
@@ -126,7 +126,8 @@ impl<R: Copy> HttpServer<R> {
     /// Writes an event unless the listener's output buffer is full. Returns false if the listener has missed too many
     /// events.
     pub(crate) fn write_event(&mut self, session: &mut Session, bytes: &[u8], cx: &mut impl Context) -> bool {
-        // The event is also missed while an earlier response on this connection is pending.
+        // The stream itself occupies one entry of `replies`. If there are more entries, an earlier response on this
+        // connection is still pending, so the event cannot be written yet and counts as missed.
         if cx.writable_bytes(session.conn) > 0 && session.replies.len() == 1 {
             session.missed = 0;
             write_event_bytes(session, bytes, cx);

@@ -113,7 +113,8 @@ impl<R: Copy> HttpServer<R> {
         cx: &mut impl Context,
     ) -> Step<'i, R> {
         let bytes = input.bytes();
-        // Pausing costs a system call, so a client is paused only once it sends another request.
+        // Check for empty input before checking the limits. Pausing costs a system call, so a connection that has
+        // reached a limit is paused only when the client actually sends another request.
         if bytes.is_empty() {
             return Step::Wait;
         }

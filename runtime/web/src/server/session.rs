@@ -1,7 +1,8 @@
 //! The state of one connection: what is being read, the order of its responses, and its deadlines.
 //!
-//! Resetting a timer for each request would cost more than the request itself. The timer is therefore not reset. When
-//! it fires, the server recomputes the actual deadline.
+//! Every request postpones the connection's deadline, but resetting a timer each time would cost more than handling the
+//! request. The timer therefore keeps its earlier time. When it fires, the server computes the actual deadline and sets
+//! the timer again if that deadline has not passed.
 
 use crate::limits::Limits;
 use crate::request::{REQUESTS_MAX, RequestId, ResponseForm};
@@ -36,7 +37,7 @@ pub(crate) enum Reading {
 pub(crate) enum BufferedBody {
     /// The body follows its head in the input. The value is their combined length in bytes.
     Length(usize),
-    /// The body is chunked. `at` is the input offset that has been decoded so far.
+    /// The body is chunked. The input has been decoded up to the offset `at`.
     Chunks { body: Box<Body>, at: usize, decoded: Vec<u8> },
 }
 
@@ -89,11 +90,13 @@ pub(crate) struct Session {
     /// The number of consecutive events that the listener has missed.
     pub(crate) missed: u32,
     pub(crate) is_paused: bool,
-    /// Whether a pause has left input that will be delivered again.
+    /// Whether the connection was paused while some of its input was unconsumed. That input is delivered again when
+    /// reading resumes.
     pub(crate) has_unread_input: bool,
-    /// Whether the client's input ends after the unread input.
+    /// Whether the client closed its sending side while there was still unread input. The close is handled after that
+    /// input has been read.
     pub(crate) is_end_deferred: bool,
-    /// The service has paused the body.
+    /// Whether the service has paused the reading of the request body.
     pub(crate) is_body_paused: bool,
     /// Whether the connection closes after its last pending response.
     pub(crate) is_closing: bool,
@@ -157,7 +160,7 @@ impl Session {
     }
 
     /// Extends the timeouts if the client has read or sent anything since the last check. Returns whether the client
-    /// may still be reading output that was written before that check.
+    /// may still be busy reading earlier output.
     pub(crate) fn note_progress(&mut self, now: Instant, progress: Progress) -> bool {
         let was_reading = self.read_estimate.reads_until > now;
         let reads_until = self.read_estimate.look(now, progress.taken);

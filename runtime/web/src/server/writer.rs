@@ -92,7 +92,8 @@ impl<R: Copy> HttpServer<R> {
         self.finish_event(session, cx);
     }
 
-    /// Writes a part of a streamed response. A service with a lot of output should stop while `writable_bytes` is 0.
+    /// Writes a part of a streamed response. A service with a lot of output should not write further parts while
+    /// `Context::writable_bytes` returns 0 for the connection.
     pub fn write_part(&mut self, id: RequestId, bytes: &[u8], cx: &mut impl Context) {
         let call = || Call::WritePart(id, bytes.to_vec());
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
@@ -165,8 +166,8 @@ impl<R: Copy> HttpServer<R> {
         self.complete_response(session, id, cx);
     }
 
-    /// Writes status 500 in place of an invalid response. The body is plain text, because the configured `refusal`
-    /// function may have produced the invalid response.
+    /// Writes status 500 in place of an invalid response. The body is plain text and is not formatted by the configured
+    /// `refusal` function, because that function may itself have produced the invalid response.
     #[cold]
     fn replace_invalid(
         &mut self,
@@ -306,7 +307,7 @@ impl<R: Copy> HttpServer<R> {
         session.replies.complete(id.ticket, &mut |piece| cx.write_piece(conn, piece));
         session.idle_since = cx.now();
         session.reading = match core::mem::replace(&mut session.reading, Reading::Nothing) {
-            // The WebSocket was refused.
+            // The service answered the upgrade request with an ordinary response, so read the next request.
             Reading::Upgrading(asked) if asked.ticket == id.ticket => Reading::Head,
             // The request has been answered, so skip the rest of its body.
             Reading::Parts(asked, body) if asked.ticket == id.ticket => {
@@ -323,8 +324,9 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Like [`has_room`](Self::has_room), but also false while an earlier request of the connection is unanswered. Parts of
-    /// this response would be buffered until then.
+    /// Returns whether a part of this response could be sent immediately. The connection must [have
+    /// room](Self::has_room) for more output, and all its earlier requests must have been answered. While an earlier
+    /// request is unanswered, parts of this response are only buffered.
     #[must_use]
     pub fn can_stream(&self, id: RequestId, cx: &impl Context) -> bool {
         self.has_room(id.conn(), cx)

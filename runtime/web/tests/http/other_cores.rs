@@ -21,7 +21,7 @@ fn get(path: &str) -> String {
 }
 
 /// The bytes that one client sends, and the texts that it must receive in order. Each client uses unique tags such as
-/// `<json-4>`, and no other text contains `<`.
+/// `<json-4>`. Only tags contain `<`, so counting that character counts the tags.
 struct Exchange {
     request: Vec<u8>,
     expected: Vec<String>,

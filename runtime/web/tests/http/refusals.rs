@@ -1,8 +1,8 @@
 //! Sends every request in the table of malformed requests to a real server, both whole and byte by byte.
 //!
-//! The server must respond with the row's status and close the connection without further input. Between two pieces, a
-//! second client completes a request on a persistent connection. This makes the pieces arrive in separate turns, and
-//! checks that other clients are served while a request is incomplete.
+//! The server must respond with the row's status and close the connection without further input. When a request is sent
+//! in pieces, a second client completes a request of its own after each piece. The wait makes the pieces arrive in
+//! separate turns of the event loop. It also checks that other clients are served while a request is incomplete.
 
 use crate::real::{DEADLINE, Server};
 use crate::rows::rows;

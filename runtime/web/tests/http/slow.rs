@@ -9,7 +9,7 @@ use std::time::Duration;
 const NODE: NodeId = NodeId(0);
 /// The client's transfer rate, in bytes per second.
 const PACE: usize = 20_000;
-/// Longer than any transfer in these tests takes at that rate.
+/// A timeout that is long enough for every transfer in these tests at the rate `PACE`.
 const LONG: Duration = Duration::from_secs(600);
 
 pub(crate) const TRIALS: &[(&str, fn())] = &[

@@ -66,7 +66,8 @@ enum To {
 /// The topic of `/events`.
 const TOPIC: u16 = 1;
 
-/// A request that another core answers, or an event for all listeners.
+/// A message between cores. `Ask` carries a request id to another core, which sends the id back in `Answer`. `Event`
+/// carries an event for all listeners.
 #[derive(rkyv::Archive, rkyv::Serialize)]
 pub(crate) enum Message {
     Ask(u64, u64),
@@ -77,16 +78,16 @@ pub(crate) enum Message {
 pub(crate) struct Stand {
     shard: ShardInfo,
     server: HttpServer<To>,
-    /// Long polls by their timer.
+    /// The unanswered `/later` requests, keyed by the id of the timer that answers each request.
     polls: BTreeMap<u64, RequestId>,
     next_timer: u64,
-    /// Connections whose body is paused, by the timer that resumes them.
+    /// The connections whose body is paused, keyed by the id of the timer that resumes each connection.
     stalls: BTreeMap<u64, ConnId>,
     /// How long to pause each request after its next body part, in milliseconds.
     to_stall: BTreeMap<RequestId, u64>,
-    /// The number of bytes received of each streamed body.
+    /// For each streamed body, the number of bytes received so far.
     parts: BTreeMap<RequestId, usize>,
-    /// The number of parts that remain to be written of each large response.
+    /// For each large response, the number of parts that remain to be written.
     big: BTreeMap<RequestId, usize>,
     sockets: u64,
     is_draining: bool,
@@ -127,7 +128,7 @@ fn server(config: &Config) -> HttpServer<To> {
 pub(crate) const HUGE: usize = 3_000_000;
 /// The size in bytes of each part of a large response.
 const PART: usize = 10_000;
-/// The size limit of a streamed body. It is too large to buffer in memory.
+/// The size limit of a streamed body. A body of this size is too large to buffer in memory.
 const UPLOAD_MAX: u64 = 2 << 30;
 
 impl Stand {
