@@ -1,5 +1,6 @@
 //! Compares how long our parser and bare httparse take to parse a request head, for a short GET and a browser's
-//! request. The machine may be busy, so the parsers are interleaved and medians are printed. Compare the ratios.
+//! request. Other load on the machine can distort the times, so the parsers take turns and the median of all rounds is
+//! printed. The ratio between the parsers is more reliable than the absolute times.
 //!
 //! To count the instructions per head, run one round with few heads under `valgrind --tool=callgrind
 //! --toggle-collect='*heads::whole*'`.

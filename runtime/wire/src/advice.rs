@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static NAMES_OPTIONS: AtomicBool = AtomicBool::new(false);
 
-/// Makes the messages of this process name command-line options. Our programs call this at startup.
+/// Makes the error messages of this process refer to command-line options instead of the API. The programs that ship
+/// with Ringwise call this function at startup.
 pub fn name_options() {
     NAMES_OPTIONS.store(true, Ordering::Relaxed);
 }
@@ -16,7 +17,8 @@ pub fn names_options() -> bool {
     NAMES_OPTIONS.load(Ordering::Relaxed)
 }
 
-/// Returns `option` in our programs, and `api` in any other program.
+/// Returns `option` if this process has called `name_options`, as the programs that ship with Ringwise do. Otherwise,
+/// returns `api`.
 #[must_use]
 pub fn option_or_api<T>(option: T, api: T) -> T {
     if names_options() { option } else { api }

@@ -13,7 +13,8 @@ pub struct Credential<'a> {
     pub line: usize,
     /// The whole line, without surrounding whitespace.
     pub whole: &'a str,
-    /// The text before the first colon, if it has no whitespace. It is a name with an optional role (`ann/operator`).
+    /// The user name with an optional role, such as `ann/operator`. This is the text before the first colon. It is
+    /// `None` if there is no colon, or if that text contains whitespace.
     pub name: Option<&'a str>,
     /// The text after that colon, or the whole line if there is no name.
     pub secret: &'a str,

@@ -1,12 +1,13 @@
-//! Proves that both ends of a link know the cluster key, without sending it. Each end puts a challenge in its hello,
-//! and then sends a proof, which is an HMAC (RFC 2104) over both hellos.
+//! Lets both ends of a link between nodes prove that they know the cluster key, without sending the key. Each end puts
+//! a challenge in its hello (the first message on the link), and then sends a proof, which is an HMAC (RFC 2104) over
+//! both hellos.
 //!
-//! A proof covers both challenges, both nodes and cores, the system, the version and the sender's role. A proof
-//! therefore cannot be replayed on another link or reflected back to its sender. Later traffic is protected only if
-//! the link then switches to [TLS](crate::link_tls).
+//! A proof covers the sender's role (dialler or acceptor) and every field of both hellos, including the challenge, the
+//! node, the core, the system and the version. A proof therefore cannot be replayed on another link or reflected back
+//! to its sender. Later traffic is protected only if the link then switches to [TLS](crate::link_tls).
 //!
-//! The dialler sends its hello, the acceptor replies with its hello and proof, and the dialler sends its proof.
-//! Messages follow after that.
+//! The dialler is the end that opened the connection. It sends its hello, the acceptor replies with its own hello and
+//! proof, and then the dialler sends its proof. Ordinary messages follow after this handshake.
 
 use crate::link::{self, Hello};
 use hmac::{Hmac, Mac};
@@ -57,8 +58,9 @@ impl Key {
         mac.chain_update(message)
     }
 
-    /// Derives the private key of the cluster's certificate authority, as the HMAC of a fixed label. The HMAC input of
-    /// a proof always begins with a different byte than this label, so no handshake can reveal the result.
+    /// Derives the private key of the cluster's certificate authority, as the HMAC of a fixed label. A handshake cannot
+    /// reveal the private key: a proof is also an HMAC under the cluster key, but its input always begins with a
+    /// different byte than the label does.
     #[must_use]
     pub fn authority_seed(&self) -> [u8; 32] {
         self.hmac(b"ringwise certificate authority 1").finalize().into_bytes().into()

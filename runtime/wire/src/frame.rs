@@ -15,8 +15,8 @@ use std::fmt;
 /// The size of a frame's length prefix in bytes.
 pub const HEADER: usize = 4;
 
-/// The number of bytes allowed in a frame's text in addition to the key and value. They cover `put ` and the separating
-/// space in a request, or `FAILURE ` in a reply.
+/// How many bytes a frame's text may contain in addition to the key and the value. These bytes leave room for `put `
+/// and the separating space in a request, or `FAILURE ` in a reply.
 const TEXT_OVERHEAD: usize = 16;
 
 /// Returns the maximum length of a frame's text, in bytes. It has room for the longest key together with the longest value.
@@ -41,8 +41,8 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// A client's request. A value is always at the end of its frame, so it occupies the last `value.len()` bytes of the
-/// consumed input.
+/// A client's request. The value of a `put` is always at the end of its frame, so it occupies the last `value.len()`
+/// bytes of the consumed input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request<'a> {
     /// `put <key> <value>`; the value may hold spaces and may be empty.
@@ -120,8 +120,9 @@ impl<'a> Reply<'a> {
     }
 }
 
-/// Returns the text of the first frame in `bytes`, which must hold all unconsumed input. Once the length is known,
-/// `need` is the size of the whole frame, so that a long value can be received into its own buffer.
+/// Returns the text of the first frame in `bytes`, which must hold all unconsumed input. If the frame is incomplete but
+/// its length prefix has arrived, the `need` of `Outcome::Partial` is the size of the whole frame. The caller can then
+/// receive a long value into a buffer of its own.
 #[inline]
 pub fn read(bytes: &[u8], text_max: usize) -> Outcome<&[u8], ParseError> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER>() else {
@@ -151,7 +152,7 @@ pub fn read_reply(bytes: &[u8], text_max: usize) -> Outcome<Reply<'_>, ParseErro
 }
 
 /// Returns the header for a frame whose `length` bytes of text are sent separately, for example as a blob. Panics if
-/// `length` exceeds `u32::MAX`, so the caller must have limited it.
+/// `length` exceeds `u32::MAX`, so the caller must check the length first.
 #[inline]
 pub fn header(length: usize) -> [u8; HEADER] {
     assert!(length <= u32::MAX as usize, "a frame's text of {length} bytes is too long");
@@ -169,8 +170,8 @@ pub fn write(into: &mut Vec<u8>, parts: &[&[u8]]) {
     }
 }
 
-/// Appends a request. The caller must reject keys that are empty or contain a space, which would not parse back
-/// correctly. [`Request::Misshapen`] and [`Request::Unknown`] are written as an empty frame.
+/// Appends a request. The caller must reject a key that is empty or contains a space, because the receiver would parse
+/// such a request incorrectly. [`Request::Misshapen`] and [`Request::Unknown`] are written as an empty frame.
 pub fn write_request(into: &mut Vec<u8>, request: Request<'_>) {
     match request {
         Request::Put { key, value } => write(into, &[b"put ", key, b" ", value]),

@@ -6,9 +6,9 @@
 //! [`ParseError`] cites the relevant section.
 //!
 //! Two programs that read the same bytes must agree on where a message ends, or an attacker can smuggle a request into
-//! another client's connection. The parser is therefore strict, and rejects input that the RFCs allow a recipient to
-//! repair, such as a bare line feed, a folded line or a repeated Content-Length in a request. A connection must not be
-//! read again after a parse error.
+//! another client's connection. The parser is therefore strict. It rejects malformed input even where the RFCs would
+//! allow a recipient to repair it. Examples are a bare line feed, a folded line or a repeated Content-Length in a
+//! request. A connection must not be read again after a parse error.
 //!
 //! A minimal server loop:
 //!

@@ -1,17 +1,19 @@
-//! The protocol between nodes. Each end of a link sends one hello, and then messages addressed to cores.
+//! The protocol of a link, which is a connection between two nodes. Each end first sends a hello that identifies it,
+//! and then sends messages that are addressed to cores.
 //!
-//! Like a message between cores, a link message consists of a serialized archive and an optional blob. The peer may run
-//! another version or another system, or may not be a node at all. A link therefore starts with a magic number, the
-//! system name and the version, and a mismatch produces a [`Refusal`] that explains the problem.
+//! Like a message between cores, a link message consists of an archive (the message as serialized by rkyv) and an
+//! optional blob. The process at the other end may run another version or another system, or may not be a node at all.
+//! A link therefore starts with a magic number, the system name and the version, and a mismatch produces a [`Refusal`]
+//! that explains the problem.
 //!
 //! A hello consists of `RWLK`, the version (2 bytes), the node (2 bytes), the core (2 bytes), the length of the system
 //! name (1 byte), the name, and flags (1 byte). If flag 1 is set, a 32-byte challenge follows. If flag 2 is set, an
 //! 8-byte link number follows. All numbers in a hello are big-endian.
 //!
 //! If the hellos contain challenges, both ends prove that they know the cluster key before any message is read (see
-//! [`cluster_auth`](crate::cluster_auth)). The dialler gives its links increasing numbers, so that late data from an
-//! old link can be recognized. Nodes that run the first release of Ringwise do not support link numbers, and refuse a
-//! hello that contains one.
+//! [`cluster_auth`](crate::cluster_auth)). The dialler (the end that opens the connection) gives its links increasing
+//! numbers, so that late data from an old link can be recognized. Nodes that run the first release of Ringwise do not
+//! support link numbers, and refuse a hello that contains one.
 //!
 //! A message consists of a 16-byte little-endian header, the archive and the blob:
 //!
@@ -23,8 +25,9 @@
 //! | 10..12 | flags: 1 = a blob follows (it may be empty) |
 //! | 12..16 | reserved, zero |
 //!
-//! The blob comes last so that a large blob can be received into its own buffer. A stream does not preserve alignment,
-//! so the archive is copied into a [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry).
+//! The blob comes last so that a large blob can be received into its own buffer. An archive can be read only if it is
+//! aligned in memory, but in the receive buffer it can start at any offset. The receiver therefore copies the archive
+//! into a [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry).
 
 use crate::Outcome;
 use crate::advice::cluster_key;
@@ -39,7 +42,8 @@ pub const MAGIC: [u8; 4] = *b"RWLK";
 /// The length of a challenge in bytes.
 pub const CHALLENGE: usize = 32;
 
-/// Random bytes, new for each link, which the other end uses to prove that it knows the cluster key.
+/// Random bytes that a node generates for each new link. The other end must include them in its proof that it knows the
+/// cluster key.
 pub type Challenge = [u8; CHALLENGE];
 
 /// The longest name of a system, in bytes.
@@ -278,7 +282,8 @@ impl Message<'_> {
 }
 
 /// Reads the first message in `bytes`, which must hold all unconsumed input. The parser is stateless and rereads the
-/// header on each call. Once the header is complete, `need` is the size of the whole message.
+/// header on each call. If the header has arrived but the message is incomplete, the `need` of `Outcome::Partial` is
+/// the size of the whole message.
 #[inline]
 pub fn read<'a>(bytes: &'a [u8], limits: &Limits) -> Outcome<Message<'a>, ParseError> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER>() else {

@@ -1,9 +1,10 @@
-//! Decides whether a link between two nodes switches to mutual TLS after its [proofs](crate::cluster_auth).
+//! Decides whether a link between two nodes switches to mutual TLS after both nodes have sent their
+//! [proofs](crate::cluster_auth) that they know the cluster key.
 //!
 //! A node offers TLS by starting its challenge with a fixed marker. A flag in the hello would not work, because older
-//! releases refuse unknown flags, whereas they accept any challenge. Both proofs cover both challenges, so nobody on
-//! the network path can remove an offer. If both ends have offered TLS, the dialler begins the TLS handshake right
-//! after its proof.
+//! releases refuse unknown flags, whereas they accept any challenge. Both proofs cover both challenges, so an attacker
+//! who removed an offer in transit would make the proofs fail. If both ends have offered TLS, the dialler (the end that
+//! opened the connection) begins the TLS handshake right after its proof.
 
 use crate::link::{Challenge, Hello};
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ const PLAIN_REFUSED: &str = "the other node does not offer TLS, but this node ac
 pub enum LinkTls {
     /// The node does not offer TLS, and so behaves like a release without TLS support.
     Off,
-    /// The node accepts plain links.
+    /// The node offers TLS, but also accepts plain (unencrypted) links.
     Optional,
     /// The node accepts plain links until it has had an encrypted link with every other member.
     #[default]
@@ -30,7 +31,7 @@ pub enum LinkTls {
 }
 
 impl LinkTls {
-    /// Adds this mode's offer to a random challenge.
+    /// Marks a random challenge as an offer of TLS. In the mode `Off`, returns the challenge unchanged.
     #[must_use]
     pub fn mark(self, mut challenge: Challenge) -> Challenge {
         if self != Self::Off {
@@ -39,7 +40,7 @@ impl LinkTls {
         challenge
     }
 
-    /// Returns whether the link to the sender of `theirs` uses TLS. The sender's proof must have been verified.
+    /// Returns whether the link to the sender of `theirs` uses TLS. The caller must verify the sender's proof first.
     ///
     /// # Errors
     /// Returns a sentence for the operator if the mode is `Required` and the other node has not offered TLS.
@@ -53,12 +54,13 @@ impl LinkTls {
     }
 }
 
-/// Records for each other member whether its latest link was encrypted.
+/// Records, for every other member of the cluster, whether the latest link with that member was encrypted.
 #[derive(Debug, Default)]
 pub struct MemberSupport(BTreeMap<u16, Option<bool>>);
 
 impl MemberSupport {
-    /// Replaces the list of the other members, and keeps the records of those that remain.
+    /// Replaces the list of the other members, and keeps the records of the members that are in both the old and the
+    /// new list.
     pub fn set_members(&mut self, nodes: impl Iterator<Item = u16>) {
         self.0 = nodes.map(|node| (node, self.0.get(&node).copied().flatten())).collect();
     }

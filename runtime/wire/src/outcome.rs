@@ -1,7 +1,7 @@
 //! The result type of all protocol readers. It lets every read loop have the same form, and keeps incomplete input
 //! distinct from invalid input.
 
-/// The minimum size, in bytes, at which a value at the end of a message is worth receiving into its own buffer. For
+/// A value at the end of a message is worth receiving into its own buffer if it has at least this many bytes. For
 /// smaller values, a copy is cheaper than the bookkeeping for a separate receive.
 pub const BLOB_MIN: usize = 16 * 1024;
 
@@ -18,8 +18,8 @@ pub enum Outcome<T, F> {
     /// The message is incomplete, and nothing was consumed.
     Partial {
         /// The total number of unconsumed bytes needed before another call can make progress. It is greater than the
-        /// current length of the input. With fewer bytes, the reader would always return `Partial` again. The caller
-        /// can therefore wait for this many bytes without detecting an error any later.
+        /// current length of the input. With fewer bytes, the reader would always return `Partial` again. Waiting for
+        /// this many bytes therefore never delays the detection of an error.
         need: usize,
     },
     /// The input is invalid. The caller should report the error to the peer and close the connection.

@@ -2,8 +2,8 @@
 //!
 //! Servers use [`Reader`] and [`Writer`]. Clients, such as the load generator or a forwarding node, use [`Replies`] and
 //! [`write_request`]. The module follows <https://redis.io/docs/latest/develop/reference/protocol-spec/>. Where that
-//! specification is silent, the module behaves like redis-server 7. Clients match the exact text of errors and rely on
-//! input that Redis happens to accept, so the parser is exactly as strict as Redis.
+//! specification is silent, the module behaves like redis-server 7. Clients compare the exact text of errors, and some
+//! rely on irregular input that Redis happens to accept. The parser is therefore exactly as strict as Redis.
 
 mod double;
 mod error;

@@ -1,5 +1,5 @@
-//! Writes Server-Sent Events (HTML standard, section 9.2) for a `text/event-stream` body. A line ending terminates a
-//! field, so each line of an event's data is written as its own field.
+//! Writes Server-Sent Events (HTML standard, section 9.2) for a `text/event-stream` body. In this format, a field
+//! cannot contain a line ending, so each line of an event's data is written as a separate `data` field.
 
 /// The media type of a stream of events.
 pub const MEDIA_TYPE: &str = "text/event-stream";

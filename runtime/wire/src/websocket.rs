@@ -2,8 +2,9 @@
 //! produces the required control replies.
 //!
 //! The tungstenite crate implements framing, masking, fragmentation, UTF-8 validation and the closing handshake. This
-//! module runs it on in-memory buffers. tungstenite reserves memory for a frame as soon as the frame's length is
-//! announced. `message_max` is the only limit on that reservation, so it should be small.
+//! module runs tungstenite on in-memory buffers. tungstenite reserves memory for a frame as soon as the peer announces
+//! the frame's length, before the payload arrives. Only `message_max` limits that reservation, so choose a small
+//! `message_max`.
 
 #[doc(hidden)]
 pub use crate::released::websocket::Heard;
@@ -130,7 +131,8 @@ impl Socket {
                 Ok(Message::Text(text)) => Incoming::Text(text),
                 Ok(Message::Binary(data)) => Incoming::Binary(data),
                 Ok(Message::Pong(_)) => Incoming::Pong,
-                // The next read sends the reply. After a close frame, that read also ends the connection.
+                // tungstenite sends the pong or the answering close frame during the next read, so read again. After a
+                // close frame, that read also ends the connection.
                 Ok(Message::Ping(_) | Message::Close(_)) => continue,
                 Ok(Message::Frame(_)) => unreachable!("`read` never returns raw frames"),
                 Err(Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => return None,

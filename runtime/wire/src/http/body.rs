@@ -229,7 +229,8 @@ impl Body {
     }
 }
 
-/// Returns how many of the `left` expected bytes are among the `available` ones, and how many are still missing.
+/// Given that `left` bytes are still expected and `available` bytes have arrived, returns how many bytes can be taken
+/// now and how many are still expected after that.
 #[inline]
 fn take(left: u64, available: usize) -> (usize, u64) {
     let now = usize::try_from(left).unwrap_or(usize::MAX).min(available);

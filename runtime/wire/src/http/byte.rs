@@ -69,8 +69,8 @@ pub(super) const fn is_value(byte: u8) -> bool {
 }
 
 /// Returns whether a request target may contain this byte. Any visible character is allowed except `#`, because a
-/// fragment is never sent (RFC 9112 section 3.2). This is more than URIs allow: browsers send quotes, braces, `|`, `^`
-/// and backslashes in queries, and curl sends non-ASCII characters unescaped.
+/// fragment is never sent (RFC 9112 section 3.2). This is more lenient than the URI grammar, because browsers send
+/// quotes, braces, `|`, `^` and backslashes in queries, and curl sends non-ASCII characters unescaped.
 #[inline]
 pub(super) const fn is_target(byte: u8) -> bool {
     matches!(byte, b'!'..=b'~' | 0x80..) && byte != b'#'

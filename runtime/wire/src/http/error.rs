@@ -1,6 +1,7 @@
 //! HTTP parse errors, each with a status code, an RFC reference and a message.
 //!
-//! Every error is fatal for the connection, because the start of the next message is unknown after it.
+//! Every error is fatal for the connection, because after an error the parser cannot tell where the next message
+//! starts.
 
 use std::fmt;
 
@@ -39,7 +40,8 @@ faults! {
     TargetByte => 400, 9112, "3.2", "the request target is empty or contains an invalid byte";
     /// The target is longer than `target_max`.
     TargetTooLong => 414, 9112, "3", "the request target is too long";
-    /// The target has none of the four forms, or a form that its method does not allow.
+    /// The target is not in origin, absolute, authority or asterisk form, or its form is not allowed for the request's
+    /// method.
     TargetForm => 400, 9112, "3.2", "the form of the request target is invalid for this method";
     /// The version is missing or malformed, or is followed by other text.
     VersionForm => 400, 9112, "2.3", "the start line has no valid HTTP version";
@@ -96,7 +98,8 @@ faults! {
     CodingUnknown => 501, 9112, "6.1", "the only supported transfer coding is chunked";
     /// An expectation other than `100-continue`.
     Expectation => 417, 9110, "10.1.1", "the only supported expectation is 100-continue";
-    /// A 101 response answers a request that did not ask for an upgrade, or does not name the new protocol.
+    /// A 101 response arrived although the request did not ask for an upgrade, or the 101 response has no Upgrade
+    /// header that gives the new protocol.
     SwitchUnasked => 400, 9110, "7.8", "the 101 response does not match an upgrade request";
     /// A body longer than `body_max`.
     BodyTooLong => 413, 9110, "15.5.14", "the body is too long";

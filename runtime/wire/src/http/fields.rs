@@ -27,8 +27,8 @@ const HOP_BY_HOP: [&str; 10] = [
     "content-length",
 ];
 
-/// The first letters of the [`HOP_BY_HOP`] headers, indexed by the length of the name. Each element is a set of
-/// [`letter_bit`] values. One lookup rules out nearly all headers that are not hop-by-hop.
+/// A quick filter for the [`HOP_BY_HOP`] headers. Element `n` holds the first letters of the hop-by-hop names that are
+/// `n` bytes long, as a set of [`letter_bit`] values. One lookup rules out nearly all headers that are not hop-by-hop.
 const HOP_BY_HOP_INITIALS: [u32; 20] = {
     let mut initials = [0; _];
     let mut at = 0;
@@ -40,7 +40,7 @@ const HOP_BY_HOP_INITIALS: [u32; 20] = {
     initials
 };
 
-/// Returns a bit that is the same for both cases of a letter.
+/// Returns the bit that represents a letter in a set of letters. The uppercase and lowercase forms have the same bit.
 #[inline]
 const fn letter_bit(letter: u8) -> u32 {
     1 << (letter % 32)
@@ -168,9 +168,9 @@ impl<'a> Fields<'a> {
         self.connection
     }
 
-    /// Iterates over the fields that a proxy forwards. This excludes Connection, the fields that it names, and the
-    /// other hop-by-hop fields (RFC 9110 section 7.6.1). Content-Length is excluded too, because the proxy writes its
-    /// own framing. Host is forwarded even if Connection names it.
+    /// Iterates over the fields that a proxy forwards. This excludes the Connection header, the fields that are listed
+    /// in that header, and the other hop-by-hop fields (RFC 9110 section 7.6.1). Content-Length is excluded too,
+    /// because the proxy writes its own framing. Host is forwarded even if it is listed in the Connection header.
     #[must_use]
     pub fn end_to_end(&self) -> EndToEnd<'a, '_> {
         EndToEnd { fields: self, all: self.iter() }

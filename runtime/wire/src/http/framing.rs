@@ -1,8 +1,8 @@
 //! Determines where a message ends and whether the connection persists (RFC 9112 sections 6.3 and 9.3).
 //!
-//! Attackers repeat, list and misspell the framing headers to make two parsers disagree. Each header is therefore
-//! accepted in one form only, and a duplicate is an error. The only exception is a response that repeats the same
-//! Content-Length, which is unambiguous.
+//! To make two parsers disagree, attackers repeat the framing headers, give them several values or misspell them. Each
+//! header is therefore accepted in one form only, and a duplicate is an error. The only exception is a response that
+//! repeats the same Content-Length, which is unambiguous.
 
 use super::Version;
 use super::byte::trim;
@@ -34,7 +34,7 @@ pub struct Connection {
     pub keep_alive: bool,
     /// `upgrade`
     pub upgrade: bool,
-    /// Whether there are other options, which name hop-by-hop headers.
+    /// Whether there is any option besides the three above. Such an option is the name of a hop-by-hop header.
     pub names_others: bool,
 }
 
@@ -156,9 +156,9 @@ impl<'a> KnownHeaders<'a> {
         }
     }
 
-    /// Merges repeated Content-Length values, from several headers or a list, if all are equal. Returns `true` if the
-    /// values were merged. Use this only for responses (RFC 9112 section 6.3), because a second length in a request is
-    /// a smuggling technique.
+    /// If Content-Length has several values and all of them are equal, merges them into one. The values may come from
+    /// several headers or from a comma-separated list. Returns `true` if the values were merged. Use this only for
+    /// responses (RFC 9112 section 6.3), because a second length in a request is a smuggling technique.
     pub(super) fn merge_lengths(&mut self, headers: impl Iterator<Item = &'a [u8]>) -> bool {
         let mut values = headers.flat_map(|value| value.split(|&byte| byte == b',')).map(trim);
         let Some(first) = values.next() else { return false };
@@ -220,7 +220,8 @@ impl Codings {
 /// value.
 const LENGTH_MAX: u64 = i64::MAX as u64;
 
-/// Parses `1*DIGIT`. A list gets a different error from other invalid text, so that the response names the problem.
+/// Parses a Content-Length value, which must consist of one or more digits. A comma-separated list gets a different
+/// error than other invalid text, so that the error response describes the actual problem.
 fn number(value: &[u8]) -> Result<u64, ParseError> {
     if value.is_empty() || !value.iter().all(u8::is_ascii_digit) {
         let is_list = value.contains(&b',');

@@ -16,7 +16,8 @@ pub(super) enum Role {
     Response,
 }
 
-/// The parser's position within a head. The counts are the bytes read so far in that part.
+/// The parser's position within a head. The `usize` in a variant is the number of bytes of that part (method, target,
+/// version or status) that have been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// Before a request line, where empty lines are allowed.

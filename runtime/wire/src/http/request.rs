@@ -31,16 +31,17 @@ pub struct RequestHead<'a> {
     pub framing: Framing,
     /// Whether the client allows the connection to be reused (RFC 9112 section 9.3).
     pub persistent: bool,
-    /// Whether the client waits for a 100 response before it sends the body (RFC 9110 section 10.1.1). Do not send that
-    /// response if the body has already started to arrive.
+    /// Whether the client waits for a 100 response before it sends the body (RFC 9110 section 10.1.1). If the body has
+    /// already started to arrive, the server should not send the 100 response.
     pub expects_continue: bool,
     /// The host and optional port that the request is for. They come from the target if the target includes them, and
     /// otherwise from the Host header. It is `None` if an HTTP/1.0 client sent neither, and an empty string if the Host
     /// header was empty.
     pub host: Option<&'a str>,
-    /// The protocols in the Upgrade header, if Connection also lists `upgrade` and the version is 1.1 (RFC 9110 section
-    /// 7.8). The protocol changes only after a 101 response. An offer that includes `h2c` is ignored, because that
-    /// upgrade is obsolete (RFC 9113 section 3.1) and would bypass all of a proxy's checks.
+    /// The protocols that the client offers in its Upgrade header. This is `None` unless the Connection header lists
+    /// `upgrade` and the version is HTTP/1.1 (RFC 9110 section 7.8). The protocol changes only after a 101 response. An
+    /// offer that includes `h2c` is ignored, because that upgrade is obsolete (RFC 9113 section 3.1) and would bypass
+    /// all of a proxy's checks.
     pub upgrade: Option<&'a [u8]>,
 }
 
@@ -160,7 +161,8 @@ impl RequestReader {
         self.resume(bytes)
     }
 
-    /// Continues an incomplete head, or starts one that the fast path did not accept.
+    /// Runs the strict parser, either to continue an incomplete head or to start on a head that the fast path did not
+    /// accept.
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8]) -> Outcome<RequestHead<'a>, ParseError> {
         let validate = |parts| RequestHead::validate(parts, &self.limits);

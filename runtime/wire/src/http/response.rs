@@ -67,7 +67,7 @@ impl<'a> ResponseHead<'a> {
     }
 }
 
-/// Applies the rules of RFC 9112 section 6.3 in order.
+/// Determines the framing of a response's body by applying the rules of RFC 9112 section 6.3 in order.
 fn framing(
     known: &KnownHeaders<'_>,
     declared: Option<Framing>,

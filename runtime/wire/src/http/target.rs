@@ -1,4 +1,4 @@
-//! Request targets in their four forms (RFC 9112 section 3.2), and hosts.
+//! Parses the four forms of request targets (RFC 9112 section 3.2), and validates hosts.
 
 use super::byte;
 use super::error::ParseError;

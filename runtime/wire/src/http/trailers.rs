@@ -55,8 +55,9 @@ const HEADERS_ONLY: [&str; 38] = [
 /// The prefix of the headers in which proxies describe the client.
 const FORWARDED: &str = "x-forwarded-";
 
-/// Appends the lines that are allowed as trailers, unchanged. `lines` must hold complete lines, so first concatenate
-/// the [`Piece::trailers`](super::Piece) ranges, which can end in the middle of a line.
+/// Appends the lines that are allowed as trailers, unchanged. `lines` must hold complete lines. A
+/// [`Piece::trailers`](super::Piece) range can end in the middle of a line, so the caller must concatenate these ranges
+/// first.
 pub fn pass(into: &mut Vec<u8>, lines: &[u8]) {
     for line in lines.split_inclusive(|&byte| byte == b'\n') {
         if memchr(b':', line).is_some_and(|colon| is_allowed_trailer(&line[..colon])) {
@@ -74,7 +75,7 @@ fn is_allowed_trailer(name: &[u8]) -> bool {
 #[inline]
 #[must_use]
 pub fn is_of_proxy(name: &[u8]) -> bool {
-    // Check the first letter first, because most names do not begin with `x`, `f` or `v`.
+    // Most names do not begin with `x`, `f` or `v`, so a look at the first letter rules them out quickly.
     match name {
         [b'x' | b'X', ..] => {
             is_read_as(name, "x-real-ip")

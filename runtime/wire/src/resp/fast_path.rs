@@ -27,8 +27,8 @@ const THREE: u64 = u64::from_le_bytes(*b"*3\r\n$3\r\n");
 
 impl<'a> Plain<'a> {
     /// Parses a plain request at the start of `bytes`. Returns `None` if the request is not plain or is incomplete.
-    // Always inlined. Otherwise the result is returned through memory, and the caller stalls when it reads the fields
-    // that this function has just stored.
+    // This function must be inlined. Otherwise, it returns its result through memory, and the CPU stalls when the
+    // caller loads the fields that have just been stored.
     #[inline(always)]
     #[must_use]
     pub fn read(bytes: &'a [u8], limits: &Limits) -> Option<Self> {
@@ -77,7 +77,8 @@ pub fn split_short<'a>(bytes: &'a [u8], limits: &Limits, words: &mut [&'a [u8]])
     (count > 0 && count <= limits.arguments_max && used <= limits.request_max).then_some((count, used))
 }
 
-/// Parses the argument whose length starts at `at`. Returns it with the offset of the next argument.
+/// Parses one argument. `at` is the offset of the length that follows the `$`. Returns the argument and the offset of
+/// the next argument.
 #[inline]
 fn argument<'a>(bytes: &'a [u8], at: usize, limits: &Limits) -> Option<(&'a [u8], usize)> {
     let (length, start) = short_number(bytes, at)?;

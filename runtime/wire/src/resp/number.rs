@@ -1,7 +1,7 @@
 //! Parses the number lines of RESP, such as `*3` and `$16777216`, from fragmented and untrusted input.
 //!
 //! Redis accepts a number only in canonical form, so it rejects `+5`, `05`, `-0`, spaces and values beyond 64 bits.
-//! This parser does the same, so that both interpret a request identically.
+//! This parser does the same, so that it interprets every request as Redis does.
 
 use memchr::memchr;
 
@@ -32,8 +32,8 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     if negative { Some(value) } else { value.checked_neg() }
 }
 
-/// Parses a number of at most three digits at `at`, which covers nearly all counts and lengths. Returns it with the
-/// offset of the next line, or `None` for any other input.
+/// Parses a number of at most three digits at the offset `at`. Nearly all counts and lengths are this short. Returns
+/// the number and the offset of the next line, or `None` for any other input.
 #[inline]
 pub(super) fn short_number(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');
@@ -62,8 +62,9 @@ impl<F> From<F> for ReadError<F> {
 /// A parsed value and the offset that follows it.
 pub(super) type Read<T, F> = Result<(T, usize), ReadError<F>>;
 
-/// Parses the number line that starts at `at`, including the `\r` and the byte after it. `faults` holds the errors for
-/// an invalid number and for a line longer than `line_max`. `seen` has the same meaning as in [`line()`].
+/// Parses the number line that starts at `at`, including the `\r` and the byte after it. `faults[0]` is returned if the
+/// number is invalid, and `faults[1]` if the line is longer than `line_max`. `seen` has the same meaning as in
+/// [`line()`].
 #[inline]
 pub(super) fn number_line<F>(
     bytes: &[u8],
@@ -100,9 +101,9 @@ fn number_line_slow<F>(
     Ok((integer(text).ok_or(no_number)?, next))
 }
 
-/// Reads the line at `at`, including the `\r` and the byte after it. As in Redis, that second byte is not checked.
-/// `seen` records how far earlier calls have searched for the `\r`, so a line that arrives byte by byte is scanned only
-/// once.
+/// Reads the line at `at`, including the `\r` and the byte after it. That byte should be `\n`, but as in Redis, it is
+/// not checked. `seen` records how far earlier calls have searched for the `\r`, so a line that arrives byte by byte is
+/// scanned only once.
 #[inline]
 pub(super) fn line<'a, F>(
     bytes: &'a [u8],

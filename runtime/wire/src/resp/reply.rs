@@ -1,7 +1,8 @@
 //! The reply types of RESP2 and RESP3, as a client sees them.
 //!
-//! Replies borrow from the input. A list holds the encoded bytes of its elements, which are decoded only during
-//! iteration. Iteration cannot fail, because all elements are validated before the list is returned.
+//! Replies borrow from the input. A list (an array, a set, a map or a push) holds the encoded bytes of its elements,
+//! which are decoded only during iteration. Iteration cannot fail, because all elements are validated before the list
+//! is returned.
 
 mod replies;
 
@@ -42,7 +43,8 @@ impl Default for ReplyLimits {
 pub enum ReplyFault {
     /// No reply begins with this byte.
     Kind(u8),
-    /// The text of a line is invalid for the reply type with this prefix.
+    /// The text of a line is invalid for its type of reply. The value is the byte that gives the type, such as `:` for
+    /// an integer.
     Line(u8),
     /// A bulk string or a line does not end with `\r\n`.
     End,

@@ -3,8 +3,8 @@
 //!
 //! Arguments are ranges of the input, so nothing is copied and an ordinary request allocates nothing. For an incomplete
 //! request the reader saves its progress, so each byte is examined at most twice, no matter how the input is
-//! fragmented. That state is boxed and exists only while a request is incomplete, so it costs an idle connection eight
-//! bytes.
+//! fragmented. The saved progress is boxed and exists only while a request is incomplete, so an idle connection needs
+//! only an eight-byte pointer for it.
 //!
 //! The reader stores eight bytes for each argument, and each argument takes at least six bytes of input, so memory use
 //! is proportional to the input. An argument is recorded only after it has arrived, so announcing a large count
@@ -64,7 +64,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Allows an authenticated client 1,048,576 arguments of 16 MiB each, lines of 64 KiB and requests of 256 MiB.
+    /// The limits for an authenticated client: 1,048,576 arguments of 16 MiB each, lines of 64 KiB and requests of 256
+    /// MiB.
     fn default() -> Self {
         Limits {
             arguments_max: 1024 * 1024,
@@ -175,7 +176,8 @@ pub struct Reader {
 struct Progress {
     /// The number of arguments that have not arrived completely.
     left: usize,
-    /// The length of the current argument once its `$` line has been read. `at` then points to its first byte.
+    /// The length of the current argument, once its `$` line has been read. `at` is then the offset of the argument's
+    /// first byte.
     length: Option<usize>,
     /// The offset up to which the input has been parsed. It is 0 until the `*` line is complete.
     at: usize,
@@ -210,9 +212,9 @@ impl Reader {
     }
 
     /// Call this after `Partial { need }`. Returns whether the incomplete argument is the request's *last* argument and
-    /// has at least [`BLOB_MIN`] bytes. `need` is then the exact length of the request, and receiving it into one
-    /// buffer of that size avoids a copy of the value. This does not help for earlier arguments, because the buffer
-    /// would have to grow again.
+    /// has at least [`BLOB_MIN`] bytes. If so, `need` is the exact length of the request, and the caller can avoid
+    /// copying the value by receiving the request into one buffer of that size. For a large argument that is not the
+    /// last, the length of the request is still unknown, so such a buffer would have to grow again.
     pub fn blob_pending(&self) -> bool {
         let last = self.partial.as_ref().filter(|progress| progress.left == 1);
         last.is_some_and(|progress| progress.length >= Some(BLOB_MIN))
@@ -273,8 +275,8 @@ impl Reader {
     }
 }
 
-/// The fast path for a complete request with a few short arguments. Returns `None` for any other input. Such a request
-/// is too small to exceed the limits for unauthenticated clients, so only the other limits are checked.
+/// The fast path for a complete request with a few short arguments. Returns `None` for any other input. A request that
+/// takes this path is too small to exceed the limits for unauthenticated clients, so only the other limits are checked.
 #[inline]
 fn parse_short(bytes: &[u8], limits: &Limits) -> Option<(Spans, usize)> {
     let (count, mut at) = short_number(bytes, 1)?;

@@ -1,4 +1,4 @@
-//! Fragmenting the input never causes an error or changes the result, and no input causes a panic.
+//! Tests that fragmenting the input never causes an error or changes the result, and that no input causes a panic.
 
 use crate::corpus::{KINDS, Kind, Random, files};
 use crate::pieces::{check_cut, check_cuts, drive};
@@ -78,7 +78,8 @@ fn splitting_input_does_not_change_the_error() {
 #[test]
 fn random_input_never_panics_and_parses_the_same_when_split() {
     const INPUTS: usize = 100_000;
-    /// The bytes that readers branch on, so that random input gets past the first byte.
+    /// The bytes that have a meaning in the protocols. Most mutations use them, because uniformly random input would
+    /// nearly always be rejected at its first byte.
     const SIGNIFICANT: &[u8] = b"*$:+-_#,(!=~%>|\r\n\r\n\r\n0123456789 \"'\\xGETRWLK\0\0\0";
     let mut random = Random::new(0x5eed);
     let corpus: Vec<Vec<Vec<u8>>> =
@@ -110,7 +111,8 @@ fn random_input_never_panics_and_parses_the_same_when_split() {
 
 #[test]
 fn a_reader_does_not_panic_if_earlier_input_changes() {
-    // This misuses the API. The results are meaningless, but the readers must stay within bounds.
+    // After `Partial`, a caller must pass the same bytes again. This test deliberately passes different bytes. The
+    // results are meaningless, but the readers must stay within bounds.
     let mut random = Random::new(7);
     let seeds = ["request", "reply"].map(files);
     let mut messages = 0;

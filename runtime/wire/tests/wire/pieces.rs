@@ -27,8 +27,8 @@ pub(crate) struct ReadOutcome {
     pub(crate) rest: usize,
 }
 
-/// Feeds `bytes` to a new reader in pieces that end at the offsets in `ends`, followed by the rest. With `patient`, the
-/// reader is called again only when the number of bytes it asked for has arrived.
+/// Feeds `bytes` to a new reader in pieces that end at the offsets in `ends`, followed by the rest. If `patient` is
+/// true and the reader returns `Partial { need }`, the reader is not called again until `need` bytes are available.
 pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     let mut result = ReadOutcome { messages: Vec::new(), fault: None, rest: 0 };
     let (mut consumed, mut needed) = (0, 0);
@@ -62,8 +62,8 @@ pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: 
 const CUT_EVERYWHERE: usize = 400;
 
 /// Checks that splitting the input does not change the result, and returns that result. The input is split into two
-/// pieces at many positions, and into single bytes. Short input is also split into three pieces. Each split runs with
-/// and without `patient`.
+/// pieces at many positions, and into single bytes. Short input is also split into three pieces. Each split is tested
+/// with both values of the `patient` argument of `drive`.
 pub(crate) fn check_cuts(
     name: &str,
     length: usize,
@@ -84,8 +84,8 @@ pub(crate) fn check_cuts(
     whole
 }
 
-/// Checks that the result is the same when the input is split in two, and returns it. The split position is derived
-/// from the bytes, so that a fuzzer's corpus needs no extra data.
+/// Checks that splitting the input in two does not change the result, and returns that result. The split position is
+/// derived from the bytes, so that a fuzzer's corpus needs no extra data.
 pub(crate) fn check_cut(open: impl Fn() -> Reader, bytes: &[u8]) -> ReadOutcome {
     let cut = bytes.iter().map(|&byte| usize::from(byte)).sum::<usize>() % (bytes.len() + 1);
     let whole = drive(&mut open(), bytes, &[], false);

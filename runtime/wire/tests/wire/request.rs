@@ -4,8 +4,9 @@ use crate::corpus::shown;
 use wire::resp::{Limits, ParseError, Reader, write_request};
 use wire::{BLOB_MIN, Outcome};
 
-/// Describes each request in `input` as its arguments joined by `|`. Incomplete input ends the list with `…need`, and
-/// invalid input ends it with the error reply.
+/// Describes each request in `input` as its arguments joined by `|`. If the input is incomplete, the last element of
+/// the list is `…` followed by the number of bytes needed, as in `…13`. If the input is invalid, the last element is
+/// the error reply.
 fn read(limits: Limits, input: &[u8]) -> Vec<String> {
     let (mut reader, mut at, mut all) = (Reader::new(limits), 0, Vec::new());
     while at < input.len() {
@@ -164,7 +165,8 @@ fn long_last_argument_is_available_without_a_copy() {
     };
     check(&[b"SET", b"k", &[b'v'; BLOB_MIN]], true);
     check(&[b"SET", b"k", &[b'v'; BLOB_MIN - 1]], false);
-    // Only the last argument gets its own buffer, even if an earlier long one is incomplete.
+    // Only the last argument gets its own buffer, so an incomplete long argument in an earlier position is not reported
+    // as a pending blob.
     let mut input = Vec::new();
     write_request(&mut input, &[b"MSET", b"k", &[b'v'; BLOB_MIN], b"l", b"w"]);
     let mut reader = Reader::new(Limits::default());

@@ -1,8 +1,8 @@
 //! Converts a double to decimal with Loitsch's Grisu2 algorithm.
 //!
 //! The digits always parse back to the same double, but they are sometimes not the shortest or the closest. Redis uses
-//! Grisu2, so a better algorithm would make our replies differ from those of Redis. The digits also depend on which
-//! powers of ten are cached, and on how one of them is chosen.
+//! Grisu2, so a better algorithm would make our replies differ from those of Redis. For the same reason, do not change
+//! the table of cached powers of ten or the way in which `scale_for` chooses a power: both affect the digits.
 
 /// The number `significand` × 10^`exponent`.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ pub(super) fn to_decimal(value: f64) -> Decimal {
         biased => (LEADING_BIT + fraction, biased - 1075),
     };
     // `below` and `above` lie halfway between `value` and its two neighbouring doubles. Every number between these
-    // bounds parses to `value`. To keep the bounds integers, their unit is a quarter of the mantissa's lowest bit.
+    // bounds parses to `value`. All three numbers are multiplied by 4, so that the bounds are integers.
     let middle = 4 * mantissa;
     let below = if mantissa == LEADING_BIT { middle - 1 } else { middle - 2 };
     let above = middle + 2;

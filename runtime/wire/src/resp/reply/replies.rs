@@ -35,7 +35,8 @@ struct Scan {
 #[derive(Debug, Clone, Copy)]
 struct Level {
     left: usize,
-    /// Whether this level is an attribute, which precedes an element and does not count as one.
+    /// Whether this level is an attribute, which precedes an element of the enclosing list but is not itself counted as
+    /// an element.
     attribute: bool,
 }
 
@@ -107,9 +108,9 @@ impl Scan {
         }
     }
 
-    /// Pops the completed levels and returns whether the reply is complete. `attribute` is whether the piece that was
-    /// just parsed is an attribute. An attribute only precedes a reply, so the end of a top-level attribute does not
-    /// complete the reply, even though no level is left.
+    /// Pops the completed levels and returns whether the reply is complete. `attribute` is true if the piece that was
+    /// just parsed is an attribute. When a top-level attribute ends, no level is left, but the reply is not complete,
+    /// because the actual reply follows the attribute.
     fn close_levels(&mut self, mut attribute: bool) -> bool {
         while let Some(level) = self.levels.last()
             && level.left == 0
@@ -238,7 +239,7 @@ impl<'a> Source<'a, '_> {
         Ok((text, next))
     }
 
-    /// Checks that the line before `next` ends with `\n` and does not exceed `reply_max`.
+    /// Checks that the line before `next` ends with `\n`, and that the reply so far does not exceed `reply_max`.
     #[inline]
     fn check_end(&self, next: usize) -> Result<(), ReplyFault> {
         match self.bytes[next - 1] {

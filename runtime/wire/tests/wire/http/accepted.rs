@@ -5,7 +5,8 @@ use crate::pieces::{ReadOutcome, check_cuts, drive};
 use wire::Outcome;
 use wire::http::{Limits, RequestReader, Target};
 
-/// Checks the descriptions of the requests in `input`, which must have no bodies.
+/// Parses the requests in `input`, formats each with `shown_request`, and compares the results with `expected`. The
+/// requests must have no bodies.
 fn check(input: &[u8], expected: &[&str]) {
     let name = input.escape_ascii().to_string();
     let read = check_cuts(&name, input.len(), |ends, patient| {

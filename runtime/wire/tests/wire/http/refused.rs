@@ -1,4 +1,5 @@
-//! Checks that each row of the refusal tables yields its status and RFC section, no matter how the input is split.
+//! Parses the tables of invalid messages in `corpus/http`. Each row must fail with the status and the RFC section that
+//! the row specifies, no matter how the input is split.
 
 use super::rows::{Row, rows};
 use super::session::{request_session, response_session, shown_fault};
@@ -14,8 +15,8 @@ fn read_requests(bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     drive(&mut request_session(Limits::default()), bytes, ends, patient)
 }
 
-/// Parses the responses in `bytes`. `asked` is a row's first column, which names the kind of request that the responses
-/// answer. If its second word is `end`, the connection closes after the input.
+/// Parses the responses in `bytes`. `asked` is the first column of a row. Its first word is the kind of request that
+/// the responses answer. If it has the second word `end`, the connection closes after the input.
 fn read_responses(asked: &str, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     let (asked, end) = asked.split_once(' ').unwrap_or((asked, ""));
     let asked = match asked {

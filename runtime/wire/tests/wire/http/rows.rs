@@ -1,7 +1,7 @@
 //! Parses the tables in `corpus/http`. Columns are separated by `|`, and the last one holds escaped bytes.
 //!
-//! This file is self-contained, so that tests which send the same rows to a real process can include it with `#[path]`
-//! and the tables with `include_str!`.
+//! This file is self-contained, so that tests in other crates can send the same rows to a real process. Those tests
+//! include this file with `#[path]`, and the tables with `include_str!`.
 
 /// One row of a table.
 pub(crate) struct Row {
@@ -25,7 +25,8 @@ fn row(line: &str) -> Option<Row> {
     rest.is_empty().then_some(Row { columns, bytes })
 }
 
-/// Unescapes bytes up to the end of the input, or up to the closing brace if `inside` a repetition.
+/// Unescapes `rest` up to its end. The escape `\{3:ab}` repeats `ab` three times. Within such a repetition, `inside` is
+/// true, and the function stops at the closing brace.
 fn unescaped(rest: &mut &[u8], inside: bool) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     while let [first, tail @ ..] = *rest {
