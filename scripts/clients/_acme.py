@@ -1,7 +1,7 @@
-"""Runs Pebble, the ACME authority for tests, and balancers that use it.
+"""Runs Pebble, an ACME certificate authority for tests, and balancers that get their certificates from it.
 
-A script first calls `isolate()`. It then has only a loopback interface, so it cannot reach a real authority, and it may
-use fixed ports.
+A script must first call `isolate()`, which restarts the script in a network namespace with only a loopback interface.
+There, the script cannot reach a real authority, and can use fixed ports without conflicts.
 """
 
 import contextlib
@@ -44,7 +44,7 @@ def is_listening(port):
 
 
 def get(connection, path="/", headers=None, method="GET"):
-    """Sends one request and closes the connection. The response has its body in `text`."""
+    """Sends one request and closes the connection. Returns the response, with the body in its attribute `text`."""
     with contextlib.closing(connection):
         connection.request(method, path, headers=headers or {})
         response = connection.getresponse()
@@ -57,7 +57,10 @@ def plain(port=80):
 
 
 class Site:
-    """A directory with the files of a balancer and of Pebble. `context` trusts the root of each Pebble that has run."""
+    """A directory with the files of a balancer and of Pebble.
+
+    Pebble creates a new root certificate each time it starts. The TLS context `context` trusts all of these roots.
+    """
 
     def __init__(self, config):
         self.ca = Authority()
@@ -74,7 +77,7 @@ class Site:
 
     @contextlib.contextmanager
     def pebble(self, lifetime_seconds=86400):
-        """Runs an authority with a new root and no accounts."""
+        """Runs Pebble, which starts with a new root certificate and no accounts."""
         config = {
             "listenAddress": "127.0.0.1:14000",
             "managementListenAddress": "127.0.0.1:15000",

@@ -1,7 +1,8 @@
 """Ordinary web applications that are unaware of the balancer, and the usual commands to start them.
 
-`with applications() as folder:` writes them to a directory, and `with Replica("Flask", folder) as replica:` runs
-one of them on a free port, independently of the balancer. The dynamic applications all have the same routes:
+`with applications() as folder:` writes the applications to a directory. `with Replica("Flask", folder) as replica:`
+runs one of them on a free port, independently of the balancer. All applications except the static sites have the same
+routes:
 
 - `/` returns a greeting. `/login` sets a cookie (Secure if the application sees an HTTPS request) and redirects to
   `/who`, which returns the URL, client address, cookie and headers that the application sees.
@@ -227,7 +228,7 @@ FILES = {
 
 @contextlib.contextmanager
 def applications():
-    """Yields a directory that contains all applications. Their commands must be run from it."""
+    """Yields a directory that contains all applications. The commands in COMMANDS must be run in that directory."""
     assert (NODE_MODULES / "ws").exists(), f"{NODE_MODULES} lacks ws: copy scripts/clients/node/ there, and `npm ci`"
     # Set PATH as `source bin/activate` would. Debian installs nginx in /usr/sbin.
     os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
@@ -243,7 +244,7 @@ def applications():
 
 
 class Replica(WebServer):
-    """Runs the application that has this name in COMMANDS."""
+    """Runs one application. `name` is its key in COMMANDS."""
 
     def __init__(self, name, folder):
         super().__init__(name)

@@ -1,8 +1,9 @@
-"""Requests on bitmaps for compare_redis.py."""
+"""Generates requests for the bitmap commands, for compare_redis.py."""
 
 from _request_family import Family
 
-# String lengths around the size of a word and of a block, and one that is large enough to be stored as a blob.
+# The lengths of the test strings, in bytes. Several are at or next to a multiple of 8, the size of a machine word. The
+# last is large enough for the string to be stored as a blob.
 LENGTHS = [0, 1, 2, 7, 8, 9, 16, 17, 40, 300, 20_000]
 # The offset of the first bit that lies beyond a string of the maximum size.
 BITS_MAX = 8 * 16 * 1024 * 1024
@@ -56,10 +57,12 @@ def bitfield(*names):
 def is_comparable(request, version):
     words = [word.upper() for word in request.words]
     if request.name == "bitfield":
-        # With SAT, Redis turns values near the smallest 64-bit integer into the field's maximum.
+        # With OVERFLOW SAT, Redis turns values near the smallest 64-bit integer into the field's maximum, so such
+        # requests are not compared.
         is_near_smallest = any(word.startswith(SMALLEST[:-2]) for word in words)
         return b"SAT" not in words or not is_near_smallest
-    # Before 7.4, Redis looked up the key before it checked the range.
+    # Redis versions older than 7.4 look up the key first and validate the range afterwards. Requests with a range are
+    # therefore compared only with 7.4 or later.
     has_range = len(words) > {"bitcount": 2, "bitpos": 3}.get(request.name, len(words))
     return version >= (7, 4) or not has_range
 

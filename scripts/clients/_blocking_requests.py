@@ -1,4 +1,8 @@
-"""Requests of the blocking commands for compare_redis.py. compare_blocking.py compares waits that another client ends."""
+"""Generates requests for the blocking commands, for compare_redis.py.
+
+These requests either return at once or time out quickly. The case in which another client wakes a blocked client is
+covered by compare_blocking.py.
+"""
 
 import _sorted_set_requests
 from _data_requests import LISTS, initial_list
@@ -28,7 +32,11 @@ SORTED_SET_COMMANDS = {"bzpopmin": pop, "bzpopmax": pop, "bzmpop": lambda m: [ti
 
 
 def is_comparable(request, version):
-    """Returns false if a corrupted request could block for long. Redis 7.0 does not detect timeout overflow."""
+    """Returns false if the request could block for a long time.
+
+    A deliberately corrupted request may have any word in the place of its timeout, so only the timeouts listed above
+    are accepted. Redis 7.0 does not detect a timeout that overflows, so it gets only the first four invalid timeouts.
+    """
     if request.name not in LIST_COMMANDS | SORTED_SET_COMMANDS or len(request.words) < 2:
         return True
     invalid = INVALID_TIMEOUTS if version >= (7, 2) else INVALID_TIMEOUTS[:4]

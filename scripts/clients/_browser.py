@@ -1,6 +1,7 @@
 """Runs a headless Chromium and controls it through the DevTools protocol.
 
-`with Browser() as browser:` opens one page. Its exceptions and log entries are collected in `browser.wrong`.
+`with Browser() as browser:` opens one page. The page's exceptions and log entries are collected in
+`browser.wrong`.
 """
 
 import base64
@@ -26,7 +27,7 @@ class Browser:
         self.options = options
 
     def __enter__(self):
-        # Chromium's child processes may still be writing to the directory when it is removed.
+        # Chromium's child processes may still be writing to the directory when it is removed, so ignore errors.
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         command = [
             "chromium",

@@ -61,7 +61,7 @@ class Authority:
         return pair
 
     def context(self, client=None):
-        """Returns a client context that trusts this authority, and presents the pair `client` if it is given."""
+        """Returns a client's TLS context that trusts this authority. `client` is an optional client certificate."""
         context = ssl.create_default_context(cafile=self.cert)
         if client:
             context.load_cert_chain(*client)
@@ -70,7 +70,8 @@ class Authority:
     def threaded_context(self, client=None):
         """Like `context`, for clients that read and write in different threads, such as `websockets.sync`.
 
-        OpenSSL can lose a write while another thread reads a session ticket of TLS 1.3, so this context uses TLS 1.2.
+        With TLS 1.3, OpenSSL can lose data that one thread writes while another thread is reading a session ticket.
+        This context therefore uses TLS 1.2.
         """
         context = self.context(client)
         context.maximum_version = ssl.TLSVersion.TLSv1_2

@@ -1,7 +1,9 @@
-"""Sends list-append transactions through the cluster clients of redis-py and ioredis, for `loadgen check`.
+"""Sends list-append transactions through the cluster clients of redis-py and ioredis, and records a history that
+`loadgen check` verifies.
 
-By default, both libraries resend a command after a lost connection, so an append may run twice. Each library is thus
-used in two ways: with its default retries and an idempotent script, and without resending and with plain commands.
+By default, both libraries resend a command after a lost connection, so an append may run twice. Each library is
+therefore used in two ways. In the first, it keeps its default retries, and each transaction runs in an idempotent
+script. In the second, resending is turned off, and the transactions consist of plain commands.
 """
 
 import collections
@@ -31,7 +33,8 @@ PAUSE_SECONDS = 0.005
 # This many hash tags are in use at a time. Each has two lists, and gets about TRANSACTIONS_PER_TAG transactions.
 TAGS = 32
 TRANSACTIONS_PER_TAG = 60
-# The script runs the commands in ARGV[2] once for each ID in ARGV[1], and stores their replies in a hash.
+# This script makes a transaction idempotent. ARGV[1] is the transaction's ID, and ARGV[2] holds its commands. The first
+# call with an ID runs the commands and stores their replies in a hash. Later calls return the stored replies.
 ONCE = """
 if redis.call('HEXISTS', KEYS[1], ARGV[1]) == 0 then
     local replies = {}
@@ -100,7 +103,7 @@ class History:
         self.keys: set[int] = set()
         self.numbers = itertools.count(1)
         self.clients: list[Future] = []
-        # The number of each outcome, for each client.
+        # For each client, how many of its transactions have had each outcome ("ok" or "unknown").
         self.outcomes: dict[str, collections.Counter] = {}
         self.stop = threading.Event()
 

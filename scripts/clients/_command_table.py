@@ -25,10 +25,13 @@ def differences(theirs, ours, names, version):
 
 
 def description(wire, name):
-    """Returns the bytes of each part. Subcommands are left out, because they are compared under their own names."""
+    """Returns a command's COMMAND INFO entry, as a dictionary from the names in PARTS to the encoded bytes.
+
+    Subcommands are left out, because they are compared under their own names.
+    """
     [entry] = elements(wire.ask("COMMAND", "INFO", name))
     parts = dict(zip(PARTS, elements(entry)))
-    del parts["tips"]  # dht reports none.
+    del parts["tips"]  # dht does not report tips.
     specifications = parts["key specifications"]
     parts["key specifications"] = [specifications[:1], *map(without_notes, elements(specifications))]
     return parts

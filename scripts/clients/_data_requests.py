@@ -1,19 +1,20 @@
-"""Generators of arguments for hashes, lists, and the string commands that depend on a comparison of values.
+"""Generates the arguments of hash commands, list commands, and the string commands that compare values.
 
 Each generator takes a `Maker` of _requests.py and returns the arguments after the command's name. An argument of type
-`str` is a keyword, and is sent with varying case. A generator whose name contains a space, such as "set if", produces a
-form of a command that only newer servers support.
+`str` is a keyword, and is sent with varying case. If a generator's name contains a space, as in "set if", the first
+word is the command, and the generator uses options of that command that only newer servers support.
 """
 
 FIELDS = [b"f", b"g", b"n", b"7", b"", b"\x00\xff\r\n", b"field:1", b"field:99"]
-# Few values, so that searches and comparisons often find a match.
+# This list is short, so that searches and comparisons often find a match.
 COMMON = [b"x", b"hello", b"42", b""]
 # The digests of the values in COMMON, one digest in capitals, and malformed digests.
 DIGESTS = [b"eaf06c6480b2cd11", b"9555e8555c62dcfd", b"1217cb28c0ef2191", b"2d06800538d394c2"] * 2
 DIGESTS += [b"EAF06C6480B2CD11", b"eaf06c6480b2cd1", b"z" * 16, b""]
 # Values just below and above the largest expiry time of a field, in milliseconds and in seconds.
 FIELD_EXPIRY_EDGES = [b"%d" % edge for edge in (2**46 - 1, 2**46, 2**46 // 1000, 2**46 // 1000 + 1, 2**48)]
-# Sizes around the limits of packed collections, and sizes that take several chunks.
+# The element counts of large collections. Some are near the limits up to which a collection is stored in packed form,
+# and others are large enough to need several chunks.
 LARGE_SIZES = [60, 127, 128, 129, 300, 513, 1500]
 LARGE_SHARE = 0.15
 

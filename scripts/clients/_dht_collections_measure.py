@@ -44,7 +44,8 @@ PREPARED = {
     "list": ("list", range(10_000)),
     "stream": ("stream", range(10_000)),
 }
-# For each row: the request, the range of its random numbers, and the number of requests at depth 16.
+# For each row of the speed table: the request, the upper bound of the numbers that replace __rand_int__, and the number
+# of requests to send at pipeline depth 16.
 ROWS = {
     "SADD": ("SADD added element:__rand_int__", 1_000_000, 500_000),
     "SISMEMBER": ("SISMEMBER set element:__rand_int__", 200_000, 500_000),
@@ -135,7 +136,11 @@ def memory(programs: list[str]) -> None:
 
 
 def latencies(port: int, request: str, seconds: float) -> Iterator[float]:
-    """Sends a request every millisecond. Each latency counts from the planned time, so a pause is not hidden."""
+    """Sends a request every millisecond. Yields the latencies in seconds.
+
+    A latency is measured from the time at which the request was due, so a pause of the server also counts for the
+    requests that it delays.
+    """
     with socket.create_connection(("127.0.0.1", port)) as connection:
         start = time.perf_counter()
         for number in range(int(seconds * 1000)):
@@ -147,8 +152,8 @@ def latencies(port: int, request: str, seconds: float) -> Iterator[float]:
 
 
 def report_pauses(name: str, port: int, action: str, request: str, seconds: float) -> None:
-    # The redis-cli that sends `action` shares a CPU with the client that measures latency. It is therefore started
-    # before the measurement, and with a low priority.
+    # The redis-cli that sends `action` shares a CPU with the client that measures latency. To keep redis-cli from
+    # disturbing the measurement, it is started in advance and with a low priority.
     command = ["nice", "-n", "19", "redis-cli", "-p", str(port)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True, bufsize=1) as client:
         time.sleep(0.5)

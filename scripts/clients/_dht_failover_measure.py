@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Measures the time without service after a fault of the leader, and counts the acknowledged writes that are lost.
+"""Measures how long writes are unavailable after the leader fails, and counts the acknowledged writes that are lost.
 
     _dht_failover_measure.py target/release/dht [--rounds N] [--valkey-rounds N]
 
 Three nodes of dht are compared with a Valkey primary, two replicas and three Sentinels. Each node has a network
-namespace, so the script needs root, iproute2 and iptables. `loadgen append` finds the leader of both through Sentinel's
-commands. The time of a round is the longest gap between two acknowledged writes, so it includes the client's timeout if
-a server goes silent. The machine must be otherwise idle. `scripts/bench --only failover` measures `kill -9`.
+namespace, so the script needs root, iproute2 and iptables. In both systems, `loadgen append` finds the leader with
+Sentinel's commands. Each round injects one fault, and its result is the longest gap between two acknowledged writes.
+If a server stops responding, that gap includes the client's timeout.
+
+The machine must be otherwise idle. Failover after `kill -9` is measured by `scripts/bench --only failover` instead.
 """
 
 import argparse
@@ -39,7 +41,8 @@ def cut_from_peers(_servers: Cluster | Valkey, node: int) -> Iterator[None]:
         drop_packets(machine, [])
 
 
-# For each fault: its description, and a context in which the leader has the fault.
+# For each fault: its description, and a context manager that applies the fault to the leader for the duration of its
+# block.
 FAULTS = {
     "silence": ("silent partition", unplugged),
     "split": ("partition that clients cross", cut_from_peers),

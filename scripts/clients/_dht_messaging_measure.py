@@ -4,7 +4,8 @@
     _dht_messaging_measure.py speed|idle|all target/release/dht PEER [PEER ...]
 
 speed  Operations per CPU-second with 50 connections. Each server has one CPU, and the clients have another.
-idle   The CPU time of a server on all CPUs that has 10,000 blocked clients or 10,000 subscribers, and no requests.
+idle   The CPU time that a server uses while it has 10,000 blocked clients or 10,000 subscribers and gets no requests.
+       The server may use all CPUs.
 
 A cell of `speed` shows the ratio of dht's median to the best peer's median, followed by both medians. Each PEER is the
 path of a redis-server or valkey-server. The machine must be otherwise idle.
@@ -42,7 +43,8 @@ SCRIPTS = {
 SHA = {name: hashlib.sha1(text.encode()).hexdigest() for name, text in SCRIPTS.items()}
 QUEUE = "LPUSH and BRPOP"
 FAN_OUT = "PUBLISH to 1,000"
-# For each row: the requests of one operation, and the number of operations at depths 1 and 16.
+# For each row of the speed table: the requests that make up one operation, the number of operations to run at pipeline
+# depth 1, and the number at depth 16.
 ROWS = {
     "lock and unlock script": (f"SET lock token NX PX 30000 ; EVALSHA {SHA['unlock']} 1 lock token", 20_000, 120_000),
     "rate-limit script": (f"EVALSHA {SHA['limit']} 1 limit:__rand_int__ 60000", 32_000, 160_000),
@@ -71,7 +73,7 @@ def ask(port: int, *words: object) -> bytes:
 
 @contextlib.contextmanager
 def connections(port: int, count: int, request: str) -> Iterator[list[Wire]]:
-    """Opens connections that have each sent `request`, with their number in place of {n}."""
+    """Opens `count` connections and sends `request` on each, with {n} replaced by the connection's number."""
     with contextlib.ExitStack() as stack:
         wires = [stack.enter_context(Wire(("127.0.0.1", port))) for _ in range(count)]
         for number, wire in enumerate(wires):
@@ -81,8 +83,12 @@ def connections(port: int, count: int, request: str) -> Iterator[list[Wire]]:
 
 @contextlib.contextmanager
 def benchmark(port: int, requests: str, count: int, depth: int, host: str = "127.0.0.1") -> Iterator[None]:
-    """Runs `count` operations during the block, and waits for their end. `depth` of them are sent at a time."""
-    # Unlike redis-benchmark, this program can send a sequence of requests. Its option -n counts single requests.
+    """Runs `count` operations in the background of the `with` block, and waits for them at the end of the block.
+
+    Each connection sends `depth` operations at a time.
+    """
+    # Unlike redis-benchmark, valkey-benchmark can send a sequence of requests. Its option -n counts single requests,
+    # not sequences.
     program = Path(install("valkey-server", "9.1.0")).with_name("valkey-benchmark")
     length = requests.count(";") + 1
     options = f"-h {host} -p {port} -c {CONNECTIONS} -P {depth} -n {count * length} -r 10000 -q --"
@@ -131,7 +137,10 @@ def operation_rate(row: str, depth: int, scale: float, pid: int, port: int) -> f
 
 @contextlib.contextmanager
 def comparison(programs: list[str], rounds: int) -> Iterator[Callable[..., str]]:
-    """Starts the servers, and yields a function that measures a rate on each of them in turn and formats the cell."""
+    """Starts the servers, and yields a function that measures a rate on each server in turn.
+
+    That function returns a table cell that compares dht with the best peer.
+    """
 
     def cell(rate: Callable[[int, int], float]) -> str:
         rates = [[rate(pid, port) for pid, port in servers] for _ in range(rounds)]
@@ -164,7 +173,7 @@ def idle_milliseconds(program: str, is_dht: bool, kind: str, count: int) -> floa
                 if time.monotonic() > deadline:
                     raise SystemExit(f"{program} does not report {count} {kind}")
                 time.sleep(0.1)
-            time.sleep(1)  # The server finishes the work that the requests caused.
+            time.sleep(1)  # Let the server finish the work that the requests caused.
             before = cpu_seconds(pid)
             time.sleep(IDLE_SECONDS)
             return (cpu_seconds(pid) - before) * 1000 / IDLE_SECONDS

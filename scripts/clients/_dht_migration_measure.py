@@ -3,10 +3,12 @@
 
     _dht_migration_measure.py target/release/dht [--keys N] [--nodes N] [--rate N] [--move-rate BYTES]
 
-Two shards are filled, and a rebalance then gives a third shard its share. `loadgen` sends 90 % GET and 10 % SET in an
-open loop, as a cluster client, to uniformly random keys including those that move. Its latency counts from the time at
-which a request was due. The second run lasts only as long as the move. The script fails if a request fails, if the
-number of keys changes, or if the p99 during the move reaches 10 ms.
+The script fills two shards with keys, and then starts a rebalance that moves a third of the keys to a third shard. It
+runs `loadgen` twice: once before the move, and once for the duration of the move.
+
+`loadgen` acts as a cluster client and sends 90 % GET and 10 % SET in an open loop. It picks keys uniformly at random,
+including the keys that move. Latency is measured from the time at which a request was due. The script fails if a
+request fails, if the number of keys changes, or if the p99 during the move reaches 10 ms.
 
 Each node runs on one CPU. The machine must be otherwise idle. The data are in TMPDIR, which should be on a real disk.
 """

@@ -22,7 +22,8 @@ from typing import IO
 
 KEYS_PER_SCRIPT = 100_000
 SAMPLE_SECONDS = 0.005
-# Half of the keys are strings. Every 1,001st key has 1,000 elements if it is a collection, and the others have 1 to 7.
+# Half of the keys are strings. The other keys are collections, most with 1 to 7 elements. If a collection's key number
+# is a multiple of 1,001, the collection has 1,000 elements.
 FILL = """
 for n = tonumber(ARGV[1]), tonumber(ARGV[2]) - 1 do
     local key, kind = 'key:' .. n, n % 10
