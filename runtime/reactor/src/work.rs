@@ -1,7 +1,7 @@
-//! Runs a service's blocking [`Work`] on the process's thread pool. The result returns to the core as a command.
+//! Runs a service's blocking [`Work`] on the process's thread pool. The pool sends the result back to the core as a `CoreCommand`.
 //!
-//! A request cannot fail, so back-pressure bounds the pool's queue: a core stops reading from sockets while it has
-//! [`WORK_PENDING_MAX`] requests without a result.
+//! The pool never rejects work, so its queue is bounded by back-pressure instead. A core stops reading from sockets while it is waiting for
+//! the results of [`WORK_PENDING_MAX`] or more jobs.
 
 use crate::context::{CoreContext, PendingEvent};
 use crate::lifecycle::commands::CoreCommand;
@@ -13,9 +13,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The usual stack size of a main thread on Linux, which interpreters and other C libraries expect.
+/// The stack size of a pool thread. It equals the usual stack size of a main thread on Linux, because interpreters and other C libraries
+/// expect that much stack.
 const STACK_BYTES: usize = 8 << 20;
-/// The interval between attempts to start a thread while the system refuses, for example at a limit on processes.
+/// If a pool thread cannot be started, for example because the limit on processes is reached, the core tries again after this interval.
 const START_RETRY_EVERY: Duration = Duration::from_millis(100);
 /// The amount that a pool thread adds to its nice value. Linux then gives that thread about a ninth of the scheduling
 /// weight of a core's thread. With the maximum of 19, a pool thread that shares its CPU with a busy core would hardly
@@ -25,8 +26,8 @@ const NICE_INCREMENT: i32 = 10;
 static KEEPS_PRIORITY: AtomicBool = AtomicBool::new(false);
 static POOL: ThreadPool = ThreadPool::new("work", WORK_THREADS_MAX, STACK_BYTES);
 
-/// Runs blocking work at the priority of the cores. Use this if all clients may have to wait for a few jobs, as the
-/// clients of `dht` wait for a long script. Call it before the cores start.
+/// Makes blocking work run at the same priority as the cores, instead of at a lower priority. Use this if a few jobs can hold up all
+/// clients. For example, the clients of `dht` wait while a long script runs. Call this function before the cores start.
 pub fn keep_work_priority() {
     KEEPS_PRIORITY.store(true, Ordering::Relaxed);
 }
@@ -62,7 +63,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Queues the result for the service. If the work panicked, the panic continues on this core.
+    /// Queues the result for the service. If the work panicked, the panic is resumed on this core's thread.
     pub(crate) fn work_done(&mut self, ticket: Ticket, result: std::thread::Result<Parcel>) {
         let result = result.unwrap_or_else(|panic| resume_unwind(panic));
         self.pending_work -= 1;

@@ -1,5 +1,5 @@
-//! Tests that a dial tries every address of a host name. The test runs itself again in a mount namespace, with a hosts
-//! file of its own.
+//! Tests that a dial (an outgoing connection attempt) tries every address of a host name. The test runs itself again in a mount namespace,
+//! with a hosts file of its own.
 
 use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Service};
 use reactor::RuntimeConfig;

@@ -1,4 +1,4 @@
-//! A core must sleep while its half-closed clients are idle.
+//! Tests that a core sleeps while its clients are idle, even if they have shut down the write side of their connections.
 
 use machine::{Address, ConnId, Context, Input, Service};
 use reactor::RuntimeConfig;
@@ -8,9 +8,10 @@ use std::time::Duration;
 
 /// The size of the large reply. It exceeds the kernel's buffers for a connection that is not being read.
 const BYTES: usize = 16 << 20;
-/// The length of an idle period.
+/// How long the client stays idle while the test counts the turns of the core's event loop.
 const STILL: Duration = Duration::from_millis(200);
-/// The maximum turns in an idle period. Collecting metrics takes a few, and a core that does not sleep takes thousands.
+/// The test fails if the core runs this many turns during `STILL`. Collecting metrics causes a few turns, whereas a core that does not
+/// sleep runs thousands.
 const TURNS_MAX: i64 = 50;
 
 /// Answers `w` with a large reply, pauses the connection after `p`, and exits on any other byte.

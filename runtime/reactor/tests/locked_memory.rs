@@ -1,8 +1,8 @@
-//! Tests how many cores can run under a limit on locked memory. The usual 8 MiB must be enough for 24 cores. If the
-//! limit is too low, the doctor and a real startup must report the same message, including the command that fixes it.
+//! Tests how many cores can run under a limit on locked memory. The usual 8 MiB must be enough for 24 cores. If the limit is too low, the
+//! system check in `reactor::doctor` and a real startup must report the same message, including the command that fixes it.
 //!
-//! The kernel sums locked memory over all of a user's processes. Each case therefore runs in a new process, which
-//! switches to an otherwise unused user ID if it is started by root.
+//! The kernel sums locked memory over all of a user's processes. Each case therefore runs in a new process. If the test runs as root, that
+//! process switches to an unused user ID, so that no other process counts against its limit.
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use machine::{ConnId, Context, Input, Service};
@@ -31,7 +31,7 @@ fn main() {
             tried(USUAL, 64).map(drop)
         }),
         test("suggested_command_fixes_the_limit", || {
-            // A kernel that does not charge rings to locked memory reports no problem.
+            // A kernel that does not count io_uring rings as locked memory reports no problem.
             let Some(report) = tried(1 << 20, 40)? else { return Ok(()) };
             let limit =
                 report.split("--memlock=").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok());

@@ -1,4 +1,5 @@
-//! Tests what happens around a long event: heartbeats are sent during it, and input that arrives gets a later time.
+//! Tests an event handler that runs for a long time. The heartbeats of `send_when_stalled` must be sent while the handler runs. If input
+//! arrives meanwhile, `cx.now()` must have advanced by the time that input is delivered.
 
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Opened, Service, TimerId};
 use reactor::RuntimeConfig;
@@ -8,10 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
-/// More requests than the submission queue holds, so that it is submitted in the middle of an event.
+/// The number of dials that the long handler makes. They overflow io_uring's submission queue, which forces the core to submit the queue
+/// while the handler is still running.
 const REQUESTS: usize = 300;
 
-/// Dials a listener, and plays the peer's part itself inside a single timer event.
+/// Connects to a listener. It then acts as the other end of that connection, with blocking calls inside a single timer event.
 struct Stalling {
     listener: Arc<TcpListener>,
     conn: Option<ConnId>,

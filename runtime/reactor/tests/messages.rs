@@ -7,8 +7,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// A line-based test service. `hop WORD` visits every core and is echoed, `blob N` echoes the next N bytes, and `stop`
-/// exits.
+/// A line-based test service. `hop WORD` passes the word through every core and then echoes it. `blob N` echoes the next N bytes, and
+/// `stop` ends the service.
 struct Hopper;
 
 #[derive(Archive, Serialize)]
@@ -171,7 +171,7 @@ fn half_closed_client_receives_the_last_reply() {
         stream.write_all(b"blob 300000\n").unwrap();
         stream.write_all(&value).unwrap();
         stream.shutdown(std::net::Shutdown::Write).unwrap();
-        // Delay the read, because a reset would destroy the unread data.
+        // Wait before reading. If the server wrongly resets the connection, the reset then destroys the unread data and the test fails.
         std::thread::sleep(Duration::from_millis(2));
         let mut back = Vec::new();
         stream.read_to_end(&mut back).unwrap();
@@ -194,8 +194,8 @@ fn median_after_silence(mut ask: impl FnMut()) -> Duration {
     took[took.len() / 2]
 }
 
-/// A regression test. If a completion is caused by another core's eventfd write, io_uring signals its own eventfd only
-/// after an RCU grace period. Sleeping on that eventfd made hops take 30 ms.
+/// A core must not sleep on the eventfd that io_uring signals for completions. If a completion is caused by another core's eventfd write,
+/// io_uring sends that signal only after an RCU grace period. A hop between cores would then take about 30 ms.
 #[test]
 fn sleeping_core_is_woken_promptly_by_another_core() {
     let server = Running::start();

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 const RESTARTS: usize = 3;
 
-/// Prints the state of its process, appends a record, and restarts when the record is durable. After [`RESTARTS`]
-/// restarts it sends itself SIGTERM, and requests another restart either at once or during the shutdown.
+/// Prints the state of its process, appends a record, and restarts when the record is durable. After [`RESTARTS`] restarts it sends itself
+/// SIGTERM, and then requests one more restart, which must not prevent the exit. It makes that request at once or, if `waits_for_shutdown`
+/// is set, during the shutdown.
 struct Restarting {
     waits_for_shutdown: bool,
     records: usize,

@@ -1,5 +1,5 @@
-//! Tests the supervisor with real processes. Each test runs in a new process of this binary, selected by an environment
-//! variable, because a supervisor must be forked before any thread exists and one test kills its process.
+//! Tests the supervisor with real processes. A supervisor must be forked before any thread exists, and one test kills the process that
+//! forked it. Each test therefore runs in a new process of this binary. An environment variable selects the test.
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use machine::{ChildEvent, ChildId, Command, CoreId, Limit, PipeKind, Signal};
@@ -295,7 +295,7 @@ fn limits_hold() {
     assert_eq!(run_to_end(&mut client, &memory).0, "1048576\n");
 }
 
-/// Runs two children that write to standard error. Only the second inherits ours.
+/// Runs two children that write to standard error. Only the second child inherits the standard error of this process.
 fn write_to_stderr() {
     let (_supervisor, mut client) = fork_one();
     for limits in [vec![], vec![Limit::StandardError]] {
@@ -359,7 +359,7 @@ fn isolated_shell(first: &str, then: &str) -> Command {
 
 fn tree_ends() {
     let (_supervisor, mut client) = fork_one();
-    // Each sleeper has its own session, and the second is an orphan.
+    // Each `sleep` process has its own session, and the second one is also an orphan.
     let command =
         isolated_shell("echo $$; setsid sleep 1000 & echo $!; (setsid sleep 1000 & echo $!)", "exit 7");
     for end in [ChildEvent::Exited(7), ChildEvent::Killed(libc::SIGKILL)] {
@@ -380,7 +380,7 @@ fn tree_ends() {
 
 fn last_lines_arrive() {
     let (_supervisor, mut client) = fork_one();
-    // `sort` prints only after the shell, its only writer, has exited.
+    // The shell is the only writer of the FIFO, so `sort` prints its output only after the shell has exited.
     let mut command = shell("mkfifo lines; sort < lines & exec > lines; echo two; echo one");
     command.limits = vec![Limit::Isolated];
     assert_eq!(run_to_end(&mut client, &command), ("one\ntwo\n".to_owned(), ChildEvent::Exited(0)));
@@ -412,7 +412,7 @@ fn memory_is_watched() {
 
 fn signal_reaches_grandchildren() {
     let (_supervisor, mut client) = fork_one();
-    // Use `exec`, because a shell that is waiting in vfork for a stopped child does not itself appear as stopped.
+    // Without `exec`, the inner shell could be waiting in `vfork` when its child is stopped, and would then never appear as stopped itself.
     let script = "sleep 1000 & echo $!; sh -c 'echo $$; exec sleep 1000' & wait";
     let (mut updates, child, _) = start(&mut client, &shell(script));
     let mut output = updates.take(child, PipeKind::Output);

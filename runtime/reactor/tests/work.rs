@@ -110,7 +110,7 @@ fn shut_down_during_endless_work() {
     assert_eq!(reactor::run::<OneJob>(config).unwrap()[0].0, None);
 }
 
-/// Answers its first input by requesting the maximum amount of work, all of which waits for `gate`.
+/// On its first input, queues `WORK_PENDING_MAX` jobs. Each job blocks until the test releases the lock `gate`.
 struct Flood {
     gate: Arc<RwLock<()>>,
     results: usize,
@@ -176,7 +176,7 @@ fn core_with_too_much_work_holds_input_until_work_is_done() {
     client.write_all(b"1").unwrap();
     client.read_exact(&mut [0]).unwrap();
     client.write_all(b"2").unwrap();
-    // Each collection makes the core take a turn, in which it could deliver the input.
+    // Each call of `gather` makes the core run its event loop once, which gives the core a chance to deliver the input.
     for _ in 0..10 {
         assert!(metrics.gather().iter().all(|core| core.number("inputs") < 2), "the input was not held");
     }

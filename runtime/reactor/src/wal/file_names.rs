@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::{fs, io};
 
-/// Returns the sorted names of a core's segments and spares.
+/// Returns the sorted names of a core's segment files, including the spare files that are kept for future segments.
 pub(super) fn segment_names(directory: &Path, core: u16) -> io::Result<Vec<String>> {
     let prefix = format!("core-{core}-");
     let mut names = Vec::new();

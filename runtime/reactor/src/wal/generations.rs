@@ -5,8 +5,8 @@
 //! each core recovers all logs: first the logs of earlier generations, then the other cores' logs, and finally its own
 //! log. Earlier generations are removed once every core has written a snapshot in the current one.
 //!
-//! Cores recover concurrently, and a log must not be modified while another core is reading it. All cores therefore
-//! wait at a barrier until every one has finished reading or one has failed.
+//! Cores recover concurrently, and a log must not be modified while another core is reading it. After reading, each core therefore waits at
+//! a barrier until all cores have finished reading or any core has failed.
 
 pub(crate) mod first_snapshot;
 
@@ -38,21 +38,21 @@ pub enum RecoveryScope {
 
 pub(crate) struct Generations {
     data: PathBuf,
-    /// Oldest first.
+    /// The generations before the current one, oldest first.
     earlier: Vec<Generation>,
     current: PathBuf,
     scope: RecoveryScope,
     /// Each core waits here after reading its logs.
     all_have_read: Barrier,
-    /// Cores that have yet to write a snapshot in this generation.
+    /// The number of cores that have yet to write a snapshot in this generation.
     without_snapshot: AtomicUsize,
     /// Prevents another process from starting its own generation in this directory.
     _lock: Option<File>,
 }
 
 impl Generations {
-    /// Lists a node's generations, and starts a new one if the last had a different number of cores or an older log
-    /// version. A service therefore reads all records of an older version before any of a newer one.
+    /// Lists a node's generations, and starts a new generation if the latest one has a different number of cores or an older log version.
+    /// Generations are recovered oldest first, so a service reads all records of an older version before any record of a newer version.
     ///
     /// # Errors
     /// Returns exit status 5 if the directory cannot be read or written.
@@ -68,8 +68,8 @@ impl Generations {
             create_private_folder(data).map_err(wrong)?;
             lock = Some(lock_directory(data)?);
             let mut generations = list(data).map_err(wrong)?;
-            // Check every generation, because a running process with a different number of cores holds its locks in a
-            // different generation from the one that we will use.
+            // Check the locks of every generation. If another process is running with a different number of cores, its locks are not in the
+            // generation that this process will use.
             generations.iter().try_for_each(Generation::refuse_if_in_use)?;
             remove_superseded(&mut generations, data).map_err(wrong)?;
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
@@ -148,15 +148,15 @@ impl Generations {
         Opening::of(source(&self.current, shard.core, shard.cores), options, on_recovered)
     }
 
-    /// Aborts recovery on all cores, because one core cannot start or the process is exiting. Returns false if all
-    /// cores have already finished reading.
+    /// Aborts recovery on all cores. It is called when a core cannot start or when the process is exiting. Returns false if all cores have
+    /// already finished reading.
     pub(crate) fn give_up(&self, why: &str) -> bool {
         self.all_have_read.give_up(ExitError::machine(why)).is_some()
     }
 
-    /// Records a core's first snapshot since startup. Once every core has written one, the earlier generations are
-    /// removed. The removal runs on a separate thread, because they may hold gigabytes. If the process is killed, the
-    /// removal is finished at the next startup.
+    /// Records that a core has written its first snapshot since startup. Once every core has written a snapshot, the earlier generations
+    /// are removed. They may hold gigabytes, so the removal runs on a separate thread. If the process is killed meanwhile, the removal is
+    /// finished at the next startup.
     pub(super) fn core_has_snapshot(self: Arc<Self>) {
         if self.without_snapshot.fetch_sub(1, Ordering::AcqRel) == 1 {
             let _ = SYSTEM_CALLS.try_run(move || remove(&self.earlier, &self.data));
@@ -173,7 +173,7 @@ impl Generations {
 pub struct LogSummary {
     /// The directory name of the log's generation.
     pub era: String,
-    /// The core.
+    /// The core that wrote the log.
     pub core: u16,
     /// The amount of data that was read.
     pub replayed: Replayed,
@@ -234,7 +234,7 @@ impl Generation {
         })
     }
 
-    /// Whether any file has an older log version. Files that cannot be read are left to the recovery, which reports them.
+    /// Whether any file has an older log version. Files that cannot be read are skipped here, because recovery reports them later.
     fn is_older_than(&self, version: u32) -> bool {
         fs::read_dir(&self.path).into_iter().flatten().flatten().any(|entry| {
             let mut bytes = [0; HEADER];
@@ -250,8 +250,8 @@ impl Generation {
     }
 }
 
-/// Locks the data directory. The logs' own locks are not enough, because a core takes its lock only after reading all
-/// other logs, which can take minutes.
+/// Locks the data directory. Each log also has a lock, but a core takes that lock only after reading all other logs, which can take
+/// minutes. Without the directory's lock, a second process could start during that time.
 fn lock_directory(data: &Path) -> Result<File, ExitError> {
     let directory = File::open(data).map_err(|error| unusable(data, error))?;
     match retry_lock(|| directory.try_lock()) {
@@ -277,18 +277,18 @@ fn list(data: &Path) -> io::Result<Vec<Generation>> {
     Ok(generations)
 }
 
-/// Returns how many of the oldest generations are obsolete, because every core has a snapshot in a later generation.
-/// Obsolete generations must not be read: they may be incomplete, because a process may have been killed while removing
-/// them.
+/// Returns how many of the oldest generations are obsolete. A generation is obsolete once every core of a later generation has written a
+/// snapshot. Obsolete generations must not be read, because a process that was killed while removing them may have left them incomplete.
 fn superseded(generations: &[Generation]) -> usize {
     generations.iter().rposition(Generation::has_all_snapshots).unwrap_or(0)
 }
 
-/// Removes obsolete generations, and the remains of any whose removal was interrupted.
+/// Removes obsolete generations, and also the files that an interrupted removal has left behind.
 fn remove_superseded(generations: &mut Vec<Generation>, data: &Path) -> io::Result<()> {
     let superseded: Vec<_> = generations.drain(..superseded(generations)).collect();
     if let Some(first) = generations.first().filter(|_| !superseded.is_empty()) {
-        // Sync the directory first, because the names of the superseding snapshots may not be durable yet.
+        // The snapshots in `first` replace the obsolete generations, but their directory entries may not be durable yet. Sync their
+        // directory before anything is removed.
         File::open(&first.path)?.sync_all()?;
     }
     remove(&superseded, data);

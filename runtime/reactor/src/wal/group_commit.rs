@@ -1,14 +1,13 @@
-//! Group commit. Records queue up while a write is in flight, and then form the next *group*. One write can thus make
-//! any number of records durable, and a segment is only ever written at its end.
+//! Group commit. Records queue up while a write is in flight, and then form the next *group*. One write can thus make any number of records
+//! durable. Groups are only ever appended to the end of a *segment*, which is one of the log's files.
 //!
-//! A failed sync cannot be retried, because the kernel marks the lost pages as clean and a second sync would succeed. A
-//! failed write may corrupt its blocks, including durable records that share them
-//! ([`current_segment`](super::current_segment)). In both cases the segment is abandoned. The failed group, and the
-//! durable records that shared a block with it, are rewritten to another segment. If that fails too, the log fails
-//! permanently.
+//! A failed sync cannot be retried, because the kernel marks the lost pages as clean and a second sync would succeed. A failed write may
+//! corrupt the disk blocks that it covers, including records in those blocks that were already durable
+//! ([`current_segment`](super::current_segment)). In both cases the segment is abandoned. The failed group, and the durable records that
+//! shared a block with it, are rewritten to another segment. If that fails too, the log fails permanently.
 //!
-//! Positions and durability are checked with assertions that stay on in release builds. They depend only on the log's
-//! own bookkeeping, so a damaged file or a failing disk cannot trigger them.
+//! Positions and durability are checked with assertions that stay on in release builds. The assertions depend only on the log's own
+//! bookkeeping, so a damaged file or a failing disk cannot trigger them.
 
 use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
@@ -26,11 +25,12 @@ pub(super) struct GroupCommit {
     segments: Segments,
     /// Appended records that are not in a group yet. Their checksums are not filled in.
     pending: Vec<u8>,
-    /// Whether `pending` contains any of the service's records. A `Reopened` record alone does not trigger a write.
+    /// Whether `pending` contains any of the service's records. When a segment is reopened, the log queues a `Reopened` record of its own,
+    /// but that record alone does not trigger a write.
     has_records: bool,
     group: AlignedBlocks,
-    /// The offset in `group` at which the new records begin. The bytes before it are, for example, the existing
-    /// contents of the last block.
+    /// The offset in `group` at which the new records begin. The bytes before this offset are either the existing contents of the segment's
+    /// last block, or the header of a new segment.
     old: usize,
     /// The number of bytes of `group` that have been written, in whole blocks.
     written: usize,
@@ -38,16 +38,18 @@ pub(super) struct GroupCommit {
     pub(super) end: u64,
     /// The position up to which the log is durable.
     pub(super) durable: u64,
-    /// The last durable position that was recorded in a notice.
+    /// The durable position that the latest *notice* reported. A notice is a record that the log appends for its own use during recovery
+    /// (see `disk_format`).
     noticed: u64,
     step: Step,
     is_in_flight: bool,
-    /// Whether the next group should start a new segment, so that a snapshot can release the earlier ones.
+    /// Whether the next group should start a new segment, so that the earlier segments can be released once a snapshot covers them.
     pub(super) wants_new_segment: bool,
     health: Health,
     /// Whether a segment has been abandoned since the last group became durable.
     gave_up: bool,
-    /// The serial number of the last abandoned segment, until a notice for it has been appended.
+    /// The serial number of the segment that was just abandoned. The next group takes this number and writes it in a notice, so that
+    /// recovery knows that the file has been replaced.
     replaced: Option<u32>,
     /// The header of a segment that replaces an abandoned one. The header is written only after the rest of the first
     /// group is durable. If the process crashes before that, recovery ignores the new file because it has no header,
@@ -70,11 +72,11 @@ enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Health {
     Good,
-    /// The disk is full, and this has been reported. `is_waiting` is true until `retry` is called.
+    /// The disk is full, and `DiskFull` has been reported. While `is_waiting` is true, no write is attempted. `retry` clears the flag.
     Full {
         is_waiting: bool,
     },
-    /// The segment was abandoned, and no spare is available yet.
+    /// The segment was abandoned, and no spare segment is available yet to replace it.
     NoSpareSegment,
     Failed,
 }
@@ -163,7 +165,7 @@ impl GroupCommit {
         self.resume_in_spare();
     }
 
-    /// Switches to a spare if the log is waiting for one and one is available.
+    /// If the log is waiting for a spare segment and a spare is available, continues the log in that spare.
     fn resume_in_spare(&mut self) {
         if self.health == Health::NoSpareSegment && self.segments.has_spare() {
             self.health = Health::Good;
@@ -201,8 +203,9 @@ impl GroupCommit {
         Some(Operation::Write { fd, offset, bytes, is_synced: self.is_one_write() })
     }
 
-    /// Whether a single synchronous write can make the group durable. This requires direct I/O within the prewritten
-    /// part of the file, so that no metadata changes and the result comes from the disk itself.
+    /// Whether a single synchronous write can make the group durable. The file must use direct I/O, so that the write's result comes from
+    /// the disk itself. The group must also lie within the part of the file that was written in advance, so that the write changes no file
+    /// metadata.
     fn is_one_write(&self) -> bool {
         let end = self.segments.current.last_block() + self.group.whole().len() as u64;
         self.segments.current.file.is_direct
@@ -239,7 +242,7 @@ impl GroupCommit {
         self.step = Step::Write;
     }
 
-    /// Checks the positions while no group is in progress.
+    /// Asserts that the log's positions are consistent. Call it only while no group is being written.
     fn assert_positions(&self) {
         let current = &self.segments.current;
         assert_eq!(
@@ -336,8 +339,7 @@ impl GroupCommit {
         self.old = 0;
         self.step = Step::Idle;
         self.health = Health::Good;
-        // An error can be ignored. The log marks the abandoned file as replaced, so the file is removed at the next
-        // startup.
+        // If the abandoned file cannot be removed now, it is removed at the next startup, because a notice in the log marks it as replaced.
         drop(self.segments.remove_replaced(directory));
         Some(StorageEvent::LogDurable(LogPosition(self.durable)))
     }
@@ -394,7 +396,7 @@ impl GroupCommit {
         }
     }
 
-    /// Fails the log permanently and discards all records. The buffer of a write in flight is kept until it completes.
+    /// Fails the log permanently and discards all records. If a write is in flight, its buffer is kept until the write completes.
     pub(super) fn fail(&mut self, directory: &LogDirectory) -> StorageEvent {
         if self.health != Health::Failed {
             self.remove_if_nothing_durable(directory);

@@ -1,13 +1,14 @@
-//! Disk operations, and the classification of their results. Lack of space is temporary, but a failed sync is not.
+//! Disk operations, and the classification of their results. An operation that finds the disk full is retried later, whereas a failed sync
+//! may have lost data and cannot simply be retried.
 
 use std::io;
 use std::os::fd::RawFd;
 
-/// The maximum size of one write in bytes. A larger group takes several writes and a separate sync.
+/// The maximum size of one write in bytes. A larger group of records takes several writes and a separate sync.
 pub const WRITE_MAX: usize = 1024 * 1024;
 
-/// An operation for the disk. Its bytes and descriptor stay valid until [`completed`](super::Log::completed) is called,
-/// even if the log is moved. The log must not be dropped while an operation is in flight.
+/// An operation for the disk. The bytes and the descriptor that it refers to stay valid until [`completed`](super::Log::completed) is
+/// called, even if the log is moved. The log must not be dropped while an operation is in flight.
 #[derive(Debug)]
 pub enum Operation<'a> {
     /// Write these bytes at this offset (pwrite).
@@ -78,9 +79,9 @@ pub(super) fn check_write(result: i32) -> Result<usize, DiskError> {
     }
 }
 
-/// Classifies a sync's result. Only an interrupted sync may simply be repeated. After any other failure the kernel may
-/// have dropped the unwritten pages, so a second sync would succeed without them. A sync can be the first call to find
-/// the disk full, and the data must then be written again.
+/// Classifies a sync's result. Only an interrupted sync may simply be repeated. After any other failure the kernel may have dropped the
+/// unwritten pages, so a second sync would succeed without them. A sync can also report a full disk although the writes before it
+/// succeeded. The data must then be written again.
 pub(super) fn check_sync(result: i32) -> Result<(), DiskError> {
     match -result {
         0 => Ok(()),

@@ -1,7 +1,7 @@
 //! Simulates a power cut by rebuilding a directory from a journal of disk operations.
 //!
-//! Synced data always survives. Each unsynced 512-byte sector and each unsynced directory change survives at random,
-//! regardless of order. One journal therefore yields a different directory for each seed.
+//! Synced data always survives. Each unsynced 512-byte sector and each unsynced directory change survives or is lost at random, so a later
+//! change may survive while an earlier one is lost. One journal therefore yields a different directory for each seed.
 
 use super::calls::{Call, read};
 use machine::Rng;
@@ -58,7 +58,7 @@ enum Naming {
 }
 
 impl PowerCutDisk {
-    /// Replays the first `bytes` bytes of a journal that started with an empty directory.
+    /// Replays the first `bytes` bytes of a journal. The directory must have been empty when the journal began.
     #[must_use]
     pub fn after(journal: &[u8], bytes: usize) -> Self {
         let mut disk = Self::default();
@@ -140,7 +140,7 @@ impl PowerCutDisk {
         content.fold();
     }
 
-    /// Writes the files that survive a power cut to `directory`, choosing among unsynced changes with `rng`.
+    /// Writes the files that survive a power cut to `directory`, using `rng` to decide which unsynced changes survive.
     ///
     /// # Errors
     /// Fails if a file cannot be written.
@@ -151,7 +151,8 @@ impl PowerCutDisk {
                 apply(&mut names, naming);
             }
         }
-        // Vary the probability that a sector survives, so that all, none and mixtures are tested.
+        // Vary the probability that a sector survives, so that some power cuts keep all unsynced sectors, some keep none, and some keep a
+        // random subset.
         let per_mille = *rng.pick(&[0, 100, 500, 900, 1000]).expect("the list is not empty");
         for (name, file) in names {
             fs::write(directory.join(name), self.files[file].left(per_mille, rng))?;
@@ -161,7 +162,7 @@ impl PowerCutDisk {
 }
 
 impl Content {
-    /// Merges the leading durable writes into the durable content.
+    /// Applies the oldest writes to the durable content, and stops at the first write that is not durable yet.
     fn fold(&mut self) {
         let safe = self.writes.iter().take_while(|write| write.state == State::Safe).count();
         for write in self.writes.drain(..safe) {

@@ -29,8 +29,8 @@ impl RecordReader {
         Ok(bytes)
     }
 
-    /// Reads the next record into `payload`. Returns `None` unless it is valid and ends at or before the position
-    /// `limit`.
+    /// Reads the next record into `payload`. Returns `None` if the record is invalid or ends after the log position `limit`. A log position
+    /// is a file offset plus `shift`.
     pub(super) fn record(&mut self, salt: u64, shift: u64, limit: u64) -> io::Result<Option<Kind>> {
         let rest = self.size - self.offset;
         let position = self.offset.wrapping_add(shift);

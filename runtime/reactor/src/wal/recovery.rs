@@ -30,7 +30,7 @@ pub struct Replayed {
 /// A callback for each recovered snapshot part and record. Returning an error stops the recovery.
 pub(crate) type OnRecovered<'a> = dyn FnMut(Recovered<'_>) -> Result<(), ExitError> + 'a;
 
-/// The location of a log, and the identity that its files must have.
+/// The location of a log, and the owner (system, node and core) and version against which its file headers are checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(super) path: PathBuf,
@@ -56,7 +56,7 @@ pub(super) struct FoundLog {
     pub(super) replayed: Replayed,
 }
 
-/// A segment, and how far it could be read.
+/// A segment file that recovery has read, and the extent of its valid data.
 #[derive(Debug)]
 pub(super) struct FoundSegment {
     pub(super) name: String,
@@ -66,7 +66,7 @@ pub(super) struct FoundSegment {
     /// The offset of the first record that overlaps the last block, or 0 if the header is in that block.
     pub(super) last_from: u64,
     pub(super) size: u64,
-    /// The salt for records appended after the last one.
+    /// The checksum salt that was in effect at the end of the valid data.
     pub(super) salt: u64,
 }
 
@@ -116,8 +116,8 @@ impl Source {
             found.end = found.end.max(header.base + segment.length - HEADER as u64);
             found.segments.push(segment);
         }
-        // The snapshot may cover more than the segments contain, because it can become durable before the records that
-        // it replaces. No segment is needed in that case.
+        // A snapshot can become durable before the records that it replaces, so it may cover positions beyond the end of the last segment.
+        // No segment is needed in that case.
         if found
             .segments
             .last()
@@ -214,9 +214,8 @@ impl Source {
         }
     }
 
-    /// Reads a segment and delivers the records that the snapshot does not cover. `next` is the base position of the
-    /// following segment, if there is one. This segment's records must reach exactly that position, and any data beyond
-    /// it is ignored.
+    /// Reads a segment and delivers the records that the snapshot does not cover. If another segment follows, `next` is the log position at
+    /// which that segment begins. The records of this segment must then reach exactly `next`, and any data beyond that position is ignored.
     fn segment(
         &self,
         name: &str,
@@ -275,8 +274,9 @@ fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
     Ok(rest.iter().any(|byte| *byte != 0))
 }
 
-/// Searches the rest of the file for a notice whose durable position lies beyond the invalid record. Such a notice
-/// proves that the record had been durable, so the file is reported as damaged.
+/// Fails if the invalid record at the offset `length` is damage and not a torn tail. Groups of records end with a *notice*, which holds the
+/// position up to which the log was durable at that time. This function searches the rest of the file for a notice whose position lies
+/// beyond the invalid record, which proves that the record had been durable.
 fn refuse_if_was_durable(
     path: &Path,
     length: u64,

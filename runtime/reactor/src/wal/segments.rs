@@ -1,11 +1,12 @@
-//! The files of a log: earlier segments, the current segment, and spares.
+//! The files of a log: earlier segments, the current segment, and spares. A *spare* is a file that is kept ready to become the next
+//! segment.
 
 use super::current_segment::CurrentSegment;
 use super::directory::{LogDirectory, LogFile, Segment};
 use std::collections::VecDeque;
 use std::io;
 
-/// The maximum number of spares. Further released segments are removed.
+/// A segment that a snapshot has made obsolete is kept as a spare, unless there are this many spares already. In that case it is removed.
 const SPARES_MAX: usize = 2;
 
 #[derive(Debug)]
@@ -55,7 +56,7 @@ impl Segments {
             let is_wanted = self.spares.len() < SPARES_MAX && !first.is_given_up;
             match directory.open_file(&first.name, directory.segment_bytes) {
                 Ok(file) if is_wanted => self.spares.push(file),
-                // If this fails, the file is treated as a spare at the next startup.
+                // If the removal fails, the file is treated as a spare at the next startup.
                 Ok(_) | Err(_) => drop(directory.remove(&first.name)),
             }
             self.earlier.pop_front();

@@ -5,7 +5,7 @@ use super::disk_format::{HEADER, Kind, append, write_checksums};
 use super::operation::WRITE_MAX;
 use std::fs::File;
 
-/// A snapshot is synced after this many bytes, so that no single sync occupies the disk for long.
+/// A snapshot is synced each time that this many more bytes have been written, so that no single sync occupies the disk for long.
 const SYNC_EVERY: u64 = 8 * 1024 * 1024;
 
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Snapshot {
     pub(super) unsynced: u64,
     pub(super) salt: u64,
     parts: u64,
-    /// The position that the snapshot covers, once it has been committed.
+    /// The log position up to which the snapshot replaces the records. It is `None` until the snapshot is committed.
     pub(super) upto: Option<u64>,
     /// Whether the snapshot was aborted. Its buffer is kept until any write in flight completes.
     pub(super) is_given_up: bool,
@@ -67,7 +67,7 @@ impl Snapshot {
         self.unsynced >= SYNC_EVERY || self.is_whole()
     }
 
-    /// Moves the pending parts to `in_flight`, if that is empty or contains only the file header.
+    /// Moves the pending parts to `in_flight`, provided that `in_flight` is empty or contains only the file header.
     pub(super) fn begin_write(&mut self) {
         let is_new = self.length == 0 && self.written == 0;
         if self.in_flight.is_empty() || (is_new && self.in_flight.len() == HEADER) {

@@ -1,4 +1,4 @@
-//! The service's interface to its core's log, which exists only if the program has a data directory.
+//! The service's interface to its core's log. The log exists only if the program has a data directory.
 
 use super::generations::Generations;
 use super::{DiskQueue, Log, disk_format};
@@ -16,15 +16,15 @@ const SNAPSHOT_BYTES_HIGH: usize = 512 * 1024;
 
 pub(crate) struct Storage {
     pub(super) log: Option<Log>,
-    /// Whether an operation of each [`DiskQueue`] is in flight.
+    /// For each [`DiskQueue`], whether one of its operations is in flight.
     pub(super) in_flight: [bool; DiskQueue::ALL.len()],
     /// The bytes of records appended since the last `DiskFull` event.
     appended_while_full: usize,
-    /// Whether the timer for retrying a full disk is set.
+    /// Whether the timer that retries the writes to a full disk is running.
     pub(super) is_retrying: bool,
     /// Whether the service tried to store data without a log.
     has_refused: bool,
-    /// Whether the missing data directory has been logged.
+    /// Whether the warning about the missing data directory has been issued.
     is_missing_reported: bool,
     /// The generations, which must be notified when this core commits its first snapshot. This is `None` if there are
     /// no earlier generations to remove.
@@ -36,8 +36,7 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Creates the storage without a log, which `open` adds after recovery. `warn` is called when the disk is full or
-    /// fails.
+    /// Creates the storage without a log. `open` adds the log after recovery. `warn` is called when the disk is full or fails.
     pub(crate) fn new(generations: Option<Arc<Generations>>, warn: fn(&str)) -> Self {
         Self {
             log: None,
@@ -102,7 +101,7 @@ impl Storage {
         record_bytes > RECORD_BYTES_MAX || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
     }
 
-    /// Whether no more progress can be made: everything is durable, or the disk is full or has failed.
+    /// Whether there is no disk work left to wait for, because everything is durable, the disk is full, or the disk has failed.
     pub(crate) fn is_done(&self) -> bool {
         let Some(log) = &self.log else { return true };
         !self.is_in_flight() && (log.wants_retry() || log.is_idle())
@@ -116,7 +115,8 @@ impl Storage {
         self.log.as_ref().map_or(0, |log| log.waiting_record_bytes() + log.waiting_snapshot_bytes())
     }
 
-    /// Returns whether the service has tried to store data without a log since the last call. Logs the first such attempt.
+    /// Returns whether, since the last call, the service has tried to store data although this core has no log. The first such attempt
+    /// causes a warning.
     pub(super) fn take_refusal(&mut self) -> bool {
         if self.has_refused && !std::mem::replace(&mut self.is_missing_reported, true) {
             (self.warn)(&no_data());
@@ -124,8 +124,9 @@ impl Storage {
         std::mem::take(&mut self.has_refused)
     }
 
-    /// Returns the exit message for a service that has failed. A service cannot distinguish a missing data directory from
-    /// a failed disk, so the message begins with the real cause.
+    /// Returns the exit message for a service that has failed. To a service, a missing data directory looks like a failed disk, so its
+    /// reason `why` may be misleading. If the service tried to store data without a data directory, the message therefore reports that
+    /// first.
     pub(crate) fn explain_failure(&self, why: &str) -> String {
         if self.is_missing_reported {
             format!("{} (the service then failed with: {why})", no_data())
@@ -134,7 +135,7 @@ impl Storage {
         }
     }
 
-    /// Logs a warning for a storage event, if it needs one.
+    /// Logs a warning if the event shows that the disk is full, has room again or has failed, or that a snapshot was aborted.
     pub(super) fn warn_of(&mut self, core: CoreId, event: StorageEvent) {
         let sentence = match event {
             StorageEvent::DiskFull => "the disk is full: log records are queued until there is room",

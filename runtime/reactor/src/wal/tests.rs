@@ -163,7 +163,7 @@ fn store(log: &mut Log, numbers: std::ops::Range<usize>) -> LogPosition {
     position
 }
 
-/// Writes a durable snapshot with one part that covers the whole log.
+/// Writes a snapshot that consists of `part` and covers the whole log, and makes it durable.
 fn snapshot(log: &mut Log, part: &[u8]) -> Vec<StorageEvent> {
     log.write_snapshot(part);
     log.commit_snapshot(log.end());

@@ -1,6 +1,6 @@
-//! Tests of links between real processes. Messages must arrive in order and without gaps while a link is up. A failed
-//! link must be reported and must reconnect. A wrong key must be refused with a message, and a network partition must
-//! be detected.
+//! Tests of the links (TCP connections) between cluster nodes, with each node in a real process. Messages must arrive in order and without
+//! gaps while a link is up. A failed link must be reported and must reconnect. A wrong key must be refused with a message, and a network
+//! partition must be detected.
 //!
 //! Each node is another run of this binary. The last test partitions network namespaces that are joined by a bridge, so
 //! it needs root and `ip` (Debian: iproute2).
@@ -86,14 +86,14 @@ fn stopped() {
     cluster.stop_all();
 }
 
-/// A regression test. Links used to set `TCP_USER_TIMEOUT`, which also counts the time that the peer's window is
-/// closed. As a result, a node that read nothing for three seconds lost all its links.
+/// Checks that a node keeps its links while it reads nothing. Links must not use `TCP_USER_TIMEOUT`, because that timeout also runs while
+/// the peer's receive window is closed. A pause of a few seconds would then close all links of the node.
 fn paused() {
     let mut cluster = Cluster::new(loopback(2), None);
     cluster.start_all();
     await_messages(&cluster);
     cluster.signal(1, "STOP");
-    // Long enough for the kernel's window probes to back off, so that no acknowledgement arrives for several seconds.
+    // Wait until the kernel's zero-window probes have backed off, so that no acknowledgement arrives for several seconds.
     std::thread::sleep(Duration::from_secs(12));
     cluster.signal(1, "CONT");
     await_messages(&cluster);
@@ -103,7 +103,8 @@ fn paused() {
     cluster.stop_all();
 }
 
-/// Opens two links as the same core. A message on the older link must be dropped once the newer link has delivered one.
+/// Opens two links that both claim to come from the same core. Once the newer link has delivered a message, the node must drop any further
+/// message from the older link.
 fn outdated() {
     use std::io::{Read, Write};
     let mut cluster = Cluster::new(loopback(2), None);
@@ -124,7 +125,7 @@ fn outdated() {
         stream.read_exact(&mut answer).expect("the node did not answer the hello");
         stream
     };
-    // Encode messages as a node does, with a blob on every third.
+    // Encode messages as a node does, and attach a blob to every third message.
     let send = |stream: &mut std::net::TcpStream, numbers: [u64; 3]| {
         let archive = numbers.map(u64::to_le_bytes).concat();
         let blob = numbers[2].is_multiple_of(3).then(|| vec![numbers[2] as u8; 3000]);
@@ -168,7 +169,7 @@ fn keys() {
         3,
         "sender: the link to node 0 was refused: the other node has a cluster key, but this node has none",
     );
-    // Long enough for both cores to retry several times.
+    // Wait long enough for both cores to retry several times.
     std::thread::sleep(Duration::from_secs(4));
     let refusals = cluster.lines(0, "the link to node 2 was refused");
     assert!(

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const EVERY: Duration = Duration::from_millis(5);
 pub(crate) const CORES: u16 = 2;
 
-/// The sender's PID, the number of times its link has come up, and the sequence number since then.
+/// The sender's PID, the number of times its link has come up, and a sequence number that restarts whenever the link comes up.
 type Numbered = [u64; 3];
 
 #[derive(Default)]
@@ -126,7 +126,7 @@ impl Service for Sender {
     fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = Numbered>) {}
 }
 
-/// How long an address may stay taken after a process that listened there was killed.
+/// How long a restarted node keeps trying to bind its address, which its killed predecessor may still occupy.
 const RESTART_MAX: Duration = Duration::from_secs(30);
 
 /// Runs one node. The arguments are `node NUMBER LINK_MAX KEY_FILE|- ADDRESS...`.

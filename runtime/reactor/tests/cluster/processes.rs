@@ -28,7 +28,7 @@ pub(crate) struct Cluster {
     /// The network namespace of each node, if namespaces are used.
     pub(crate) namespaces: Vec<String>,
     nodes: Vec<Option<Node>>,
-    /// The gaps reported by processes that have been killed.
+    /// The `GAP` lines that nodes printed before they were killed. Each reports a lost, repeated, reordered or damaged message.
     gaps: Vec<String>,
     scratch: Scratch,
 }
@@ -137,8 +137,8 @@ impl Cluster {
         found
     }
 
-    /// Waits until every core of every running node is linked to every other node. `wait_line` then ignores earlier
-    /// output.
+    /// Waits until every core of every running node is linked to every other node. Later calls of `wait_line` ignore all output that was
+    /// printed up to this point.
     pub(crate) fn await_links(&self) {
         for node in self.running() {
             for other in self.running().into_iter().filter(|other| *other != node) {
@@ -223,7 +223,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Network namespaces, joined by a bridge in a further namespace.
+/// One network namespace for each node. They are joined by a bridge, which has a namespace of its own.
 pub(crate) struct Network {
     name: String,
     count: usize,

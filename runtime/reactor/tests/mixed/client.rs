@@ -1,5 +1,5 @@
-//! The load generator, which runs on its own cores. It alternates bursts on all connections with quiet periods of
-//! occasional requests, and measures the latency of each response.
+//! The load generator, which runs on its own cores. It alternates between bursts, in which all connections send requests, and quiet periods
+//! with only occasional requests. It measures the latency of each response.
 
 use crate::server::{FRAME, KINDS, TIMER};
 use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Opened, Rng, Service, TimerId};

@@ -1,6 +1,7 @@
-//! Measures delays that the machine causes. On each CPU, a thread sleeps for a millisecond at a time and records each
-//! sleep that takes too long. A long sleep shows that the host took the CPU away. Another thread reads the run delay of
-//! the client's and the server's threads from /proc/PID/schedstat. A run delay shows that other programs used the CPU.
+//! Measures delays that are caused by the machine and not by the runtime. On each CPU, a thread sleeps for a millisecond at a time and
+//! records each sleep that takes too long. A long sleep shows that the CPU was unavailable, for example because a hypervisor took it away.
+//! Another thread reads the run delay of the client's and the server's threads from /proc/PID/schedstat. The run delay is the time for
+//! which a thread was runnable but had to wait for a CPU, so it shows that other programs used the CPU.
 
 use crate::client::Slow;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ const LOOK: Duration = Duration::from_millis(10);
 /// A one-millisecond sleep that takes longer than this counts as a pause.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The time that was lost during an interval.
+/// An interval in which the machine delayed the test's threads by a total of `lost`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
     from: Instant,

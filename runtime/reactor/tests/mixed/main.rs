@@ -1,5 +1,6 @@
-//! A soak test that combines thousands of connections, messages between cores, timers, a log, a child with endless
-//! output, and quiet periods in which the cores sleep. It detects lost wake-ups as unexplained slow responses.
+//! A soak test that combines thousands of connections, messages between cores, timers, a log, a child process with endless output, and
+//! quiet periods in which the cores sleep. If a core misses a wake-up, a response is slow. The test fails on any slow response that a pause
+//! of the machine does not explain.
 //!
 //! The test binary runs itself as the server, so that the supervisor is forked before any thread. For a full-length
 //! run: `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p reactor --test mixed`.
@@ -13,8 +14,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The latency above which a response counts as slow. It is longer than any response should take, but shorter than a
-/// core's longest sleep, so that a lost wake-up exceeds it.
+/// The latency above which a response counts as slow. It is longer than any response should take, but shorter than a core's longest sleep,
+/// so a response that waits because of a lost wake-up counts as slow.
 const SLOW: Duration = Duration::from_millis(100);
 
 fn main() {

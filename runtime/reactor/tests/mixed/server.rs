@@ -1,5 +1,5 @@
-//! The test server. It responds immediately, through another core, after a timer, or after a log write. It also runs
-//! its own timers and a child with endless output, which it reads only periodically.
+//! The test server. Depending on the kind of request, it responds immediately, through another core, after a timer, or after a log write.
+//! It also runs a periodic timer and a child process with endless output, and reads that output only at intervals.
 
 use machine::{
     Address, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Input, Instant, LogPosition, Opened,

@@ -3,8 +3,8 @@
 //! The contents are stored as the snapshot of generation 0, which has one core. The snapshot is written under a
 //! temporary name, and is renamed when it is complete.
 //!
-//! Cores create their logs before they serve clients. If a directory has no logs, no service has run on it yet, so its
-//! initial contents may safely be written again.
+//! Cores create their logs before they serve clients. A directory without logs has therefore never served a client, and its initial
+//! contents may safely be written again.
 
 use super::{Generation, directory_name, list, lock_directory};
 use crate::files::{create_private_folder, private_file};
@@ -26,7 +26,7 @@ pub struct FirstSnapshot {
     path: PathBuf,
     file: File,
     snapshot: Snapshot,
-    /// The open data directory. It stays locked until this handle is closed.
+    /// A handle to the data directory. The directory stays locked until this handle is closed.
     data: File,
 }
 
@@ -116,7 +116,8 @@ impl Drop for FirstSnapshot {
     }
 }
 
-/// Whether a generation has a log, or a snapshot that a service wrote.
+/// Whether a service has written a log or a snapshot in this generation. The snapshot of generation 0 does not count, because
+/// `FirstSnapshot` writes it.
 fn was_used(generation: &Generation) -> io::Result<bool> {
     for entry in fs::read_dir(&generation.path)? {
         let path = entry?.path();

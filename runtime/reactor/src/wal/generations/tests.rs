@@ -15,7 +15,7 @@ impl Data {
         Self(path)
     }
 
-    /// Starts `cores` cores and runs `work` on each one's log. Returns the data that each core recovered.
+    /// Starts `cores` cores and runs `work` on the log of each core. Returns the data that each core recovered.
     fn start(&self, cores: u16, work: impl Fn(u8, &mut Log) + Sync) -> Vec<Vec<Vec<u8>>> {
         self.start_with_version(cores, 1, work)
     }
@@ -54,7 +54,7 @@ impl Data {
         })
     }
 
-    /// Like `start`, but each core appends `record` followed by its own number.
+    /// Like `start`, but each core appends `record` followed by the core's index.
     fn append(&self, cores: u16, record: &[u8]) -> Vec<Vec<Vec<u8>>> {
         self.start(cores, |core, log| {
             log.append(&[record, &[core]].concat());
@@ -108,7 +108,7 @@ fn partly_removed_generation_does_not_prevent_startup() {
         .map(|entry| entry.expect("cannot read the directory entry").path());
     let files: Vec<_> = files.map(|path| (fs::read(&path).expect("cannot read the file"), path)).collect();
     assert!(files.len() > 3);
-    // Files are removed in any order, so test each file as the only missing one and as the only remaining one.
+    // Files are removed in any order, so test two cases for each file: only that file is missing, and only that file remains.
     let missing =
         (0..files.len()).flat_map(|index| [vec![index], (0..files.len()).filter(|i| *i != index).collect()]);
     for missing in missing {
@@ -134,7 +134,7 @@ fn second_process_with_a_different_core_count_is_refused() {
     });
 }
 
-/// Whether the file's first byte is in the page cache. Also false if the kernel cannot report it.
+/// Whether the file's first byte is in the page cache. Also returns false if the kernel does not support this check.
 fn is_cached(path: &Path) -> bool {
     let file = File::open(path).expect("cannot open the file");
     let mut byte = 0u8;

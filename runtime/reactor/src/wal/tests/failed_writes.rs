@@ -16,9 +16,10 @@ struct Work<'a> {
     /// The positions of all records. `durable` is the number of them that are durable.
     positions: Vec<LogPosition>,
     durable: usize,
-    /// The group's writes so far: file, offset, length.
+    /// The file, offset and length of each write that the current group has issued so far.
     writes: Vec<(i32, u64, usize)>,
-    /// Whether no group has become durable since the last failure. A second failure would then be permanent.
+    /// True from an injected failure until the next group is durable. No failure is injected during that time, because a second failure
+    /// would stop the log permanently.
     has_just_failed: bool,
     failures: u64,
     seed: u64,
@@ -70,7 +71,7 @@ impl Work<'_> {
 
     /// Drops the log without flushing it, and reopens it.
     fn reopen(mut self) -> Self {
-        // First let the log rewrite the damaged records, because they cannot be recovered until it has.
+        // First let the log rewrite the damaged records, because they cannot be recovered before they are rewritten.
         for step in 0.. {
             if !self.has_just_failed {
                 break;

@@ -34,7 +34,7 @@ fn a_full_disk_is_reported_once_and_loses_nothing() {
     }
 }
 
-/// Performs the group's writes, up to its sync, and returns their offsets.
+/// Performs the writes of the current group, but not the sync that follows them. Returns the offsets of the writes.
 fn written(log: &mut Log) -> Vec<u64> {
     let mut offsets = Vec::new();
     while let Some(Operation::Write { offset, .. }) = log.next_operation(DiskQueue::Records) {
@@ -134,7 +134,7 @@ fn failed_group_is_rewritten_to_another_segment() {
         store(&mut log, 0..10);
         append(&mut log, 10..20);
         if is_long {
-            // A group that needs several writes has a separate sync, which is made to fail.
+            // A group that needs several writes ends with a separate sync. Make that sync fail.
             log.append(&vec![3; WRITE_MAX]);
             while step(&mut log).0
                 && !matches!(log.next_operation(DiskQueue::Records), Some(Operation::Sync { .. }))
@@ -237,7 +237,7 @@ fn in_flight_buffer_survives_a_failure_of_the_other_queue() {
     append(&mut log, 0..10);
     assert_eq!(fail_next(&mut log, libc::EIO), None);
     assert_eq!(fail_next(&mut log, libc::EIO), Some(StorageEvent::DiskFailed));
-    // SAFETY: the background task is in flight, so its bytes must live.
+    // SAFETY: the background task is still in flight, so the log must not have freed its bytes.
     assert_eq!(unsafe { *at }, b'R');
     assert_eq!(log.completed(DiskQueue::Background, 1), None);
 }

@@ -1,5 +1,5 @@
-//! Power cut tests. They run a log with a journal of its disk operations, simulate power cuts at random moments, and
-//! check that all acknowledged data is recovered. Deliberately injected bugs must each be detected within a few seeds.
+//! Power cut tests. They run a log and record its disk operations in a journal. They then simulate power cuts at random points of that
+//! journal, and check that all acknowledged data is recovered. Deliberately injected bugs must each be detected within a few seeds.
 
 use super::power_cut::PowerCutDisk;
 use super::*;
@@ -16,7 +16,7 @@ pub(super) enum Bug {
     NoChecksums,
 }
 
-/// An acknowledgement, and the length of the journal when it was made.
+/// The log's acknowledgement that data is durable. `at` is the length of the journal at the time of the acknowledgement.
 #[derive(Debug, Default)]
 struct Promise {
     at: usize,
@@ -35,7 +35,8 @@ struct Work {
     snapshots: Vec<(LogPosition, usize)>,
     promises: Vec<Promise>,
     disk: Rng,
-    /// Whether no group has become durable since the last failure. A second failure would then be permanent.
+    /// True from an injected failure until the next group is durable. No failure is injected during that time, because a second failure
+    /// would stop the log permanently.
     has_just_failed: bool,
     bug: Bug,
 }
@@ -133,8 +134,8 @@ fn with_lost_syncs(journal: &[u8], seed: u64, bug: Bug) -> Vec<u8> {
         let is_durable = matches!(call, calls::Call::Wrote(_, _, true) | calls::Call::Synced(_));
         let mut entry = rest[..used].to_vec();
         if is_durable && rng.below(8) == 0 {
-            // Change the type of the entry to the variant that is not durable. The entry must keep its length, because
-            // the test identifies points in time by their offsets in the journal.
+            // Change the type of the entry to a type that does not make the data durable. The entry must keep its length, because the test
+            // identifies points in time by their offsets in the journal.
             entry[0] = match call {
                 calls::Call::Wrote(..) => 4,
                 _ => 6,
@@ -208,7 +209,7 @@ fn check(seed: u64, bug: Bug) -> Option<String> {
                 "cut at {cut}: a snapshot for {in_snapshot} was durable, one for {stands_for} is there"
             ));
         }
-        // The unchecked reader ignores snapshots, so its first record determines where the sequence starts.
+        // `unchecked` ignores snapshots, so with `Bug::NoChecksums` the expected sequence starts at the number stored in the first record.
         let first = match (bug, records.first()) {
             (Bug::NoChecksums, Some(record)) if record.len() >= 8 => {
                 usize::from_le_bytes(record[..8].try_into().unwrap())

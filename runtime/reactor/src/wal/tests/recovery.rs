@@ -1,4 +1,4 @@
-//! Recovery tests on a working disk: which data is recovered, in which order, and what a torn tail loses.
+//! Recovery tests on a working disk: which data is recovered, in which order, and which records are lost if the last write was incomplete.
 
 use super::*;
 
