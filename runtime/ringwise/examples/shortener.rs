@@ -1,4 +1,5 @@
-//! A URL shortener on all cores. Links survive power cuts, a webhook announces them, and a password can delete them.
+//! A URL shortener on all cores. Links survive power cuts, and each new link is posted to an optional webhook. Deleting a link requires the
+//! password with which it was created.
 //!
 //! ```text
 //! cargo run --release -p ringwise --example shortener -- DIRECTORY [ADDRESS [WEBHOOK_URL]]

@@ -1,13 +1,12 @@
 //! One core's share of an ordered map, persisted in that core's log.
 //!
-//! The number of cores may change between runs. Each such change starts a new *generation* of logs, so a key's history
-//! may be spread over several logs. The runtime replays the generations oldest first, and a key has one owner in each
-//! generation, so the key's changes arrive in order. However, a snapshot omits removed keys, which an earlier
-//! generation may still contain. To keep those keys from reappearing, every snapshot begins with an operation that
-//! clears the keys of the core that wrote it.
+//! The number of cores may change between runs. Each such change starts a new *generation* of logs, so a key's history may be spread over
+//! several logs. The runtime replays the generations oldest first, and a key has one owner in each generation, so the key's changes arrive
+//! in order. However, a snapshot has no entry for a removed key, while an earlier generation may still contain that key's value. To keep
+//! such keys from reappearing, every snapshot begins with an operation that clears the keys of the core that wrote it.
 //!
-//! Earlier generations are removed once every core has a snapshot. A service cannot tell whether they exist, so every
-//! core writes a snapshot after each start that has recovered any data.
+//! Earlier generations are removed once every core has a snapshot. A service cannot tell whether any earlier generation exists. To make
+//! sure that they are removed, every core writes a snapshot after startup whenever it has recovered any data.
 
 mod compaction;
 mod record;
@@ -20,9 +19,10 @@ use std::fmt;
 use std::ops::Bound;
 use std::time::Duration;
 
-/// The limit for a key and its value together. An entry is copied within one event, which blocks the core.
+/// The maximum combined size of a key and its value. The size is limited because the core can do nothing else while it copies an entry.
 const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The limit for changes that are not yet durable. The log's own back-pressure does not stop writes from other cores.
+/// Writes fail with `StoreError::Busy` while this many bytes of changes are not yet durable. The log's own back-pressure is not enough,
+/// because it only stops this core from reading its sockets, and writes also arrive from other cores.
 const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The reason why a write was refused. A refused write changes nothing.
@@ -189,13 +189,14 @@ impl<T> DurableMap<T> {
         self.is_disk_full
     }
 
-    /// Holds `waiter` until all changes so far are durable. If they already are, [`released`](Self::released) returns it
-    /// immediately. The caller bounds the number of waiters, usually by limiting the requests in progress.
+    /// Holds `waiter` until all changes so far are durable. If they already are, [`released`](Self::released) returns it immediately. The
+    /// map does not limit the number of waiters, so the caller must do that, usually by limiting the requests in progress.
     pub fn wait(&mut self, waiter: T) {
         self.waiters.push_back((self.last_write, waiter));
     }
 
-    /// Returns the oldest waiter, if its changes are durable. Call this in a loop after `wait` and `on_storage`.
+    /// Returns the oldest waiter, provided that the changes for which it waits are durable. Call this in a loop after `wait` and
+    /// `on_storage`.
     pub fn released(&mut self) -> Option<T> {
         self.waiters.pop_front_if(|(position, _)| *position <= self.durable).map(|(_, waiter)| waiter)
     }
@@ -216,8 +217,8 @@ impl<T> DurableMap<T> {
         self.recovery = result.map_or_else(Recovery::Failed, |()| Recovery::FoundData);
     }
 
-    /// Completes the recovery, which must happen before the first write. [Fails](Context::fail) the program if the log
-    /// contains records that no `DurableMap` wrote, or that have a newer format.
+    /// Completes the recovery. Call this before the first write. [Fails](Context::fail) the program if the log contains records that no
+    /// `DurableMap` wrote, or that have a newer format.
     pub fn on_ready(&mut self, cx: &mut impl Context) {
         match &self.recovery {
             Recovery::Failed(why) => return cx.fail(why),
@@ -253,7 +254,7 @@ impl<T> DurableMap<T> {
         self.maybe_compact(cx);
     }
 
-    /// Continues a snapshot. Returns false if the timer does not belong to the map.
+    /// Handles the timer with which the map writes its snapshots in steps. Returns false if `timer` is not the map's timer.
     pub fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
         if timer == TIMER {
             self.step_snapshot(cx);

@@ -51,7 +51,7 @@ impl<'a, E: Into<Box<dyn std::error::Error + 'a>>> From<E> for Error {
         let mut message = error.to_string();
         for source in std::iter::successors(error.source(), |source| source.source()).take(SOURCES_MAX) {
             let source = source.to_string();
-            // Many errors already end their message with that of their source.
+            // Many errors already end their own message with their source's message. Do not append it a second time.
             if !message.ends_with(&source) {
                 message = format!("{message}: {source}");
             }

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a request, in bytes. Longer requests are dropped.
 const REQUEST_MAX: usize = 8 * 1024;
 
-/// The interval between attempts to bind the port while the previous process still holds it.
+/// After a hot upgrade, the previous process holds the port until it exits. The new process tries to bind the port at this interval.
 const BIND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The port for metrics.

@@ -114,7 +114,7 @@ impl<C: Clone + Send> Runtime<C> {
         self.with(|settings| settings.shutdown_timeout = timeout)
     }
 
-    /// Changes any other setting, such as limits, reloading or spinning.
+    /// Changes any other setting, such as the limits, how the configuration is reloaded, or how long an idle core spins before it sleeps.
     #[must_use]
     pub fn with(mut self, change: impl FnOnce(&mut RuntimeConfig<C>)) -> Self {
         change(&mut self.settings);
@@ -133,7 +133,8 @@ impl<C: Clone + Send> Runtime<C> {
         }
     }
 
-    /// Runs the service and returns the final state of each core, for a program that continues afterwards.
+    /// Runs the service and returns the final state of each core. Use this instead of `run` if the program continues after the service has
+    /// ended.
     ///
     /// # Errors
     /// Returns the fatal error that prevented the service from starting or continuing.
@@ -155,7 +156,7 @@ impl<C: Clone + Send> Runtime<C> {
         if self.has_children && self.settings.supervisor.is_none() {
             self.settings.supervisor = Some(ProcessSupervisor::fork(cores)?);
         }
-        // The keys are read after the fork, so that the supervisor has no copy of them.
+        // The TLS private keys are read after the supervisor has been forked, so that the supervisor has no copy of them.
         #[cfg(feature = "tls")]
         self.settings.listen.set_tls(tls::Credentials::load(self.tls).map_err(ExitError::misuse)?);
         let metrics = self.metrics.map(|at| {
@@ -181,8 +182,8 @@ impl<C: Clone + Send> Runtime<C> {
 
 #[cfg(feature = "http")]
 impl<S: 'static> Runtime<crate::app::App<S>> {
-    /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses. Tasks that are
-    /// unfinished at the shutdown timeout are reported in the log, and do not change the status.
+    /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses. Tasks that are unfinished at the
+    /// shutdown timeout are reported in the log, and do not change the exit status.
     ///
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
@@ -198,7 +199,8 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     }
 }
 
-/// Returns the service's name for messages, files and links, which is its type name without the module path.
+/// Returns the service's type name without the module path. This name identifies the service in messages, in its files and on links between
+/// nodes.
 fn name<S>() -> &'static str {
     let path = std::any::type_name::<S>();
     let path = path.split('<').next().unwrap_or(path);

@@ -11,15 +11,14 @@ use web::client::{
     ClientConfig, ClientError, ClientErrorKind, ClientRequest, ClientResponse, ResponseDecoder,
 };
 
-/// The virtual time after which a request fails if the node is not listening. Without this delay, a retry loop would
-/// never advance the clock to the node's restart.
+/// If the node is not listening, a request fails after this much virtual time. Without the delay, a test that retries in a loop would never
+/// advance the clock, so the node would never restart.
 const REFUSAL_DELAY: Duration = Duration::from_millis(10);
 
 /// Adds HTTP to a [`Simulation`]. The [guide](crate::guide::outgoing) has an example.
 ///
-/// Each request uses a new connection, with TLS if the listener requires it. The URL is usually only a path. A full URL
-/// sets the Host header, but the request still goes to the simulated node. The default timeout is that of
-/// [`Simulation::run_until`].
+/// Each request uses a new connection, with TLS if the listener requires it. The URL is usually only a path. A full URL sets the Host
+/// header, but the request still goes to the simulated node. By default, a request has the same timeout as [`Simulation::run_until`].
 pub trait SimHttp: sealed::Sealed {
     /// Sends a request to the first listener of the first node, and runs the simulation until the response is complete.
     ///
@@ -54,8 +53,9 @@ pub trait SimHttp: sealed::Sealed {
     /// Fails like [`http`](Self::http).
     fn wait_http(&mut self, pending: PendingHttp) -> Result<ClientResponse, ClientError>;
 
-    /// Starts a mock server for the scheme, host and port of `url`. It replaces an earlier mock server for new
-    /// connections. `respond` is called for every path, and returns a status, a status and a body, or a [`MockResponse`].
+    /// Starts a mock server for the scheme, host and port of `url`. If a mock server already runs at that address, it keeps its open
+    /// connections, but new connections go to the new server. `respond` is called for every request, whatever its path. It returns a
+    /// status, a `(status, body)` pair, or a [`MockResponse`].
     ///
     /// # Panics
     /// Panics if `url` is not an `http://` or `https://` URL. The mock server panics if it receives malformed HTTP.

@@ -21,7 +21,7 @@ struct Write {
     value: Option<u64>,
 }
 
-/// The state that outlives the node.
+/// The expected contents of the map. The test keeps this state outside the node, so that it survives power cuts.
 #[derive(Default)]
 struct Model {
     acknowledged: Contents,
@@ -41,7 +41,8 @@ impl Model {
         }
     }
 
-    /// Checks that the node has recovered all acknowledged writes, and a prefix of each core's other writes.
+    /// Checks that the node has recovered all acknowledged writes, and that of each core's unacknowledged writes it has recovered only the
+    /// oldest ones, without a gap.
     fn check_recovery(&mut self) {
         let recovered = std::mem::take(&mut self.recovered);
         for writes in std::mem::take(&mut self.unacknowledged).values() {
@@ -55,7 +56,7 @@ impl Model {
     }
 }
 
-/// Returns a key that is identified by its length. Key 0 is empty.
+/// Returns the bytes of key number `key`. Their length equals that number, so key 0 is empty.
 fn key_bytes(key: usize) -> Vec<u8> {
     vec![b'k'; key]
 }
@@ -68,7 +69,7 @@ fn value_bytes(serial: u64) -> Vec<u8> {
 #[derive(Clone)]
 enum Mode {
     Model,
-    /// Appends this record without the map.
+    /// Appends this record directly to the log, bypassing the map.
     Append(&'static [u8]),
     /// Inserts values at the size limit on every core.
     LargestEntry,
@@ -202,7 +203,8 @@ fn recovery_matches_the_model_under_faults_and_changing_core_counts() {
             cores = sim.workload().between(1, 4) as u16;
             power_cycle(sim, cores);
         }
-        // Even idle cores replace the earlier generations, so that only the live data remains.
+        // Every core writes a snapshot after a restart, even if it is idle. The logs of earlier core counts are then removed, so the next
+        // recovery reads only the live data.
         model.lock().unwrap().is_writing = false;
         sim.stop_faults();
         sim.run_until(|sim| sim.metrics(NODE).number("store_snapshots_total") == i64::from(cores));
@@ -232,7 +234,7 @@ fn compaction_bounds_the_log_and_resumes_after_a_full_disk() {
 #[test]
 fn unreadable_records_fail_the_program() {
     let cases: [(&[u8], _); 3] = [
-        // The key-value example of release 9e792de stored its commands.
+        // In release 9e792de, the key-value example stored its commands as plain text, like this record.
         (b"set name ann", "that `DurableMap` did not write"),
         (b"\xffmap\x01\x01\x09", "that `DurableMap` did not write"),
         (b"\xffmap\x02", "run a newer release"),

@@ -19,7 +19,7 @@ const AS_SERVER: &str = "FULL_DISK_SERVER";
 /// The environment variable that makes this binary run the test inside the namespace. Its value is the mount point.
 const AS_CLIENT: &str = "FULL_DISK_CLIENT";
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Several times `FANOUT_MAX`, the number of messages that one event should send.
+/// The number of requests in a burst. It is several times `FANOUT_MAX`, the most messages that a service should send during one event.
 const BURST: usize = 20_000;
 
 fn main() {
@@ -141,7 +141,8 @@ fn fill_and_free(disk: &Path) {
     let burst = server.send(&"set a 1\n".repeat(BURST));
     assert_eq!(burst.lines().take(BURST).filter(|reply| reply.as_ref().unwrap() == "ok").count(), BURST);
 
-    // The write that finds the disk full gets no reply yet, so continue on a new connection after a timeout.
+    // Send large writes until one is refused. The write that first finds the disk full gets no reply until there is room again. So whenever
+    // a reply times out, set that connection aside and continue on a new one.
     let large = format!("set large {}\n", "x".repeat(60_000));
     let mut waiting = Vec::new();
     let mut client = server.send("");
@@ -174,7 +175,8 @@ fn fill_and_free(disk: &Path) {
     assert_eq!([server.request("get a\n"), server.request("get large\n")], ["1", "last"]);
 }
 
-/// The memory of a service that ignores `DiskFull` is bounded, because its core stops reading.
+/// Checks that a core stops reading from its sockets if its service ignores `DiskFull` and keeps appending. This keeps the service's memory
+/// use bounded.
 fn append_until_blocked(disk: &Path) {
     std::fs::remove_file(disk.join("ballast")).unwrap();
     let mut server = Server::start("appender", &disk.join("appended"));

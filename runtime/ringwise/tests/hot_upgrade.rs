@@ -237,7 +237,9 @@ fn may_stay_longer() {
     assert!(first.0.wait().expect("the old process exits").success());
 }
 
-/// The client's connection wakes only the old process, whose cores cancel their accept requests before they notice it.
+/// Tests a race at the end of an upgrade. A client connects while the cores of the old process are stalled, and the kernel wakes only that
+/// process. Its cores then cancel their accept requests before they notice the connection. One of the two processes must still serve the
+/// client.
 fn serves_last() {
     let (mut first, at) = start("stall");
     signal("-USR2", first.0.id());

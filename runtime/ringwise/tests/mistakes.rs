@@ -1,4 +1,4 @@
-//! Tests what a program reports when its author has made a mistake. Each test of the runtime runs in its own process.
+//! Tests what a program reports when its author has made a mistake. Each test that starts the runtime does so in a process of its own.
 
 use ringwise::prelude::*;
 use ringwise::{
@@ -24,7 +24,7 @@ enum Mistake {
     PanicInWork,
 }
 
-/// Makes one mistake, and ends when it has the outcome.
+/// A service that makes one mistake, and ends as soon as the runtime has reported the result.
 struct Mistaken(Mistake, BlockingWork<u8, ()>);
 
 impl Service for Mistaken {

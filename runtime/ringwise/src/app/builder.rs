@@ -1,4 +1,4 @@
-//! The description of a web service, from which every core creates its instance.
+//! The builder that describes a web service. Every core creates its own instance of the service from this description.
 
 use super::error::HttpError;
 use super::handle::Core;
@@ -15,14 +15,15 @@ use web::{BodyRule, HttpConfig, HttpServer, Method, Route, Watched};
 
 const DEFAULT_BODY_MAX: usize = 2 << 20;
 
-/// A function that starts a future. Every core has its own copy, so that requests touch no shared reference count.
+/// A function that creates the future of a handler or background task. Every core has its own copy, so that a request does not update a
+/// reference count that is shared between cores.
 pub(super) type Starter<A, T> = Box<dyn Fn(A) -> BoxFuture<Result<T, HttpError>>>;
 type StarterFactory<A, T> = Arc<dyn Fn() -> Starter<A, T> + Send + Sync>;
 
-/// The addresses, routes and settings of a web service in which each core has a state `S`.
+/// The addresses, routes and settings of a web service. Each core keeps its own state of type `S`.
 ///
-/// Pass it to [`Runtime::new`](crate::Runtime::new) and call [`serve`](crate::Runtime::serve), or simulate it as the
-/// configuration of an [`AppService`](super::AppService).
+/// Pass it to [`Runtime::new`](crate::Runtime::new) and call [`serve`](crate::Runtime::serve) to run it. To test it, pass it to a
+/// simulation as the configuration of an [`AppService`](super::AppService).
 #[must_use = "pass the app to `Runtime::new`"]
 pub struct App<S = ()> {
     pub(super) settings: Settings,
@@ -82,7 +83,8 @@ impl<S: 'static> App<S> {
     /// Creates an app without routes. Each core calls `new_state` once, and has its own state.
     pub fn with_state(new_state: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let mut server = HttpConfig { watched: Watched::Elsewhere, ..HttpConfig::default() };
-        // A pipelined request must see the effects of the requests before it (RFC 9112, section 9.3.2).
+        // Handle the requests of each connection one at a time, because a pipelined request must see the effects of the requests before it
+        // (RFC 9112, section 9.3.2).
         server.limits.places_max = 1;
         let settings = Settings {
             listeners: Vec::new(),
@@ -119,7 +121,8 @@ impl<S: 'static> App<S> {
     /// routes match a request, the first one wins.
     ///
     /// # Panics
-    /// Panics if the path is malformed, has more than four parameters, or is hidden by an earlier route.
+    /// Panics if the path is malformed, has more than four parameters, or can never match because an earlier route matches all of the same
+    /// requests.
     #[track_caller]
     pub fn route(
         mut self,
@@ -159,13 +162,13 @@ impl<S: 'static> App<S> {
         self
     }
 
-    /// Adds a domain name under which clients reach this service. Requests for other names get status 421, which
-    /// prevents DNS rebinding. IP addresses and `localhost` are always accepted.
+    /// Adds a domain name under which clients reach this service. A request for any other host name gets status 421, which prevents DNS
+    /// rebinding attacks. IP addresses and `localhost` are always accepted.
     pub fn host_name(self, name: &str) -> Self {
         self.server(|config| config.host_names.push(name.into()))
     }
 
-    /// Sets the largest request body, in bytes. A larger one gets status 413. The default is 2 MiB.
+    /// Sets the maximum size of a request body, in bytes. A request with a larger body gets status 413. The default is 2 MiB.
     pub fn body_max(mut self, bytes: usize) -> Self {
         self.settings.body_max = bytes;
         self
@@ -183,8 +186,8 @@ impl<S: 'static> App<S> {
         self
     }
 
-    /// Sets a function that reports metrics from a core's state. [`Runtime::metrics`](crate::Runtime::metrics) serves
-    /// their sums over all cores.
+    /// Sets a function that reports metrics from a core's state. [`Runtime::metrics`](crate::Runtime::metrics) serves these metrics, summed
+    /// over all cores.
     pub fn metrics(self, metrics: fn(&S, &mut Metrics)) -> Self {
         Self { metrics, ..self }
     }

@@ -7,7 +7,7 @@ use crate::durable_map::StoreError;
 use machine::id::Key;
 use machine::{Context, CoreId, Parcel, Slab, catch_panic};
 
-/// The assumed size of a job or a result, which counts towards the back-pressure between cores. The true size of a
+/// For back-pressure between cores, each job and each result counts as this many bytes. The size is fixed because the true size of a
 /// closure's data is unknown.
 const PARCEL_BYTES: usize = 256;
 
@@ -20,7 +20,7 @@ pub(super) struct Calls<S> {
     core: Core<S>,
     pub(super) store: Store,
     has_disk: bool,
-    /// The calls of this core that have no result yet.
+    /// The jobs that this core has requested and that have no result yet.
     pending: Slab<Sender<Outcome>>,
 }
 
@@ -48,8 +48,8 @@ impl<S: 'static> Calls<S> {
         self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
     }
 
-    /// Takes the next result whose data has become durable, and sends it to the core that requested the job. Returns
-    /// false if there is no such result.
+    /// A job's result is held back until the data that the job read or wrote is durable. This method sends the next such result that is
+    /// ready to the core that requested the job. Returns false if no result is ready.
     pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
         let Some((caller, outcome)) = self.store.released() else { return false };
         self.send(caller.core, Envelope::Result(caller.call, outcome), cx);

@@ -9,8 +9,8 @@ use web::client::ClientError;
 
 /// An error that becomes an HTTP response.
 ///
-/// [`new`](Self::new) creates an error whose message the client receives. `?` converts a string or any type that implements
-/// [`Error`]. To give such an error another status, use `map_err`.
+/// [`new`](Self::new) creates an error whose message the client receives. `?` converts a string or any type that implements [`Error`]. The
+/// table shows the status that a converted error gets. To choose another status, use `map_err`.
 ///
 /// | error | status |
 /// |---|---|
@@ -20,7 +20,8 @@ use web::client::ClientError;
 /// | [`StoreError::DiskFull`] | 507 |
 /// | all others, and strings | 500 |
 ///
-/// The cause of a converted 500 or 502 may contain internal details, so it is logged and not sent.
+/// If a converted error gets status 500 or 502, its text may contain internal details. That text is therefore only logged, and the client
+/// receives a generic message.
 #[derive(Clone, Debug)]
 pub struct HttpError {
     pub(super) status: u16,
@@ -28,7 +29,7 @@ pub struct HttpError {
     pub(super) message: String,
     /// The text for the log.
     pub(super) cause: Option<String>,
-    /// The response that replaces the formatted message.
+    /// If set, this response is sent instead of an error response with `message`.
     pub(super) response: Option<Box<Response>>,
 }
 
@@ -46,7 +47,7 @@ impl HttpError {
         Self { response: Some(Box::new(response)), ..Self::new(status, format!("status {status}")) }
     }
 
-    /// Converts a boxed error that is `Send` and `Sync`, which `?` alone does not accept.
+    /// Converts a `Box<dyn Error + Send + Sync>`. The `?` operator cannot convert that type, so write `.map_err(HttpError::from_boxed)?`.
     #[must_use]
     pub fn from_boxed(error: Box<dyn Error + Send + Sync>) -> Self {
         Self::from(error as Box<dyn Error>)

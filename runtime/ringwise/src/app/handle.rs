@@ -1,7 +1,7 @@
 //! The handle through which handlers use their core.
 //!
-//! A future cannot keep the service's context, which is borrowed for one event. The handle therefore queues operations,
-//! and the service starts them as soon as the future has been polled.
+//! All I/O goes through the service's `Context`. A future cannot keep that context, because it is borrowed for only one event. The handle
+//! therefore queues operations, and the service starts them as soon as the future has been polled.
 
 use super::error::HttpError;
 use super::oneshot::{self, Sender};
@@ -17,11 +17,11 @@ use std::rc::Rc;
 use std::time::Duration;
 use web::client::{ClientError, ClientRequest, ClientResponse};
 
-/// The result of a user's closure, whose type only the awaiting future knows.
+/// The type-erased result of a user's closure. The future that awaits the result downcasts it to its real type.
 pub(super) type AnyValue = Box<dyn Any + Send>;
 pub(super) type Outcome = Result<AnyValue, HttpError>;
 
-/// This core's share of all tables. Its waiters are results that must not be revealed before the log is durable.
+/// This core's share of all tables. The map also holds back the results of jobs until the data on which they depend is durable.
 pub(super) type Store = DurableMap<(Caller, Outcome)>;
 
 /// Identifies the future that awaits a [`Job`].
@@ -58,8 +58,8 @@ type SleepKey = (Instant, u64);
 
 /// A handler's access to its core: the core's state `S`, the other cores, the thread pool, other servers and the time.
 ///
-/// Clones are cheap, and refer to the same core. An operation starts even if its future is not awaited yet, so a handler
-/// can start several and then await each. Dropping the future does not cancel the operation.
+/// Clones are cheap, and refer to the same core. An operation starts even if its future is not awaited yet, so a handler can start several
+/// operations and then await them one after another. Dropping the future does not cancel the operation.
 pub struct Core<S = ()>(Rc<Shared<S>>);
 
 struct Shared<S> {
@@ -86,7 +86,7 @@ impl<S: 'static> Core<S> {
         self.0.shard.core_for(key)
     }
 
-    /// Returns the monotonic time, which is virtual in a simulation. It advances only while the handler awaits.
+    /// Returns the monotonic time, which is virtual in a simulation. The time does not advance between two `await`s of a handler.
     #[must_use]
     pub fn now(&self) -> Instant {
         self.0.now.get().at
@@ -129,7 +129,8 @@ impl<S: 'static> Core<S> {
         access(&mut self.0.state.try_borrow_mut().expect("`Core::state` was called within its own closure"))
     }
 
-    /// Runs a closure on the state of any core, and returns its result. Calls from one core to another run in order.
+    /// Runs a closure on the state of any core, and returns its result. If a core makes several calls to the same core, they run in the
+    /// order in which they were made.
     ///
     /// # Panics
     /// Panics if there is no such core. The future panics if the closure has panicked.
@@ -191,9 +192,10 @@ impl<S: 'static> Core<S> {
         }
     }
 
-    /// Runs a task on this core, independently of the response. Its error is logged.
+    /// Runs a task on this core. The task keeps running after the handler has responded. If it returns an error, the error is logged.
     ///
-    /// On SIGTERM, the task may run until the [shutdown timeout](crate::Runtime::shutdown_timeout). A crash loses the task.
+    /// After SIGTERM, the task may run until the [shutdown timeout](crate::Runtime::shutdown_timeout). Tasks are not persisted, so an
+    /// unfinished task is lost if the process crashes.
     pub fn spawn(&self, task: impl Future<Output = Result<(), HttpError>> + 'static) {
         self.queue(Operation::Spawn(Box::pin(task)));
     }
@@ -216,7 +218,7 @@ impl<S: 'static> Core<S> {
     }
 }
 
-/// The service's side of the handle.
+/// The methods that `AppService` calls. Handlers do not use them.
 impl<S> Core<S> {
     pub(super) fn new(state: S, is_simulated: bool, cx: &impl Context) -> Self {
         Self(Rc::new(Shared {

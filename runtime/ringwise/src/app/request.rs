@@ -1,4 +1,5 @@
-//! The request that a handler receives. It owns its data, because a handler may outlive the connection's input.
+//! The request that a handler receives. It owns its data, because a handler may still be running after the connection's input buffer has
+//! been reused.
 
 use super::error::HttpError;
 use serde::Deserialize;
@@ -9,11 +10,11 @@ use web::Query;
 
 /// An HTTP request with its complete body.
 ///
-/// The methods that parse input return an [`HttpError`] with status 400 that names the mistake, so `?` is all the error
-/// handling that they need.
+/// The methods that parse input return an [`HttpError`] with status 400 and a message that describes the mistake. A handler can simply pass
+/// that error on with `?`.
 pub struct Request {
-    /// The method, the path, the query and each `name:value` header, on one line each. The parser has refused line
-    /// breaks within them.
+    /// The method, the path, the query and each `name:value` header, on one line each. None of them can contain a line break, because the
+    /// HTTP parser refuses such requests.
     head: String,
     parameters: Vec<(&'static str, String)>,
     body: Vec<u8>,
@@ -64,7 +65,7 @@ impl Request {
         self.line(2)
     }
 
-    /// Decodes and parses the path segment that the route calls `{name}`.
+    /// Decodes and parses the path segment that matched `{name}` in the route.
     ///
     /// # Errors
     /// Fails with status 400 if the segment is not a `T`, and with 500 if the route has no such parameter.
@@ -129,7 +130,7 @@ impl Request {
     /// Deserializes the body from JSON, whatever its `Content-Type`. A byte order mark is ignored.
     ///
     /// # Errors
-    /// Fails if the body is not the JSON of a `T`. The message has the line and the column.
+    /// Fails if the body is not the JSON of a `T`. The error message gives the line and column of the mistake.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, HttpError> {
         let text = self.text()?.trim_start_matches('\u{feff}');
         serde_json::from_str(text)

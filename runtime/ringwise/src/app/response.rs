@@ -34,7 +34,7 @@ impl Response {
 
     /// Creates an HTML page with status 200. The text is sent as it is, so escape any input that it contains.
     ///
-    /// The page has a `Content-Security-Policy` that allows only this server's files, and no inline scripts or styles.
+    /// The page has a `Content-Security-Policy` that lets it load resources only from this server, and forbids inline scripts and styles.
     /// Set that [header](Self::header) to replace the policy.
     pub fn html(page: impl Into<String>) -> Self {
         Self::bytes("text/html; charset=utf-8", page.into())
@@ -67,9 +67,10 @@ impl Response {
         Self { status, ..self }
     }
 
-    /// Adds a header. `Content-Type` and the security headers of pages replace their defaults.
+    /// Adds a header. If the header is `Content-Type`, or one of the security headers that HTML pages get by default, the given value
+    /// replaces the default.
     ///
-    /// If the name is not a token or the value contains a control character, the client gets status 500.
+    /// If the name is not a valid header name or the value contains a control character, the client gets status 500.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         let name = name.into();
         if name.eq_ignore_ascii_case("content-type") {
@@ -84,8 +85,8 @@ impl Response {
         if self.headers.is_empty() {
             return server.respond(id, web::Response::new(self.status, &self.media, &self.body), cx);
         }
-        // Given a media type, the server adds all its default headers, even those that the handler has replaced. The
-        // media type and the remaining defaults are therefore passed as ordinary headers.
+        // If the server is given a media type, it adds all default headers for that type, even those that the handler has replaced. So give
+        // the server no media type, and pass `Content-Type` and the remaining defaults as ordinary headers.
         let own = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let is_replaced = |default: &str| own.clone().any(|(name, _)| name.eq_ignore_ascii_case(default));
         let defaults = page_headers(&self.media).iter().copied().filter(|(name, _)| !is_replaced(name));

@@ -1,4 +1,4 @@
-//! Finds mistakes in the paths of routes, which would otherwise show only as status 404.
+//! Checks the path patterns of routes. Without these checks, the only sign of a mistake in a pattern would be requests that get status 404.
 
 use web::PARAMETERS_MAX;
 

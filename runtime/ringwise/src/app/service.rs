@@ -1,4 +1,5 @@
-//! The service that runs an [`App`]. It passes each event to its component, and then polls the tasks that can continue.
+//! The service that runs an [`App`]. It passes each event to the component that handles it, such as the HTTP server or the HTTP client, and
+//! then polls the tasks that can continue.
 
 use super::builder::{App, Starter};
 use super::calls::Calls;
@@ -19,10 +20,12 @@ use web::{HttpEvent, HttpServer, RequestId};
 /// The maximum number of task polls and operations in one turn of the event loop. Any remaining work continues after
 /// the core has served its sockets.
 const STEPS_MAX: usize = 4096;
-/// A core refuses requests while its number of unfinished tasks is at least this factor times its connection limit.
+/// A core answers new requests with status 503 while it has at least `connections_max * TASKS_PER_CONNECTION_MAX` unfinished handlers and
+/// spawned tasks.
 const TASKS_PER_CONNECTION_MAX: usize = 4;
 const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
-/// The delay before work that exceeded [`STEPS_MAX`] continues. A timer without a delay would fire in the same turn.
+/// When a turn reaches [`STEPS_MAX`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
+/// would then fire in the same turn.
 const CONTINUE_DELAY: Duration = Duration::from_micros(1);
 
 const WAKE_TIMER: TimerId = TimerId(0);
@@ -30,7 +33,7 @@ const SHUTDOWN_TIMER: TimerId = TimerId(1);
 /// Expires when another thread has woken a task.
 const THREAD_TIMER: TimerId = TimerId(2);
 
-/// One core's instance of an [`App`]. Tests name it to run the app in a [simulation](crate::guide::web#testing).
+/// One core's instance of an [`App`]. Tests use it as the service type when they run the app in a [simulation](crate::guide::web#testing).
 pub struct AppService<S: 'static = ()> {
     app: App<S>,
     handlers: Vec<Starter<(Request, Core<S>), Response>>,

@@ -1,7 +1,7 @@
-//! Typed tables in the cores' durable maps.
+//! Typed tables, whose entries are stored in the `DurableMap` of each core.
 //!
-//! A stored key is the table's name, a zero byte and the user's key. A stored value is JSON, so that a later version of
-//! a program can add fields.
+//! A stored key consists of the table's name, a zero byte and the user's key. A stored value is JSON, so that a later version of a program
+//! can add fields.
 
 use super::error::HttpError;
 use super::handle::{AnyValue, Change, Core, Job, Store, await_each};
@@ -18,15 +18,16 @@ use std::ops::Bound;
 /// const VISITS: Table<u64> = Table::new("visits");
 /// ```
 ///
-/// An operation on one key is atomic, and completes only when everything that it has written or read is on disk. There
-/// are no transactions across keys. The program needs a [data directory](crate::Runtime::data), and keeps all values in
-/// memory too. Values are stored as JSON, so a new field needs `#[serde(default)]` or an `Option` type. JSON has
-/// no NaN or infinity: such a float is refused, or is stored as `None` if it is within an `Option`.
+/// An operation on one key is atomic, and completes only when everything that it has written or read is on disk. There are no transactions
+/// across keys. The program needs a [data directory](crate::Runtime::data), and it also keeps all values in memory. Values are stored as
+/// JSON, so a field that you add to `V` later needs `#[serde(default)]` or an `Option` type. Otherwise the existing values cannot be read.
+/// JSON cannot represent NaN or infinity, so writing such a float fails. If the float is inside an `Option`, the write succeeds but stores
+/// `None`.
 ///
 /// # Errors
-/// When the disk fills up, the operations in progress wait for room. Later writes fail with status 507, and so does a read
-/// of a key whose write is still waiting. A write also fails if it is [too large or the disk is overloaded](crate::StoreError).
-/// An operation fails with status 500 if a value cannot be converted to or from JSON.
+/// When the disk fills up, the operations in progress wait for room. Later writes fail with status 507. A read fails with 507 only if it
+/// covers a key whose write is still waiting for room. A write also fails if it is [too large or the disk is
+/// overloaded](crate::StoreError). An operation fails with status 500 if a value cannot be converted to or from JSON.
 #[derive(Debug)]
 pub struct Table<V> {
     name: &'static str,
@@ -34,7 +35,7 @@ pub struct Table<V> {
 }
 
 impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
-    /// Names a table. The name is stored with the data, so a renamed table is empty.
+    /// Declares a table with this name. The name is part of every stored key, so if you change the name, the table appears empty.
     ///
     /// # Panics
     /// Panics if the name contains a zero byte.
@@ -67,7 +68,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         self.access(core, key, |_| Ok((Change::Insert(json?), ())))
     }
 
-    /// Sets the value of a key unless it has one. Returns whether the value was stored.
+    /// Sets the value of a key unless the key already has a value. Returns whether the value was stored.
     pub fn insert_new<S: 'static>(
         self,
         core: &Core<S>,
@@ -95,8 +96,8 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
 
     /// Reads and changes the value of a key atomically, and returns the closure's result.
     ///
-    /// The closure runs on the core that owns the key. It receives `None` for a missing key, and removes the key by
-    /// leaving `None`. If it returns an error or panics, nothing is changed.
+    /// The closure runs on the core that owns the key. Its argument holds the current value, or `None` if the key is missing. The closure
+    /// may change that argument, and setting it to `None` removes the key. If the closure returns an error or panics, nothing is changed.
     pub fn update<S: 'static, R, F>(
         self,
         core: &Core<S>,
@@ -121,8 +122,8 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
     /// Returns up to `limit` entries whose keys begin with `prefix`, in the byte order of their keys. For the next page,
     /// pass the last key as `after`.
     ///
-    /// Each core copies up to `limit` entries in one step, so keep pages to about a thousand entries. The cores do not
-    /// read at the same moment, so a page is not a snapshot of the table.
+    /// Each core copies up to `limit` entries at once and serves nothing else meanwhile, so keep pages to about a thousand entries. The
+    /// cores do not read at the same moment, so a page is not a snapshot of the table.
     pub fn list<S: 'static>(
         self,
         core: &Core<S>,

@@ -1,5 +1,5 @@
-//! The futures of one core. They are polled during the service's events, in the order in which they were woken, so a
-//! simulation of them is as deterministic as that of any other service.
+//! The futures of one core. They are polled during the service's events, in the order in which they were woken. This order makes an app as
+//! deterministic in a simulation as any other service.
 
 use machine::id::Key;
 use machine::{Slab, catch_panic};
@@ -28,7 +28,7 @@ struct Task<L, T> {
 struct RunQueue {
     keys: Mutex<VecDeque<Key>>,
     thread: ThreadId,
-    /// Causes an event on the core, which may be asleep when another thread wakes a task.
+    /// Wakes the core itself. When another thread wakes a task, the core may be asleep, and it needs an event to poll that task.
     core: Waker,
 }
 

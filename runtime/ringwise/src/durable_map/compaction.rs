@@ -1,8 +1,8 @@
 //! Replaces a map's log with a snapshot, which is written in steps while the map keeps changing.
 //!
-//! A snapshot replaces only the records from before its first step, so recovery replays every later change on top of it.
-//! The snapshot may already contain some of those changes. It is committed only once they are durable in the log,
-//! because a crash could otherwise keep one write and lose an earlier one.
+//! A snapshot replaces only the records from before its first step, so recovery replays every later change on top of it. The snapshot may
+//! already contain some of those changes. It is therefore committed only once those changes are durable in the log. Otherwise, after a
+//! crash, a write could survive in the snapshot while an earlier write was lost with the log.
 
 use super::DurableMap;
 use super::record::{self, Operation};
@@ -11,13 +11,14 @@ use std::ops::Bound;
 use std::time::Duration;
 
 pub(super) const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"map save"));
-/// A snapshot begins when the stored data exceeds twice the live data by this many bytes. The margin keeps a small map
-/// from writing snapshots continuously.
+/// A snapshot begins when `stored_bytes` exceeds twice `live_bytes` plus this margin. The margin keeps a small map from writing snapshots
+/// continuously.
 const SLACK_BYTES: usize = 4 * 1024 * 1024;
 /// One step of a snapshot writes whole entries until it has written this many bytes.
 const STEP_BYTES: usize = 256 * 1024;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
-/// The delay after an aborted snapshot doubles up to the maximum, because each attempt may fill the disk again.
+/// An aborted snapshot is retried after this delay. The delay doubles after each further failure, up to `RETRY_DELAY_MAX`, because each
+/// attempt may fill the disk again.
 pub(super) const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
@@ -32,7 +33,7 @@ pub(super) enum Compaction {
         next: Box<[u8]>,
         last: Box<[u8]>,
     },
-    /// All parts are written, and the log must become durable up to `last_write`.
+    /// All parts are written, and the snapshot will be committed as soon as the log is durable up to `last_write`.
     AwaitingLog {
         upto: LogPosition,
         last_write: Option<LogPosition>,
@@ -76,7 +77,8 @@ impl<T> DurableMap<T> {
     }
 
     fn begin_snapshot(&mut self, cx: &mut impl Context) {
-        // Appending is the only way to learn where a recovered log ends.
+        // If nothing has been written since startup, the end of the log is unknown. Append an empty record, which is the only way to get
+        // that position.
         let upto = self.last_write.unwrap_or_else(|| cx.append_record(&record::empty(0)));
         cx.write_snapshot(&Operation::Clear { core: self.shard.core, cores: self.shard.cores }.to_record());
         let last = self.entries.keys().next_back().cloned().unwrap_or_default();

@@ -27,7 +27,7 @@ pub(super) enum Operation<'a> {
     },
 }
 
-/// Returns a record without operations, which has room for `capacity` bytes of them.
+/// Returns a record that has no operations yet, with `capacity` bytes reserved for operations.
 pub(super) fn empty(capacity: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(MAGIC.len() + 1 + capacity);
     record.extend_from_slice(MAGIC);

@@ -8,16 +8,17 @@ use machine::{
 };
 use std::time::Duration;
 
-/// The timer with which a [`Replica`] wakes its core. The service's `on_timer` must exist, and should ignore this timer.
+/// The timer with which a [`Replica`] wakes its core. The service must implement `on_timer`, but that method should do nothing for this
+/// timer. The replica does its work in `on_turn_end`.
 pub const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"raftwake"));
 
-/// The maximum length of a command. Together with [`Config::snapshot_every`], it bounds the log in memory.
+/// The maximum length of a command. Together with [`Config::snapshot_every`], it bounds the memory that the Raft log uses.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
 
 /// The first byte of an entry that holds a command. Raft reserves empty entries for itself, and this prefix keeps an
 /// empty command from becoming an empty entry.
 const COMMAND: u8 = b'C';
-/// The first byte of the snapshot part that holds the group's record.
+/// The first byte of the snapshot part that holds the Raft group's own persistent state.
 const GROUP: u8 = b'G';
 /// The first byte of the snapshot part that holds the state machine.
 const STATE: u8 = b'S';
@@ -31,13 +32,13 @@ const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(10);
 pub struct Config {
     /// All nodes, including this one. The list cannot change during the life of the cluster.
     pub nodes: Vec<NodeId>,
-    /// A follower starts an election after one to two of these timeouts without a message from the leader. It should be
-    /// at least ten round-trip times, and must be at least 10 ms. The default is 300 ms.
+    /// A follower starts an election if it receives no message from the leader for a random time between one and two times this timeout.
+    /// The timeout should be at least ten times the round-trip time, and must be at least 10 ms. The default is 300 ms.
     pub election_timeout: Duration,
     /// The time after which a pending write or read fails. The default is 2 s.
     pub request_timeout: Duration,
-    /// The number of commands between snapshots. A node keeps about twice as many in memory for lagging followers. The
-    /// default is 10,000.
+    /// The number of commands between snapshots. A node keeps about twice this number of commands in memory, so that it can send them to
+    /// lagging followers. The default is 10,000.
     pub snapshot_every: u64,
 }
 
@@ -64,15 +65,16 @@ pub struct Message(consensus::Message);
 enum Stage {
     Recovering,
     Running,
-    /// The group must receive no events until the log is durable again.
+    /// The disk is full. The Raft group must receive no events until `LogDurable` shows that the disk has room again.
     DiskFull,
     Failed,
 }
 
 /// One node's copy of the state machine `M`. The service must not use the core's log or snapshots for anything else.
 ///
-/// `R` identifies a request, such as a connection and a ticket. [`on_turn_end`](Self::on_turn_end) returns each request
-/// exactly once, with its outcome. Call each `on_` method from the service's method of the same name.
+/// `R` is a value with which the service identifies a request, such as a pair of a connection and a ticket.
+/// [`on_turn_end`](Self::on_turn_end) returns each request exactly once, with its outcome. Call each `on_` method from the service's method
+/// of the same name.
 pub struct Replica<M: StateMachine, R> {
     config: Config,
     group: Group,
@@ -81,12 +83,13 @@ pub struct Replica<M: StateMachine, R> {
     recovery_error: Option<String>,
     writes: Pending<R>,
     reads: Pending<(R, Vec<u8>)>,
-    /// The number of reads that the group holds, which includes those that have timed out.
+    /// The number of reads that the Raft group has not confirmed yet. A read that has timed out still counts, because the group still holds
+    /// it.
     unconfirmed_reads: usize,
     outcomes: Vec<(R, Outcome<M::Output>)>,
     /// The end of the log, which is unknown until this process has appended a record.
     log_end: Option<LogPosition>,
-    /// The index of the last entry in the latest snapshot that was attempted.
+    /// The index of the last entry in the latest snapshot, even if that snapshot was aborted.
     snapshot_index: u64,
     is_snapshot_pending: bool,
 }
@@ -216,7 +219,7 @@ impl<M: StateMachine, R> Replica<M, R> {
         }
     }
 
-    /// Handles a change of a link. A broken link to the leader starts an election early.
+    /// Handles a link to another node going up or down. If the link to the leader breaks, an election starts early.
     pub fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context) {
         if self.stage == Stage::Running {
             match link {
@@ -296,7 +299,8 @@ impl<M: StateMachine, R> Replica<M, R> {
                     self.outcomes.push((request, Ok(output)));
                 }
             }
-            // The outcome is uncertain, because a snapshot from the new leader may still include the write.
+            // The group will never report this write as committed. It may still have taken effect, because a snapshot from the new leader
+            // may include it. Its outcome is therefore uncertain.
             Effect::ProposalLost { id } => {
                 self.outcomes
                     .extend(self.writes.remove(id.0).map(|request| (request, Err(Error::Uncertain))));

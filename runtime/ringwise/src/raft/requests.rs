@@ -11,7 +11,7 @@ pub const PENDING_MAX: usize = 16_384;
 /// The result of a write or read.
 pub type Outcome<T> = Result<T, Error>;
 
-/// The reason why a request has no output. Except after [`Uncertain`](Self::Uncertain), the request had no effect.
+/// The reason why a request failed. A failed request has had no effect, unless the error is [`Uncertain`](Self::Uncertain).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {

@@ -10,8 +10,8 @@ pub trait StateMachine: Default {
     /// Executes a committed command. Every node executes the same commands in the same order, and executes them again
     /// after a restart.
     ///
-    /// The new state must depend only on the old state and the command. Report an invalid command in the output: a
-    /// panic would stop every node, and would recur at every restart.
+    /// The new state must depend only on the old state and the command. If a command is invalid, return an error as the output and do not
+    /// panic. A panic would stop every node, and would recur at every restart.
     fn apply(&mut self, command: &[u8]) -> Self::Output;
 
     /// Executes a read-only query, on the node that received it.
@@ -20,6 +20,7 @@ pub trait StateMachine: Default {
     /// Serializes the whole state. The result must be smaller than 1 GiB.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Parses a [snapshot](Self::snapshot) of any node. Returning `None` stops this node with an error message.
+    /// Parses a [snapshot](Self::snapshot), which this node or another node may have written. Returning `None` stops this node with an
+    /// error message.
     fn restore(snapshot: &[u8]) -> Option<Self>;
 }

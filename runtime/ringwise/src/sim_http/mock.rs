@@ -73,13 +73,14 @@ impl MockResponse {
         Self { status: None, ..Self::new(0, "") }
     }
 
-    /// Adds a header. The mock server panics if the header is invalid or is a framing header.
+    /// Adds a header. The mock server panics if the header is invalid or if it is a header that delimits the body, such as
+    /// `Content-Length`.
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
 
-    /// Delays the reaction by this much virtual time.
+    /// Delays the response or the reset by this much virtual time.
     pub fn after(self, delay: Duration) -> Self {
         Self { delay, ..self }
     }
@@ -139,7 +140,8 @@ pub(super) fn server(
     (mock, server)
 }
 
-/// Removes a complete head from the input. Returns the request without its body, and the parser for that body.
+/// Removes the request line and the headers from the input, if they are complete. Returns the request without its body, and the parser for
+/// that body.
 fn take_head(input: &mut Vec<u8>) -> Option<(MockRequest, Body)> {
     let (head, used) = match RequestReader::new(Limits::default()).next(input) {
         Outcome::Done { value, used } => (value, used),

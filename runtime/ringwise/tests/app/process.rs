@@ -45,7 +45,8 @@ impl Drop for Server {
     }
 }
 
-/// Checks one run of the server, which starts with SIGINT ignored, and returns its first token.
+/// Starts the server with SIGINT ignored, checks its responses, and checks that `signal` still stops it. Returns the token that the server
+/// sent for `/token`.
 fn run_until(signal: &str) -> String {
     let mut command = Command::new("env");
     command.arg("--ignore-signal=INT").arg(env::current_exe().unwrap());

@@ -7,7 +7,7 @@ use ringwise::{NodeId, SimHttp};
 use std::time::Duration;
 
 const COUNTS: Table<u64> = Table::new("count");
-/// The other table's name is a prefix of this one's.
+/// The name of `COUNTS` is deliberately a prefix of this table's name, to check that the two tables do not share keys.
 const FLOATS: Table<f64> = Table::new("counts");
 
 fn app() -> App {

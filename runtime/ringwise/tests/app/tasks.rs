@@ -7,7 +7,8 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// `/N` appends N to a list on core 0 after N seconds, and returns the lists of all cores.
+/// Returns an app in which each core has a list. A request for `/N` waits N seconds, appends N to the list of core 0, and responds with the
+/// lists of all cores.
 fn delayed_list() -> App<Vec<u32>> {
     App::with_state(Vec::new).get("/{seconds}", async |request, core| {
         let seconds = request.parameter("seconds")?;
