@@ -1,5 +1,5 @@
-//! Scripted child processes. A child can fail to start, exit after a delay, print endlessly, echo its input, hang, or
-//! implement a custom protocol. Each child is a [`Process`] that receives events, as a shard does.
+//! Scripted child processes. A child can fail to start, exit after a delay, print endlessly, echo its input, hang, or implement a custom
+//! protocol. Each child is a [`Process`] that is driven by events, like a service.
 
 use core::time::Duration;
 use machine::id::Key;
@@ -59,7 +59,7 @@ pub trait Process {
     fn on_input(&mut self, bytes: &[u8], stage: &mut Stage) {}
     /// Called when standard input ends.
     fn on_input_end(&mut self, stage: &mut Stage) {}
-    /// Called when the service has read some output, and when the process continues after a stop.
+    /// Called when the service has read some output, and when a stopped process receives `Signal::Continue`.
     fn on_room(&mut self, stage: &mut Stage) {}
     /// Called when the delay passed to [`Stage::wake`] has elapsed.
     fn on_wake(&mut self, stage: &mut Stage) {}

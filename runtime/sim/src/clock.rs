@@ -11,7 +11,7 @@ pub(crate) struct NodeClock {
     set_at: Instant,
     /// This clock's reading at `set_at`.
     reading: Instant,
-    /// How far this clock advances in a million nanoseconds of the simulation.
+    /// How many nanoseconds this clock advances while the simulation's clock advances by a million nanoseconds.
     rate: u128,
 }
 
@@ -27,7 +27,7 @@ impl NodeClock {
         *self = Self { set_at: now, reading: self.reading_at(now), rate };
     }
 
-    /// Returns this clock's reading at a time of the simulation.
+    /// Returns this clock's reading at the moment when the simulation's clock shows `time`.
     pub(crate) fn reading_at(&self, time: Instant) -> Instant {
         self.reading + nanos(u128::from(time.nanos_since(self.set_at)) * self.rate / MILLION)
     }

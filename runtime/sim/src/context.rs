@@ -1,8 +1,8 @@
 //! The simulator's [`Context`]: one core's connections, lanes (queues to other cores), timers and log.
 //!
-//! A service records its requests here while it handles an event. The simulation reads those requests after the call
-//! and at each step of the turn. Return values, such as free space, IDs and log positions, come from this state alone,
-//! so the service never needs access to the rest of the simulation.
+//! A service records its requests here while it handles an event. The simulation reads those requests after the call and at each step of
+//! the core's turn (one round of its event loop). Return values, such as free space, IDs and log positions, come from this state alone, so
+//! the service never needs access to the rest of the simulation.
 
 use crate::disk::Log;
 use crate::setup::Limits;
@@ -28,7 +28,7 @@ pub(crate) struct MessageBytes {
     pub(crate) call: Option<ForwardedCall>,
     /// A parcel, which takes the place of the message.
     pub(crate) parcel: Option<Parcel>,
-    /// The parcel need not wake its receiver.
+    /// Whether the parcel was sent with `send_parcel_lazily`, so that it need not wake the receiving core.
     pub(crate) is_lazy: bool,
 }
 
@@ -48,7 +48,7 @@ impl MessageBytes {
     }
 }
 
-/// An item received over a link. Items are delivered in order.
+/// An item received over the link to another node. Items are delivered in order.
 #[derive(Debug)]
 pub(crate) enum FromLink {
     Link(LinkEvent),
@@ -132,7 +132,7 @@ pub(crate) struct Conn {
     pub(crate) paused: bool,
     /// The number of bytes that may still be delivered while the connection is paused.
     pub(crate) slack: usize,
-    /// Whether `kept` must be delivered again.
+    /// Whether `kept` must be delivered again even if no new bytes arrive, for example after `resume`.
     pub(crate) again: bool,
     pub(crate) read_closed_reported: bool,
     /// The reason to pass to a pending `on_close`. The connection is removed when that event is delivered.
@@ -169,8 +169,8 @@ pub(crate) struct SimContext<M> {
     pub(crate) pending_work: usize,
     /// Received messages, by sending core.
     pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
-    /// The sender of each message in `inbox`, in the order in which the messages were published. This is used only with
-    /// causal delivery.
+    /// The sender of each message in `inbox`, in the order in which the messages were published. This is used only if the service sets
+    /// `Service::CAUSAL_DELIVERY`.
     pub(crate) published: VecDeque<CoreId>,
     pub(crate) sends: Vec<(NodeId, CoreId, MessageBytes)>,
     pub(crate) from_links: BTreeMap<NodeId, VecDeque<FromLink>>,
@@ -179,7 +179,8 @@ pub(crate) struct SimContext<M> {
     pub(crate) collections: Vec<(Ticket, Vec<Option<Metrics>>)>,
     pub(crate) listeners: u32,
     pub(crate) children: u64,
-    /// The end of the children's lease, on the node's clock.
+    /// The time that the service last passed to `lease_children`, on the node's clock. Children that run under a lease are stopped at this
+    /// time.
     pub(crate) child_lease: Instant,
     pub(crate) drained: bool,
     pub(crate) draining: bool,
@@ -245,8 +246,8 @@ impl<M> SimContext<M> {
         }
     }
 
-    /// Returns whether socket reads must wait for blocking work, or for a lane to drain. The backlog of the lanes begins
-    /// when any lane reaches the high watermark, and ends when all lanes are below the low watermark.
+    /// Returns whether the core must stop reading from sockets, because too much blocking work is pending or a lane is too full. Reading
+    /// stops when any lane reaches the high watermark, and resumes when all lanes are below the low watermark.
     pub(crate) fn is_backlogged(&mut self) -> bool {
         let mark = if self.backlog { self.limits.lane_low } else { self.limits.lane_high };
         self.backlog = self.lane_waiting.iter().any(|waiting| *waiting >= mark);
@@ -267,7 +268,7 @@ impl<M> SimContext<M> {
         }
     }
 
-    /// Ends the connection. The service is notified in the next completions step.
+    /// Ends the connection. The service is notified the next time that the core delivers connection events (see `completions.rs`).
     pub(crate) fn ends(&mut self, conn: ConnId, why: DisconnectReason) {
         if let Some(found) = self.conns.get_mut(conn.0) {
             found.gone.get_or_insert(why);

@@ -1,7 +1,7 @@
 //! One core's log and snapshot, on a simulated disk that can be slow, tear writes, fill up and fail.
 //!
-//! Data is durable only after a commit has finished. A power cut during a commit keeps or loses each sector
-//! independently. The first record that overlaps a lost sector is discarded, along with all later records.
+//! A *commit* writes all pending data to the disk, and that data is durable only after the commit has finished. A power cut during a commit
+//! keeps or loses each sector independently. The first record that overlaps a lost sector is discarded, along with all later records.
 
 use machine::{LogPosition, Recovered, Rng, StorageEvent};
 use std::collections::VecDeque;
@@ -70,7 +70,7 @@ impl Log {
         }
     }
 
-    /// Returns the free space for snapshot parts. A part occupies space until the next commit finishes.
+    /// Returns the free space for snapshot parts. A part counts against `SAVING_HIGH` until the next commit finishes.
     pub(crate) fn save_room(&self) -> usize {
         SAVING_HIGH.saturating_sub(self.fresh)
     }
@@ -138,7 +138,7 @@ impl Log {
         events
     }
 
-    /// Returns the log that survives a crash, and whether any records were lost.
+    /// Simulates a crash. Returns the log that survives it, and whether any records were lost.
     ///
     /// If `power` is set, the crash is a power cut, and each sector that was not yet durable may be lost. Otherwise
     /// only the process dies, and the kernel may still write a prefix of the submitted data. If `unchecked` is set,

@@ -1,16 +1,14 @@
 //! Runs a service in a simulation. One seed determines the behaviour of the clock, the network, the disk, child
 //! processes and random numbers.
 //!
-//! A [`Simulation`] runs a [`machine::Service`] on several nodes and cores, and delivers events in the same order as
-//! the real runtime. A test connects [`Client`]s, sends requests, advances virtual time and checks the results.
-//! [`seeds()`] repeats the test for many seeds and prints the command that reproduces a failure. [`Faults`] selects the
-//! faults to inject. [`BrokenGuarantees`] makes the simulator violate the runtime's guarantees, to show that a test
-//! detects such a violation. [`transcript`] runs a file of `> sent` and `< expected` lines against either a simulation
-//! or a real process.
+//! A [`Simulation`] runs a [`machine::Service`] on several nodes and cores, and delivers events in the same order as the real runtime. A
+//! test connects [`Client`]s, sends requests, advances virtual time and checks the results. [`seeds()`] repeats the test for many seeds and
+//! prints the command that reproduces a failure. [`Faults`] selects the faults to inject. [`BrokenGuarantees`] makes the simulator violate
+//! the runtime's guarantees, to show that a test detects such a violation. [`transcript`] runs a file of `> sent` and `< expected` lines
+//! against either a simulation or a real process.
 //!
-//! The simulator must give exactly the guarantees of the real runtime. Stronger guarantees would hide bugs, and weaker
-//! ones would report bugs that cannot happen. The tests in `tests/` therefore run the same probe service in the
-//! simulator and on the real runtime.
+//! The simulator must give exactly the guarantees of the real runtime. Stronger guarantees would hide bugs, and weaker ones would report
+//! bugs that cannot happen. The tests in `tests/` therefore run the same test service in the simulator and on the real runtime.
 //!
 //! This crate is independent of any service and uses no real sockets, clocks, threads or files. The exceptions are
 //! [`transcript::run_real`] and the environment variables that [`seeds()`] reads.

@@ -22,7 +22,7 @@ pub(crate) struct Sent {
 pub(crate) struct LinkDirection {
     /// Whether this direction is blocked.
     pub(crate) cut: bool,
-    /// The sending side believes that the link is up.
+    /// Whether the sending node considers the link to be up.
     pub(crate) up: bool,
     /// The link has failed, but the sending side has not noticed yet.
     pub(crate) dead: bool,
@@ -35,7 +35,7 @@ pub(crate) struct LinkDirection {
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     pub(crate) directions: BTreeMap<(NodeId, NodeId), LinkDirection>,
-    /// The generation of each link, which increases whenever the link ends. The key is the pair of nodes, with the
+    /// The generation of each link, which is a counter that increases whenever the link goes down. The key is the pair of nodes, with the
     /// lower node ID first.
     pub(crate) generations: BTreeMap<(NodeId, NodeId), u64>,
 }

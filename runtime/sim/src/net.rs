@@ -1,6 +1,6 @@
-//! The state of simulated byte streams. Bytes are queued at the sender, then in flight, then unread at the receiver.
-//! The window limits the sum of the in-flight and unread bytes, so a receiver that does not read blocks its sender, as
-//! in TCP.
+//! The state of simulated connections, which are called *wires*. Bytes pass through three stages: they are queued at the sender, then they
+//! are in flight, and then they wait unread at the receiver. A wire's receive window limits the sum of the in-flight and unread bytes, so a
+//! receiver that does not read blocks its sender, as in TCP.
 
 use machine::{
     Address, ChildId, Closing, ConnId, CoreId, DisconnectReason, Instant, NodeId, PipeKind, Progress,
@@ -16,8 +16,8 @@ pub(crate) enum Owner {
     Child(NodeId, ChildId, PipeKind),
     /// A service on this node closed the connection. Input is discarded, and the remaining output is still sent.
     Lingering(NodeId),
-    /// The end was `Lingering` and has now delivered all its output, or its machine lost power. Further input is
-    /// answered with a reset.
+    /// This end was `Lingering` and has delivered all its output, or the machine at this end has lost power. Further input is answered with
+    /// a reset.
     Closed,
     /// The end has no owner.
     Nobody,

@@ -12,7 +12,7 @@ pub fn seeds(count: u64) -> Runs {
     Runs { count, setup: Setup::new(()).all_logs(), starts_nodes: true }
 }
 
-/// A builder for the simulations that a test runs in. Created by [`seeds()`].
+/// A builder that configures the simulation in which a test runs, once for each seed. Created by [`seeds()`].
 #[derive(Clone, Debug)]
 pub struct Runs {
     count: u64,

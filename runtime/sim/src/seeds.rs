@@ -12,7 +12,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 ///   the suffix `x` is multiplied by `count`, so expensive tests with a low `count` still run fewer seeds than cheap
 ///   tests. For example, if `count` is 100, then `1x..3x` runs the seeds `100..300`.
 ///
-/// A failure prints the seed and the command that repeats it. Any live `Simulation` also prints its last steps.
+/// A failure prints the seed and the command that repeats it. Any `Simulation` that exists at the time of the panic also prints its last
+/// steps.
 ///
 /// # Panics
 /// If the test panics, or if one of the variables is malformed.

@@ -1,5 +1,5 @@
-//! Mock servers for services that dial out. One [`Server`] value handles all connections to its address. It is called
-//! when bytes arrive, and can reply immediately or after a delay.
+//! Mock servers for services that make outgoing connections. One [`Server`] value handles all connections to its address. The server is
+//! called when bytes arrive, and can reply immediately or after a delay.
 
 use core::time::Duration;
 
@@ -16,7 +16,7 @@ pub trait Server: 'static {
     /// Called when bytes arrive. `input` holds all unconsumed bytes, and the server removes those that it has handled.
     fn on_bytes(&mut self, client: Client, input: &mut Vec<u8>, reply: &mut Say);
 
-    /// Called when the peer has shut down its write side. By default, the server does the same.
+    /// Called when the peer has shut down its write side. By default, the server then shuts down its own write side.
     fn on_end(&mut self, client: Client, reply: &mut Say) {
         reply.finish();
     }

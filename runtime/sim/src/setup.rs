@@ -1,7 +1,8 @@
-//! The configuration of a simulation: its nodes and cores, their limits, the injected faults and the broken guarantees.
+//! The configuration of a simulation: its nodes and cores, their limits, the faults to inject, and the runtime guarantees that the
+//! simulator violates on purpose.
 //!
-//! Probabilities are in parts per thousand. A probability of 0 disables the fault. Disabling a fault does not affect
-//! the other random streams, so runs stay comparable.
+//! Probabilities are in parts per thousand. A probability of 0 disables the fault. Faults are drawn from a random stream of their own.
+//! Disabling a fault therefore does not change the other streams, such as the workload's, and runs stay comparable.
 
 use core::time::Duration;
 
@@ -84,7 +85,7 @@ impl<C> Setup<C> {
 pub struct Limits {
     /// The maximum queued output of a connection, in bytes. Exceeding it ends the connection with `BufferLimit`.
     pub output_max: usize,
-    /// The high watermark for a connection's queued output, in bytes. At this level, no more bytes are writable.
+    /// The high watermark for a connection's queued output, in bytes. At or above this level, `writable_bytes` returns 0.
     pub output_high: usize,
     /// The low watermark for queued output, in bytes. If the output has reached the high watermark, `on_writable` is
     /// called when the output falls below this level.
@@ -102,7 +103,8 @@ pub struct Limits {
     pub link_max: usize,
     /// The capacity of a node's disk in bytes.
     pub disk_max: u64,
-    /// How long a closed connection keeps trying to deliver its remaining output if the peer accepts no more bytes.
+    /// After the service has closed a connection, its remaining output is still sent. That output is dropped if the peer accepts no bytes
+    /// for this long.
     pub flush: Duration,
 }
 
@@ -140,10 +142,10 @@ pub struct Faults {
     pub refuse: u64,
     /// The probability that a dial gets no answer and times out.
     pub lose_dial: u64,
-    /// The probability that bytes which have already arrived are still delivered after a connection is paused.
+    /// The probability that bytes which have already arrived are still delivered after the service has paused their connection.
     pub slack: u64,
-    /// The probability that a short value, which the service requested with `Input::require`, is delivered in its own
-    /// buffer. Normally only long values are delivered that way.
+    /// When a service waits for a long value with `Input::require`, the runtime delivers that value in a buffer of its own. This is the
+    /// probability that a short value is delivered in that way too.
     pub hold: u64,
     /// The probability that a core is descheduled after a turn, for up to `slow_turn_max`.
     pub slow_turn: u64,
@@ -158,7 +160,7 @@ pub struct Faults {
     pub slow_lane: u64,
     /// The longest delay of a batch between cores.
     pub slow_lane_max: Duration,
-    /// The probability that a commit is delayed by up to `slow_disk_max`.
+    /// The probability that a commit (one write of a core's log to the disk) is delayed by up to `slow_disk_max`.
     pub slow_disk: u64,
     /// The longest delay of a commit.
     pub slow_disk_max: Duration,
@@ -166,7 +168,7 @@ pub struct Faults {
     pub full: u64,
     /// The longest time for which the disk stays full.
     pub full_max: Duration,
-    /// The probability, per commit, that the disk fails until the node restarts.
+    /// The probability, per commit, that the disk fails. It then stays failed until the node restarts.
     pub disk_fails: u64,
     /// The probability that a child process fails to start.
     pub child_fails: u64,
@@ -183,7 +185,7 @@ pub struct Faults {
     pub kill: bool,
     /// Whether node faults can move a node's wall clock, by up to an hour in either direction.
     pub wall_jumps: bool,
-    /// Whether node faults can pause a node for up to `heal_max`, like SIGSTOP. Its disk and network keep working.
+    /// Whether node faults can pause a node for up to `heal_max`, as SIGSTOP does. The node's disk and network keep working.
     pub pauses: bool,
     /// Whether node faults can make a link go down and up several times.
     pub flaps: bool,
@@ -252,7 +254,8 @@ impl Faults {
         Self { reset: 2, refuse: 100, lose_dial: 50, full: 20, child_fails: 100, ..Self::rough() }
     }
 
-    /// Extends [`harsh`](Self::harsh) with a link cut, power cut, kill or clock jump about once a second.
+    /// Extends [`harsh`](Self::harsh) with node faults. About once a second, a link is cut, a node loses power, a process is killed or a
+    /// wall clock jumps.
     #[must_use]
     pub fn disastrous() -> Self {
         Self {
@@ -272,8 +275,8 @@ impl Faults {
 pub struct BrokenGuarantees {
     /// The probability that a commit is reported as durable although a power cut would lose it.
     pub unsynced: u64,
-    /// The probability that a core accepts torn records when it recovers from a power cut. The lost bytes of those
-    /// records are zero.
+    /// The probability that a core accepts partly written records when it recovers from a power cut. The lost bytes of those records are
+    /// zero.
     pub unchecked: u64,
     /// The probability that two adjacent messages in a batch between cores are swapped.
     pub swap_lane: u64,

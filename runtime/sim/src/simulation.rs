@@ -71,7 +71,8 @@ pub struct Simulation<S: Service> {
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
-    /// The calls of `Context::fail`, or `None` if such a call fails the test.
+    /// The node and the message of each call of `Context::fail`. This is `None` unless the test has allowed failures, and such a call then
+    /// fails the test.
     failures: Option<Vec<(NodeId, String)>>,
     /// Whether the test fails when a service breaks a rule that the reactor does not enforce, such as `FANOUT_MAX`.
     pub(crate) is_strict: bool,
@@ -103,7 +104,7 @@ impl RandomStreams {
 /// One node, whose process can be killed and whose machine can lose power.
 struct Node<S: Service> {
     alive: bool,
-    /// The number of times the node has started. Events scheduled in an earlier generation are ignored.
+    /// The number of times the node has started. Events that were scheduled before the latest start are ignored.
     generation: u64,
     /// Whether the machine is without power, so that it answers no packets.
     is_powered_off: bool,
@@ -120,7 +121,7 @@ struct Node<S: Service> {
     kept: Vec<Log>,
     /// The logs that were written with earlier numbers of cores, oldest first.
     earlier_logs: Vec<Log>,
-    /// The time that is added to every commit.
+    /// An extra delay for every commit of a log to the disk.
     disk_delay: Duration,
     blobs: BTreeMap<BlobKey, Blob>,
     /// The time at which the last queued blob store request completes.
@@ -142,7 +143,7 @@ struct Node<S: Service> {
 /// A process's threads for blocking work.
 #[derive(Default)]
 struct ThreadPool {
-    /// The number of threads in use. Each has a scheduled `WorkEnds` event, which holds its closure.
+    /// The number of threads in use. For each of them, a `WorkEnds` event is scheduled, which holds the closure that the thread runs.
     busy: usize,
     waiting: VecDeque<(CoreId, Ticket, Work)>,
 }
@@ -172,9 +173,9 @@ struct Core<S: Service> {
 impl<S: Service> Simulation<S> {
     /// Creates a simulation in which every core has started and every listener requested during startup is bound.
     ///
-    /// A simulation created here enforces two rules that neither the reactor nor a simulation created by
-    /// [`seeds`](crate::seeds()) enforces. It panics when one event sends more than [`FANOUT_MAX`](machine::FANOUT_MAX)
-    /// messages, or when a service appends a record after `DiskFull`.
+    /// A simulation created by this function is stricter than the reactor, and stricter than a simulation created by
+    /// [`seeds`](crate::seeds()). It panics when one event sends more than [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service
+    /// appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
         Self::create(seed, setup, true)
@@ -256,14 +257,15 @@ impl<S: Service> Simulation<S> {
 
     /// Returns the counts of events and faults, under names such as `on_bytes` and `fault: reset`.
     ///
-    /// The traffic between different cores is counted as `core messages`, `core bytes` and `core wake-ups`. The last is
-    /// an upper bound, because it assumes that the receiver of each batch is asleep.
+    /// The traffic between different cores is counted as `core messages`, `core bytes` and `core wake-ups`. The number of wake-ups is an
+    /// upper bound, because the simulator assumes that the receiver of each batch is asleep.
     #[must_use]
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// Returns a hash of all steps so far. Runs of a test with the same seed have the same hash.
+    /// Returns a hash of all steps so far. A step is an entry in the simulation's trace, such as a delivered event or a client's action.
+    /// Runs of a test with the same seed have the same hash.
     #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.trace.hash

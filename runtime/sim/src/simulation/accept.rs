@@ -8,7 +8,8 @@ use crate::net::{self, Owner, Wire};
 use machine::{Address, ConnId, CoreId, DisconnectReason, ListenerId, Listening, NodeId, Opened, Service};
 use std::net::SocketAddr;
 
-/// The range of a connection's window, in bytes. The window covers bytes in flight and unread bytes.
+/// Each connection gets a receive window whose size in bytes is chosen randomly from this range. The window limits the sum of the bytes in
+/// flight and the unread bytes.
 const WINDOW: (u64, u64) = (4 * 1024, 256 * 1024);
 /// The first port assigned to listeners that ask for port 0.
 const FIRST_PORT: u16 = 40_000;
@@ -115,7 +116,8 @@ impl<S: Service> Simulation<S> {
         })
     }
 
-    /// Returns whether a dial gets no answer. The handshake needs both directions of the link.
+    /// Returns whether a dial from `from` to `to` gets no answer. A cut in either direction is enough for that, because the TCP handshake
+    /// needs both directions.
     fn is_unreachable(&self, from: NodeId, to: NodeId) -> bool {
         self.node(to).is_powered_off || self.links.is_cut(from, to)
     }

@@ -8,7 +8,7 @@ use core::time::Duration;
 use machine::{Blob, BlobError, BlobEvent, BlobKey, BlobRequest, CoreId, NodeId, Service};
 use std::collections::BTreeMap;
 
-/// The range of a request's duration, in nanoseconds.
+/// Each request takes a random time from this range, in nanoseconds.
 const REQUEST: (u64, u64) = (50_000, 5_000_000);
 
 impl<S: Service> Simulation<S> {

@@ -1,5 +1,5 @@
-//! Spawns, runs, signals and terminates simulated child processes. Each pipe is a wire between the service and the
-//! process, with one direction closed from the start.
+//! Spawns, runs, signals and terminates simulated child processes. Each pipe is a simulated connection (a `Wire`) between the service and
+//! the process, with one direction closed from the start.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -86,7 +86,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Stops a child whose lease has expired, as the supervisor does even while the node is paused.
+    /// Terminates a child whose lease (see `Context::lease_children`) has expired, and kills it after its grace period. This also happens
+    /// while the node is paused, because the real supervisor is a separate process.
     pub(super) fn check_child_lease(&mut self, node: NodeId, child: ChildId) {
         let found = &mut self.nodes[usize::from(node.0)];
         let Some(leased) = found.children.get_mut(&child) else { return };

@@ -63,7 +63,7 @@ pub(crate) struct ClientState {
     /// Whether a slow client is waiting for its next read.
     is_resting: bool,
     server: Option<usize>,
-    /// The session that the client offers in its handshake, or `None` for a plain client.
+    /// The TLS session that the client offers in its handshake, or `None` if the client does not use TLS.
     pub(super) tls: Option<TlsSession>,
 }
 
@@ -125,7 +125,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Returns the bytes that the client has received and that have not been taken.
+    /// Returns the bytes that the client has received and that `take_received` has not removed.
     #[must_use]
     pub fn received(&self, client: Client) -> &[u8] {
         &self.clients[client.0].received

@@ -1,6 +1,7 @@
-//! The completions step of a turn. It first delivers events from children, the disk and the operator. It then visits
-//! the active connections in random order and delivers their open, writable, input and close events. Each connection is
-//! served once per turn, and any remaining work waits for the next turn.
+//! The step of a core's turn that corresponds to handling io_uring completions in the reactor. It first delivers the events that do not
+//! belong to a connection, such as child and disk events and requests to reload or shut down. It then visits the active connections in
+//! random order and delivers their open, writable, input and close events. Each connection is served once per turn, and any remaining work
+//! waits for the next turn.
 
 use super::Simulation;
 use crate::context::{CoreReport, Ends};
