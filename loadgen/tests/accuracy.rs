@@ -1,6 +1,6 @@
 //! Checks loadgen's measurements against a server with known reply times. The server records its own timings, and a
-//! minimal client measures the round trip at the same time. The tests compare loadgen with these two. Background load on the machine delays
-//! all three alike, so it does not make the tests fail.
+//! minimal client measures the round trip at the same time. The tests compare loadgen's times with those of the server
+//! and of that client. Background load on the machine delays all three alike, so it does not make the tests fail.
 
 mod support;
 
@@ -27,7 +27,8 @@ struct WrittenReply {
 enum Delay {
     /// Each reply is sent this long after its request.
     Fixed(Duration),
-    /// The server stalls at the start of each period, and otherwise replies immediately.
+    /// The server sends no replies for the duration `silent` at the start of each `period`. For the rest of the period,
+    /// it replies immediately.
     Stalls { period: Duration, silent: Duration },
 }
 
@@ -61,7 +62,8 @@ fn reply(mut stream: TcpStream, delay: Delay, started: Instant, written: &Replie
     }
 }
 
-/// Waits until a reply is due, and returns that time. It spins for the last part, because a sleep overshoots.
+/// Waits until a reply is due, and returns the time at which it was due. The last part of the wait is a busy loop,
+/// because a sleep tends to last too long.
 fn wait(delay: Delay, started: Instant, read_at: Instant) -> Instant {
     let until = match delay {
         Delay::Fixed(span) => read_at + span,
@@ -137,14 +139,14 @@ fn request_times(target: SocketAddr, interval: Duration, stop: &AtomicBool) -> V
     took
 }
 
-/// Noise from the machine can only lengthen a request, so the test compares only the shortest times, each taken from
-/// about two hundred requests.
+/// Noise from the machine can only lengthen a request, so the test compares only the shortest time that each party
+/// measured. Each client sends about two hundred requests.
 #[test]
 fn a_known_response_time_is_measured_within_two_percent() {
     let _alone = ALONE.lock();
     for (name, span) in [("short", Duration::from_millis(5)), ("long", Duration::from_millis(40))] {
         let (target, written) = serve(Delay::Fixed(span));
-        // Use as many connections as loadgen, at a slightly lower rate so that the two do not synchronize.
+        // Use as many connections as loadgen, at a slightly lower rate so that the two clients do not fall into step.
         let stop_simple = simple_client(target, 4, Duration::from_millis(103));
         let (_, measured) = loadgen(target, "-c 4 --rate 40 -d 5s", name);
         let simple = stop_simple();
@@ -162,7 +164,7 @@ fn a_known_response_time_is_measured_within_two_percent() {
 }
 
 /// One request in ten is due during a stall, so the p99 is close to the length of a stall. In a closed loop, each
-/// connection sees only one slow reply per stall.
+/// connection sees only one slow reply per stall, which is too few to affect the p99.
 #[test]
 fn an_open_loop_measures_a_stall_that_a_closed_loop_misses() {
     let _alone = ALONE.lock();

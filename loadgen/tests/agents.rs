@@ -24,7 +24,7 @@ fn serve() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     (address, keys)
 }
 
-/// An agent on one core, killed when it is dropped.
+/// An agent process that runs on one core. Dropping this value kills the process.
 struct Agent {
     process: Child,
     address: String,
@@ -134,7 +134,7 @@ fn agents_stop_a_run_when_its_coordinator_exits() {
     let (mut coordinator, _) = start_run(&agent);
     signal(&coordinator, "-TERM");
     coordinator.wait().unwrap();
-    // An agent that was still busy with the first run would not complete the handshake.
+    // If the agent were still busy with the first run, it would not complete the handshake, and this second run would fail.
     let (next, _) = run("after", &format!("--agents {}", agent.address));
     assert_eq!(next["requests"], 1_000);
 }

@@ -10,7 +10,8 @@ use std::process::{Output, Stdio};
 use std::sync::{Arc, Mutex};
 use support::{loadgen, serve, serve_replies, signal, take_command, temporary_path};
 
-/// The first node is the master for this many transactions, and the second node afterwards.
+/// The failover happens after this many transactions. The first node is the master before the failover, and the second
+/// node after it.
 const FAILOVER_AFTER: u64 = 100;
 
 /// How the first node behaves after the failover.

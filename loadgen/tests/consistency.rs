@@ -78,7 +78,8 @@ fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
     assert!(output.contains("key 0: version "), "{output}");
 }
 
-/// Performs two runs. In the second, the store rolls back by half a second. Both send an event by UDP.
+/// Performs two runs. In the second run, the store loses half a second of writes. During both runs, the test sends an
+/// event to loadgen by UDP.
 #[test]
 fn lost_acknowledged_writes_are_counted() {
     for forgets in [false, true] {

@@ -7,7 +7,7 @@ use super::values::{KEYS_MAX, scramble, value_size};
 use crate::options::{OperationKind, OperationMix, ValueSizes};
 use machine::{Rng, Seed};
 
-/// The number of operations per core that are hashed, which is enough to distinguish runs.
+/// `operations_hash` hashes only this many operations of each core, which is enough to distinguish runs.
 const HASHED_OPERATIONS: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

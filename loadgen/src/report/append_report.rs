@@ -12,7 +12,8 @@ use std::fmt;
 pub(crate) enum AppendVerdict {
     StrictlySerializable,
     NotStrictlySerializable,
-    /// No anomaly was found, but no write was acknowledged or some keys have no final read.
+    /// No anomaly was found, but the check is inconclusive: either no write was acknowledged, or some keys could not be
+    /// read after the run.
     Incomplete,
 }
 
@@ -78,7 +79,7 @@ impl fmt::Display for AppendReport<'_> {
     }
 }
 
-/// Returns the part of the report that depends only on the history. It ends with the verdict and no newline.
+/// Returns the part of the report that depends only on the history. The text ends with the verdict and has no trailing newline.
 pub(crate) fn findings_text(findings: &Findings) -> String {
     let Findings { transactions, writes, anomalies } = findings;
     let [ok, failed, unknown] =

@@ -14,12 +14,12 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 const STATUS_SLOWER: u8 = 8;
-/// The largest tolerated increase in the fraction of failed requests from A to B. With a larger increase, the two sides
-/// measured different work, so B counts as slower regardless of its latencies.
+/// If the fraction of failed requests in B exceeds the fraction in A by more than this, B counts as slower regardless
+/// of its latencies. The latencies are then not comparable, because the two sides did different work.
 const FAILED_MORE: f64 = 0.01;
 const EQUAL_FIELDS: [&str; 6] = ["cpu", "cpus", "kernel", "mitigations", "limits", "governor"];
 
-/// The runs of one side: `run.json` and the response times of each second.
+/// The runs of one side. For each run, it holds the contents of `run.json` and one histogram of response times per second.
 struct Side {
     runs: Vec<serde_json::Value>,
     seconds: Vec<Vec<Histogram<u64>>>,
@@ -83,8 +83,8 @@ fn open(side: &Path) -> Result<Side, ExitError> {
     Ok(Side { runs, seconds })
 }
 
-/// Returns the run directories of a side, at least one. Each comma-separated path is either a run directory or contains
-/// run directories.
+/// Returns the run directories of a side. The result is never empty. `side` is a path or a comma-separated list of
+/// paths, and each path is either a run directory or a parent of run directories.
 fn run_folders(side: &Path) -> Vec<PathBuf> {
     let has_run = |folder: &PathBuf| folder.join("run.json").exists();
     let named = match (side.exists(), side.to_str()) {
@@ -144,7 +144,7 @@ mod tests {
     const REQUESTS: usize = 400;
     const PAIRS: u64 = 1_000;
 
-    /// Returns an approximately normal sample, from the sum of twelve uniform ones.
+    /// Returns an approximately normal sample, computed from the sum of twelve uniform samples.
     fn gauss(rng: &mut Rng) -> f64 {
         (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0
     }
@@ -167,7 +167,8 @@ mod tests {
         (0..SECONDS).map(second).collect()
     }
 
-    /// Returns the number of generated pairs in which a difference is detected.
+    /// Generates `pairs` pairs of runs, in which B's latencies are `factor` times those of A. Returns the number of
+    /// pairs in which the comparison detects a difference.
     fn alarms(pairs: u64, factor: f64) -> u64 {
         let seed = Seed::new(11);
         let alarm = |pair: &u64| {

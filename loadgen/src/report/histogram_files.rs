@@ -15,7 +15,8 @@ const NANOS: u64 = 1_000;
 /// The largest value (five minutes) and the number of significant digits in an `.hlog` file. The file has one more
 /// significant digit than loadgen's histograms, so that each value is read back into the same bucket.
 const LOG_BOUNDS: (u64, u8) = (300_000_000 * NANOS, 4);
-/// Earlier versions wrote `.hlog` files in microseconds. The first line of such a file ends with this text.
+/// If the first line of an `.hlog` file ends with this text, the file is in microseconds, as written by earlier
+/// versions of loadgen.
 const RELEASED_UNIT: &[u8] = b"in microseconds";
 
 /// Formats a percentile distribution in milliseconds, for HdrHistogram plotters. The rows get denser towards the tail: there are five rows
@@ -44,8 +45,8 @@ pub(super) fn hgrm(histogram: &Histogram<u64>) -> String {
     text
 }
 
-/// Returns an interval log with one histogram per second since the start of the run. Such logs can be merged and
-/// compared exactly.
+/// Returns an interval log with one histogram per second. Each entry of `seconds` pairs a second, counted from the
+/// start of the run, with its histogram. Such logs can be merged and compared exactly.
 pub(super) fn hlog(seconds: &[(u64, Histogram<u64>)]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
@@ -84,7 +85,7 @@ pub(super) fn read_hlog(bytes: &[u8]) -> Result<Vec<Histogram<u64>>, String> {
     Ok(all)
 }
 
-/// Decodes one histogram. `unit` is the number of the log's time units in a microsecond.
+/// Decodes one histogram. Its values are divided by `unit` to get microseconds, so `unit` is 1,000 for a log in nanoseconds.
 fn read_encoded(deserializer: &mut Deserializer, text: &str, unit: u64) -> Result<Histogram<u64>, String> {
     let packed = decode_base64(text).ok_or("a histogram is not base64")?;
     let read: Histogram<u64> = deserializer

@@ -170,7 +170,7 @@ fn seconds(text: &str) -> Vec<Second> {
     text.lines().filter_map(row).collect()
 }
 
-/// Reads the event marks from `events.csv`, if it exists.
+/// Returns a chart mark for each event in `events.csv`, or no marks if the file does not exist.
 fn events(folder: &Path) -> Vec<Mark> {
     let text = fs::read_to_string(folder.join("events.csv")).unwrap_or_default();
     let row = |line: &str| {
@@ -214,7 +214,7 @@ fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns one line for each kind of error in `errors.csv`.
+/// Returns one chart line for each kind of error in `errors.csv`.
 fn error_lines(csv: &str, seconds: &[Second]) -> Vec<Line> {
     let mut kinds: BTreeMap<&str, BTreeMap<u64, f64>> = BTreeMap::new();
     for row in csv.lines() {

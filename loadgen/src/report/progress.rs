@@ -15,7 +15,7 @@ pub(crate) const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 const BAR_STYLE: &str = "{bar:10} {wide_msg}";
 const COLUMNS_BESIDE_BAR: usize = 68;
 
-/// The bar that is on the terminal now.
+/// The progress bar that the terminal currently shows, if any.
 static SHOWN: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
 /// Prints a line on standard error, above the bar if there is one.
@@ -48,7 +48,8 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns `None` if a core has not reported its metrics. The snapshot has the stage of the slowest core.
+    /// Combines the metrics of the cores, or returns `None` if any core has not reported its metrics. If the cores are
+    /// in different stages, the snapshot has the earliest stage.
     fn new(cores: &[Metrics]) -> Option<Self> {
         if cores.is_empty() || cores.iter().any(|core| core.entries().is_empty()) {
             return None;
@@ -183,7 +184,7 @@ mod tests {
     #[test]
     fn each_second_is_shown_once_with_the_totals_of_all_cores() {
         let mut progress = Progress::new(&sample_plan());
-        // Remove the bar, which exists if the tests run in a terminal.
+        // `Progress::new` creates a bar if the tests run in a terminal. Remove the bar to get the plain output.
         progress.bar = None;
         let cores = [core(Stage::Running, 3, 100), core(Stage::Running, 3, 200)];
         let expected = "   4 s       2/s  errors 2  p50 100 µs  p99 200 µs  p99.9 200 µs  max 200 µs";

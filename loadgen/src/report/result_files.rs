@@ -58,7 +58,7 @@ fn timeline_csv(report: &Report) -> String {
     text
 }
 
-/// Returns one line for each kind of error in each second, with the time of the last such error.
+/// Returns one line for each kind of error in each second, with the number of these errors and the time of the last one.
 fn errors_csv(report: &Report) -> String {
     let mut text = "second,kind,count,last_ms\n".to_owned();
     for row in report.statistics.timeline.rows() {
@@ -71,7 +71,8 @@ fn errors_csv(report: &Report) -> String {
 
 /// Returns one line per event, with its time, its description and how the server recovered.
 pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
-    // The index, answered requests and errors of each second, including the warm-up.
+    // One tuple for each second, including the warm-up: the second's index, the number of answered requests and the
+    // number of errors.
     let mut seconds: Vec<(u64, u64, u64)> = Vec::new();
     let end = report.whole_seconds_until();
     let rows = report.statistics.timeline.rows().into_iter().filter(|row| row.second < end);

@@ -26,7 +26,7 @@ struct RunJson<'a> {
     seconds: f64,
     rate: f64,
     bytes_per_second: Option<f64>,
-    /// A message for each --fail-if condition that is true.
+    /// A message for each `--fail-if` condition that is true.
     failures: Vec<String>,
     latency_us: BTreeMap<&'a str, Percentiles>,
     connect_us: Percentiles,

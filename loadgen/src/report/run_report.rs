@@ -64,7 +64,7 @@ impl Report {
         self.statistics.measured.unwrap_or_default().as_secs_f64()
     }
 
-    /// Returns the successful measured requests per second.
+    /// Returns the number of successful requests per second during the measurement.
     pub(crate) fn rate(&self) -> f64 {
         let seconds = self.seconds();
         if seconds > 0.0 { self.statistics.answered as f64 / seconds } else { 0.0 }
@@ -119,7 +119,8 @@ impl Report {
     }
 }
 
-/// Returns the name that result files have used for a distribution since the first release.
+/// Returns the name under which result files store a distribution. Two distributions have a different name there, for
+/// compatibility with the files of the first release.
 pub(super) fn released_name(distribution: &str) -> &str {
     match distribution {
         "send_delay" => "slip",

@@ -7,7 +7,7 @@ use crate::options::format_count;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write as _;
 
-/// `sweep.json`: a curve over rates, connections or pipelines.
+/// The contents of `sweep.json`. Each point is one run, and the runs differ in their rate, number of connections or pipeline depth.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Curve {
     /// The options that differ from point to point.
@@ -17,7 +17,7 @@ pub(crate) struct Curve {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SeriesRow {
-    /// The name of the run. In a sweep, it lists the options of this point as they were typed.
+    /// The name of the run. In a sweep, the name consists of the options of this point, as the user typed them.
     #[serde(rename = "at")]
     pub(super) name: String,
     /// Requests answered per second.

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 const WIDTH: f64 = 440.0;
 const HEIGHT: f64 = 300.0;
 const LEFT: f64 = 58.0;
-/// Leaves room for half of the last label on the x axis.
+/// The right margin. The last label of the x axis is centred on its tick, so half of the label may extend into this margin.
 const RIGHT: f64 = 32.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 44.0;
@@ -47,7 +47,7 @@ impl Axis {
         Self { title: title.to_owned(), min, max, is_log, label }
     }
 
-    /// The position of a value, from 0 to 1.
+    /// Returns the position of a value along the axis, from 0 at `min` to 1 at `max`.
     fn position(&self, value: f64) -> f64 {
         let position = match self.is_log {
             true => (value.max(self.min).log10() - self.min.log10()) / (self.max.log10() - self.min.log10()),
@@ -84,7 +84,8 @@ pub(super) enum Mark {
     Event(f64, String),
     /// A grey band from the start of the x axis to the end of the warm-up.
     WarmUp(f64),
-    /// A point with its x, y, validity and colour. It is filled if valid, and hollow otherwise.
+    /// A circle that represents one run. The fields are x, y, whether the run is valid, and the colour. The circle is
+    /// filled for a valid run, and hollow otherwise.
     Point(f64, f64, bool, usize),
 }
 

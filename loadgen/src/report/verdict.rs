@@ -1,43 +1,48 @@
 //! Decides whether a result is valid.
 //!
-//! If the generator cannot keep up or its machine stalls, the results reflect the generator rather than the server, yet they still look
-//! plausible. The generator measures its own delay for each request, so it can compute what each reported figure would have been without
-//! these delays. The delays invalidate a run only if they changed a figure. The verdict then shows that figure with and without the delays.
+//! If the generator cannot keep up or its machine stalls, the results reflect the generator rather than the server, yet
+//! they still look plausible. The generator measures how much it delayed each request itself, so it can compute what
+//! each reported figure, such as the p99, would have been without these delays. The delays invalidate a run only if
+//! they changed a figure. The verdict then shows that figure with and without the delays.
 
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
 use crate::plan::Load;
 use hdrhistogram::Histogram;
 
-/// The name and quantile of each checked percentile, and the error in µs that is always tolerated. For the median, the
-/// tolerance covers the wake-up latency. For the higher percentiles, the tolerance covers the timer precision and the
-/// length of an event loop turn.
+/// The percentiles that are checked. Each entry has a name, a quantile and a tolerance in µs. If the generator's delays
+/// raise the percentile by no more than the tolerance, they do not invalidate the run. For the median, the tolerance
+/// covers the wake-up latency. For the higher percentiles, the tolerance covers the timer precision and the length of
+/// an event loop turn.
 const FIGURES: [(&str, f64, u64); 3] = [("p50", 0.5, 200), ("p90", 0.9, 500), ("p99", 0.99, 1_000)];
-/// An error that exceeds the tolerance in `FIGURES` is still accepted if it is at most this fraction of the
-/// percentile's value.
+/// If the generator's delays raise a percentile by more than its tolerance in `FIGURES`, the run is still valid as long
+/// as the increase is at most this fraction of the measured percentile.
 const CHANGE_MAX: f64 = 0.10;
 /// A percentile is checked only if at least this many requests lie above it. With fewer requests the percentile is too
 /// noisy, and a single late request would invalidate the run.
 const SLOWER_MIN: f64 = 5.0;
-/// The maximum utilization of a worker at a fixed rate. The limit applies only if the read delay is unknown, or if too many requests
-/// remained unsent. In those cases the worker may have been the bottleneck.
+/// A run at a fixed rate is invalid if a worker was busy for more than this fraction of the time, because the worker
+/// may have been the bottleneck. The limit applies only if the read delay (the time from receiving a reply to reading
+/// it) is unknown, or if too many requests remained unsent.
 const BUSY_MAX: f64 = 0.85;
-/// The maximum utilization of a worker in a closed loop, if the read delay is unknown. If a worker is never idle,
-/// replies wait before it reads them, and that wait inflates the measured times.
+/// Replaces `BUSY_MAX` in a closed loop. The limit applies only if the read delay is unknown. If a worker is never
+/// idle, replies wait before it reads them, and that wait inflates the measured times.
 const BUSY_MAX_CLOSED: f64 = 0.95;
-/// The minimum fraction of the offered requests that must have been sent.
+/// A run is invalid if less than this fraction of the offered requests was sent.
 const SENT_MIN: f64 = 0.99;
-/// If the stalls exceed this fraction of the time, late requests are attributed to the machine.
+/// If loadgen was off the CPU for more than this fraction of the run, the verdict blames the delays on the machine
+/// rather than on the generator.
 const STALLED_MAX: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InvalidReason {
-    /// The measured times are too high. If they meet a latency objective anyway, the true times meet it too.
+    /// Delays in the generator or its machine inflated the measured times. If the inflated times still meet a latency
+    /// objective, the true times meet it too.
     Delayed,
     /// A worker was so busy that it may not have offered the requested load.
     Overloaded,
-    /// Requests found no free connection, or no request succeeded. At a fixed rate that happens when the server is too
-    /// slow.
+    /// Requests found no free connection, or no request succeeded. At a fixed rate, the free connections run out when
+    /// the server is too slow.
     Unanswered,
     /// Some connections were not open, some keys were not preloaded, or the run ended early.
     Incomplete,
@@ -181,12 +186,13 @@ mod tests {
         load: Load,
         stats: Statistics,
         busy: Option<f64>,
-        /// The times of every request.
+        /// All requests of the run are recorded with these times.
         times: RequestTimes,
         requests: u64,
     }
 
-    /// Applies `change` to a valid run, and checks that the reason starts with `expected`.
+    /// Applies `change` to a valid run, and checks that the reason for the verdict starts with `expected`. An empty
+    /// `expected` means that the run must remain valid.
     fn check(change: impl Fn(&mut Run), expected: &str) {
         let mut run = Run {
             load: Load { rate: Some(Rate { milli: 1_000_000 }), keys: 100, ..Load::default() },

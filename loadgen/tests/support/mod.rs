@@ -53,7 +53,7 @@ pub(crate) fn serve_replies(reply: impl Fn(&[String]) -> String + Send + Sync + 
     })
 }
 
-/// Removes the first command if all of it has arrived, and returns its words.
+/// Removes the first command from `received` and returns its words. Returns `None` if the command is incomplete.
 pub(crate) fn take_command(received: &mut Vec<u8>) -> Option<Vec<String>> {
     let Outcome::Done { value, used } = Reader::new(Limits::default()).next(received) else { return None };
     let words = value.arguments(0).map(|word| String::from_utf8_lossy(word).into_owned()).collect();

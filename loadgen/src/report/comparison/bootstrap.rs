@@ -1,8 +1,8 @@
 //! Estimates whether two latency distributions differ, and by how much, with a block bootstrap.
 //!
 //! Requests within a second are correlated, so the unit of sampling is the second, not the request. Seconds are
-//! resampled in blocks (Künsch 1989), because a slow second is often followed by another. The spread of the resampled
-//! percentiles estimates the error.
+//! resampled in blocks (Künsch 1989), because a slow second is often followed by another slow second. The spread of the
+//! resampled percentiles estimates the error.
 //!
 //! Latency varies more between runs than between the seconds of one run, for example because of memory layout or
 //! temperature. If a side has several runs, each percentile is therefore also computed separately for each run. The side's error is the
@@ -20,11 +20,12 @@ pub(super) const SECONDS_MIN: usize = 8;
 pub(super) const RESAMPLES: usize = 1_000;
 /// The joint confidence level of all intervals.
 const CONFIDENCE: f64 = 0.95;
-/// The quantiles that are compared. A typical run has too few requests per second for higher quantiles.
+/// The quantiles that are compared. Higher quantiles are left out, because a typical run has too few requests per
+/// second to estimate them.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
-/// The histograms of a run, with one row per second. A row holds the number of requests for each latency in the
-/// [`Scale`].
+/// The histograms of a run, with one row per second. A row has one count for each latency in the [`Scale`]: the number
+/// of requests that had this latency.
 #[derive(Clone, Debug)]
 struct Seconds {
     rows: Vec<Vec<u32>>,
@@ -83,7 +84,8 @@ impl Seconds {
     }
 
     /// Draws a resample with the same number of seconds as the original, and stores its total counts in `sum`. The
-    /// seconds are drawn in random blocks that wrap around at the end.
+    /// seconds are drawn in blocks of `block` consecutive seconds. Each block starts at a random second, and wraps
+    /// around if it passes the last second.
     fn resample(&self, block: usize, rng: &mut Rng, sum: &mut [u64]) {
         sum.fill(0);
         let count = self.rows.len();
@@ -97,8 +99,8 @@ impl Seconds {
         }
     }
 
-    /// Returns a block length that is long enough to contain a whole disturbance, and short enough to give several
-    /// blocks.
+    /// Returns the number of seconds in a block. A block should be long enough to contain a whole period of slow
+    /// seconds, but short enough that the run has several blocks.
     fn block_size(&self) -> usize {
         (2.0 * (self.rows.len() as f64).cbrt()).ceil() as usize
     }
@@ -150,7 +152,7 @@ pub(super) struct Difference {
     /// The percentile of A, in µs.
     pub(super) a: f64,
     pub(super) b: f64,
-    /// B as a multiple of A, with its confidence interval.
+    /// The percentile of B divided by the percentile of A. `from` and `to` are the bounds of this ratio's confidence interval.
     pub(super) ratio: f64,
     pub(super) from: f64,
     pub(super) to: f64,
@@ -182,7 +184,7 @@ pub(super) fn differences(
     let tail = (1.0 - CONFIDENCE) / 2.0 / QUANTILES.len() as f64;
     let difference = |(index, quantile): (usize, f64)| {
         let [at_a, at_b] = [&sum_a, &sum_b].map(|sum| scale.quantile(sum, quantile).max(1.0));
-        // A histogram cannot distinguish values that are closer than its resolution.
+        // A histogram cannot distinguish values that are closer than its resolution, so the resolution is added to the error.
         let digits = (1.0 / 2048.0_f64).max(0.5 / at_a.min(at_b));
         let (error_a, freedom_a) = a.error(&scale, quantile, spread_a[index]);
         let (error_b, freedom_b) = b.error(&scale, quantile, spread_b[index]);
