@@ -9,7 +9,7 @@ impl Group {
     /// Returns whether the message should be processed, or an error if it is inconsistent with this node's log.
     pub(crate) fn is_wanted(&mut self, message: &Message) -> Result<bool, ParseError> {
         // A node gets a new member ID when it restarts with an empty disk. Ignore messages that are addressed to its
-        // old ID, because they assume entries and votes that were lost with the old disk.
+        // old ID, because their sender assumes that the node still has the entries and votes of the old disk.
         let route = message.route;
         if route.to != self.id || !self.cluster_id().is_some_and(|ours| ours.matches(route.cluster)) {
             return Ok(false);
@@ -19,7 +19,8 @@ impl Group {
         let is_leader = raft.state == StateRole::Leader;
         let is_stale = message.term < raft.term;
         match &message.body {
-            // A leader's heartbeat commits only entries that this node has acknowledged.
+            // The commit index in a heartbeat never exceeds the last entry that this node has acknowledged. If the
+            // index is beyond the end of the log, this node has lost entries.
             Body::Heartbeat { commit, .. } if !is_stale && *commit > last => Err(ParseError::Contradiction),
             Body::Append { index, log_term, commit, entries } if !is_stale => {
                 let committed = raft.raft_log.committed;

@@ -81,8 +81,8 @@ pub enum Effect {
         /// The proposal's id, if this node proposed the entry. The proposal can now be acknowledged.
         ours: Option<ProposalId>,
     },
-    /// A proposal of this node will never be reported as committed. If this directly follows an [`Effect::Restore`],
-    /// the snapshot may include the proposal, so check the restored state. Otherwise, the proposal was discarded.
+    /// A proposal of this node will never be reported as committed. Usually the proposal was discarded. However, if this effect directly
+    /// follows an [`Effect::Restore`], the proposal may be part of the restored snapshot, so check the restored state.
     ProposalLost {
         /// The proposal's id.
         id: ProposalId,
@@ -127,8 +127,7 @@ pub enum Effect {
 pub struct Group {
     pub(crate) me: NodeId,
     pub(crate) id: MemberId,
-    /// The stored identity and the state of member replacement. It is `None` in a group that was made by
-    /// [`Group::new`].
+    /// The stored identity and the state of member replacement. It is `None` in a group that was made by [`Group::new`].
     pub(crate) membership: Option<Membership>,
     pub(crate) config: Config,
     pub(crate) seed: Seed,
@@ -141,7 +140,7 @@ pub struct Group {
     pub(crate) parts: Parts,
     pub(crate) proposals: VecDeque<(u64, u64, ProposalId)>,
     pub(crate) next_proposal: u64,
-    /// Steps whose records are not yet durable, with the messages that must wait for them.
+    /// The steps (one for each `Ready` of the Raft library) whose records are not yet durable, with the messages that must wait for them.
     pub(crate) unsynced_steps: VecDeque<crate::group::step::Unsynced>,
     pub(crate) reported: crate::group::step::Reported,
 }
@@ -163,7 +162,7 @@ pub(crate) struct Time {
 }
 
 impl Group {
-    /// Creates a group with the given initial members. Replayed records override them.
+    /// Creates a group with the given initial members. If the replayed records contain other members, those take precedence.
     ///
     /// # Panics
     /// Panics if there are no voters, a node is listed twice, or a node's number is 65,535.
@@ -205,7 +204,8 @@ impl Group {
         group
     }
 
-    /// Replays a stored record. Pass the last result of [`keep`](Self::keep) first, then the records logged after it.
+    /// Replays a stored record. First pass the record that [`keep`](Self::keep) returned most recently, and then the records that were
+    /// logged after it.
     ///
     /// # Errors
     /// Returns an error if the record is malformed or has a newer format. Do not start the group in that case.
@@ -217,7 +217,8 @@ impl Group {
             panic!("records must be replayed before the group starts")
         };
         store.replay(Record::read(record)?)?;
-        // A group made by `new` would ignore the stored identity, so the node would vote as a different member.
+        // Refuse a stored identity in a group made by `new`. That group would ignore the identity, and the node would vote as another
+        // member.
         if store.identity.is_some() && self.membership.is_none() {
             Err(Unreadable::Malformed)
         } else {
@@ -258,8 +259,8 @@ impl Group {
             election_tick: election,
             heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // The library requires our random timeout to be below this bound. A reluctant node has the longest timeout,
-            // a little over 6 times `election`.
+            // The library requires the election timeout that `reseed_election_timeout` picks to be below this bound. A reluctant node has
+            // the longest timeout, a little over 6 times `election`.
             max_election_tick: 8 * election,
             applied,
             max_size_per_msg: self.config.message_max as u64,
@@ -313,7 +314,7 @@ impl Group {
         Ok(id)
     }
 
-    /// Proposes a change of one member. `Effect::Members` reports when it is applied.
+    /// Proposes a change of one member. `Effect::Members` is reported when the change has been applied.
     ///
     /// A leader that is asked to remove itself transfers leadership and returns `Busy`. Repeat the request on the new
     /// leader.
@@ -382,8 +383,8 @@ impl Group {
                 if is_timeout_now && self.is_restoring() {
                     return Ok(());
                 }
-                // The library rejects messages that do not concern it, such as responses from non-members. Such an
-                // error can be ignored.
+                // The library returns an error for a message that it has no use for, such as a response from a non-member. The error is
+                // harmless.
                 let _ = self.raft().step(message);
             }
         }
@@ -458,7 +459,7 @@ impl Group {
         self.running_node().is_some_and(|node| node.raft.lead_transferee.is_some())
     }
 
-    /// Makes a leader a follower without choosing a successor. An election follows.
+    /// If this node is the leader, it becomes a follower without choosing a successor. An election follows.
     pub fn step_down(&mut self) {
         if self.role() == Role::Leader {
             let raft = &mut self.raft().raft;
@@ -475,14 +476,14 @@ impl Group {
         active.max_by_key(|(id, progress)| (progress.matched, Reverse(*id))).map(|(id, _)| id)
     }
 
-    /// Returns the pending effects, which must be handled immediately and in order. This is cheap if there are none.
+    /// Returns the pending effects, which must be handled immediately and in order. The call is cheap if there are no effects.
     ///
     /// Records are not returned as effects. They are passed to the `log` callback, which must append each record to the
     /// core's log and return the position after that record.
     ///
-    /// While the disk is full (`StorageEvent::DiskFull`), nothing can be logged. During that time, do not call
-    /// `effects`, and report no event to the group except through [`on_logged`](Self::on_logged). The other nodes
-    /// continue without this node. After a disk failure, the same applies until the process exits.
+    /// While the disk is full (`StorageEvent::DiskFull`), nothing can be logged. During that time, do not call `effects`, and report no
+    /// event to the group except through [`on_logged`](Self::on_logged). The other nodes continue without this node. After a disk failure,
+    /// these rules apply until the process exits.
     #[must_use]
     pub fn effects(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> Vec<Effect> {
         if self.identity_error().is_some() {
@@ -505,14 +506,14 @@ impl Group {
         self.running_node().map_or(0, |node| node.raft.raft_log.last_index())
     }
 
-    /// Returns the term of the last entry in this node's log. Of two logs, the more recent one has the greater last term, or the greater
-    /// last index if the terms are equal.
+    /// Returns the term of the last entry in this node's log. When two logs are compared, the log with the greater last term is more
+    /// recent. If the terms are equal, the greater last index decides.
     #[must_use]
     pub fn last_term(&self) -> u64 {
         self.running_node().map_or(0, |node| node.raft.raft_log.last_term())
     }
 
-    /// Returns the number of entries in memory. Call [`keep`](Self::keep) when it is well above [`Config::tail`].
+    /// Returns the number of entries in memory. Call [`keep`](Self::keep) when this number is well above [`Config::tail`].
     #[must_use]
     pub fn held(&self) -> u64 {
         self.running_node().map_or(0, |node| node.store().last() + 1 - node.store().first())

@@ -21,10 +21,10 @@ pub(crate) struct Identity {
 pub(crate) struct Cluster {
     /// The cluster's initial voters, ordered by node number.
     pub(crate) founders: Vec<MemberId>,
-    /// A random number that the first founder generates. It distinguishes clusters whose data was written before
-    /// identities were stored. All founders of such a cluster have incarnation 0, so `founders` alone can be equal for
-    /// two different clusters. In such a cluster, every node except the first founder stores 0 here until it receives
-    /// the token.
+    /// A random number that the first founder generates. It is needed for clusters whose data was written by a release
+    /// that did not store identities. The member IDs of such a cluster have no random part, so two different clusters
+    /// can have equal `founders`, and only the token distinguishes them. In such a cluster, every node except the first
+    /// founder stores 0 here until it receives the token.
     pub(crate) token: u64,
 }
 
@@ -49,7 +49,8 @@ impl Cluster {
 }
 
 impl ClusterId {
-    /// Whether both IDs name the same cluster. A token that is not known yet matches any token.
+    /// Returns whether both IDs identify the same cluster. An ID consists of a hash of the founders and a random token.
+    /// If either ID does not have its token yet, only the hashes are compared.
     #[must_use]
     pub fn matches(self, other: Self) -> bool {
         let is_same_token = self.token == other.token || self.token == 0 || other.token == 0;
@@ -72,7 +73,7 @@ pub enum Standing {
     Foreign,
 }
 
-/// Why a node must not take part in the cluster that it was started for. Its data is left unchanged.
+/// Why a node must not take part in the cluster that it was started for. The node's data is left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IdentityError {
@@ -86,7 +87,7 @@ pub enum IdentityError {
         /// The nodes of that cluster, in ascending order.
         stored: Vec<NodeId>,
     },
-    /// The data belongs to one cluster, and a majority of the nodes belongs to another.
+    /// This node's data belongs to one cluster, but a majority of the configured nodes belongs to a different cluster.
     OtherCluster {
         /// The nodes of that majority, in ascending order.
         peers: Vec<NodeId>,

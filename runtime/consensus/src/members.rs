@@ -12,7 +12,7 @@ pub(crate) type MemberId = u64;
 
 const NODE_BITS: u32 = 16;
 
-/// The form of a [`Change`] that is stored in the log. It names a member ID instead of a node.
+/// The form of a [`Change`] that is stored in the log. It refers to a member ID instead of a node.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberChange {
     pub(crate) kind: ChangeKind,

@@ -5,7 +5,7 @@
 //! the node that the link authenticated.
 //!
 //! The library trusts its peers and panics on inconsistent input. This module therefore rejects every message that is
-//! invalid by itself, and [`Group`](crate::Group) rejects those that conflict with the node's state.
+//! invalid by itself, and [`Group`](crate::Group) rejects the messages that conflict with the node's state.
 
 use crate::identity::{Cluster, ClusterId};
 use crate::members::{MemberChange, MemberId, node_id};
@@ -59,7 +59,7 @@ pub(crate) enum Body {
         commit: u64,
         entries: Vec<Entry>,
     },
-    /// Acknowledges that all entries up to `index` are durable, or rejects an append with a hint.
+    /// Acknowledges that all entries up to `index` are durable, or, if `rejected` is set, rejects an append.
     Appended {
         index: u64,
         commit: u64,

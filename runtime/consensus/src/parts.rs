@@ -1,7 +1,8 @@
 //! Transfers snapshots from a leader to lagging followers.
 //!
-//! A snapshot is sent in parts, because the whole state could exceed a link's message limit. Each part is acknowledged
-//! and at most two are in flight to a node, so a slow link takes longer but needs no extra memory.
+//! A snapshot is sent in parts, because the whole state could exceed a link's message limit. The receiver acknowledges
+//! each part, and at most two unacknowledged parts are in flight to a node. On a slow link, the transfer therefore
+//! takes longer but needs no extra memory.
 
 use crate::members::MemberId;
 use crate::message::{Body, Meta};
@@ -21,7 +22,7 @@ pub(crate) const SNAPSHOT_MAX: u64 = 4 << 30;
 /// because the transfer then starts again from the beginning.
 const BYTES_PER_EXTRA_SECOND: usize = 8 << 20;
 
-/// Snapshots that are being sent, and the one that is being received.
+/// The snapshots that are being sent, and the snapshot that is being received.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
     pub(crate) sending: BTreeMap<MemberId, Sending>,
@@ -56,7 +57,8 @@ impl Sending {
 }
 
 impl Parts {
-    /// Returns the index of the oldest snapshot that is being sent. Its receiver will need the entries after it.
+    /// Returns the index of the oldest snapshot that is being sent. The entries after that index must be kept, because
+    /// the receiver will need them next.
     pub(crate) fn oldest_index(&self) -> Option<u64> {
         self.sending.values().map(|sending| sending.offer.meta.index).min()
     }
@@ -102,7 +104,7 @@ impl Parts {
         sending.arrived >= sending.offer.bytes.len() && self.give_up(at)
     }
 
-    /// Ends the transfer to a member. Returns whether there was one.
+    /// Ends the transfer to a member. Returns whether a transfer was in progress.
     pub(crate) fn give_up(&mut self, to: MemberId) -> bool {
         self.sending.remove(&to).is_some()
     }

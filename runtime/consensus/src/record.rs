@@ -17,8 +17,8 @@ const VERSION: u8 = 2;
 /// A log record of a group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// The hard state and new entries of one step. The new entries replace all stored entries from the index of the
-    /// first new entry onwards.
+    /// The hard state and the new entries from one `Ready` of the Raft library. The new entries replace all stored
+    /// entries from the index of the first new entry onwards.
     Step { hard: Option<Hard>, entries: Vec<Entry> },
     /// A piece of a snapshot from the leader, starting at `offset`. Once all `total` bytes are present, the snapshot
     /// replaces all earlier entries.
@@ -26,7 +26,7 @@ pub(crate) enum Record {
     /// The group's complete state, which replaces all earlier records. The service stores its own state as of
     /// `meta.index` separately.
     Base { identity: Option<Identity>, hard: Hard, meta: Meta, entries: Vec<Entry> },
-    /// The node's identity, which replaces an earlier one.
+    /// The node's identity. It replaces any identity in an earlier record.
     Identity(Identity),
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Hard {
 /// The reason why a stored record cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// The record has this format version, which is newer than the program's.
+    /// The record has a newer format than this program supports. The value is the record's format version.
     Newer(u8),
     /// The record is malformed, or is inconsistent with the records before it.
     Malformed,

@@ -15,8 +15,9 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Returns the initial state of a node that creates a group and is its only voter. The log begins after a snapshot, so every node that
-    /// joins gets a snapshot first. The service may therefore have data before the group exists.
+    /// Returns the initial state of a node that creates a group and is its only voter. The log begins as if entry 1 had
+    /// already been compacted into a snapshot, so every node that joins needs a snapshot first. Any data that the
+    /// service had before it created the group therefore reaches the joining nodes too.
     #[must_use]
     pub fn of_founder(me: NodeId) -> Self {
         let mut store = Store::default();
@@ -33,8 +34,8 @@ impl Replay {
         self.store.replay(Record::read(record)?)
     }
 
-    /// Treats all entries as committed. This is for a node that leaves its group for good, and must apply every entry that may have been
-    /// committed.
+    /// Treats all entries as committed. Use this when a node leaves its group permanently. Such a node can no longer
+    /// learn which of its entries were committed, so it must apply all of them.
     pub fn commit_all(&mut self) {
         self.store.hard.commit = self.store.last();
     }
@@ -57,7 +58,7 @@ impl Replay {
     }
 }
 
-/// Applies a membership change as the Raft library does, which ignores a change that would remove the last voter.
+/// Applies a membership change in the same way as the Raft library: a change that would remove the last voter is ignored.
 fn change_members(meta: &mut Meta, MemberChange { kind, member }: MemberChange) {
     if meta.voters == [member] {
         return;

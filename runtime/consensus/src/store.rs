@@ -61,7 +61,7 @@ impl Store {
                 self.append(entries.into_iter().map(Entry::into_raft));
             }
             Record::Piece { meta, offset, total, bytes } => {
-                // Earlier pieces may belong to a snapshot that was never completed.
+                // A new snapshot starts at offset 0, so this discards the pieces of an earlier snapshot that was never completed.
                 self.pieces.truncate(offset as usize);
                 self.pieces.extend_from_slice(&bytes);
                 if self.pieces.len() as u64 >= total {
@@ -220,7 +220,7 @@ impl raft::Storage for Store {
     }
 
     fn snapshot(&self, request_index: u64, to: MemberId) -> raft::Result<eraftpb::Snapshot> {
-        // A member rejects a snapshot that was taken before the member was added.
+        // A member rejects a snapshot that was taken before the member was added. In that case, request a new snapshot.
         let has_member = |meta: &Meta| meta.voters.contains(&to) || meta.learners.contains(&to);
         match &self.offer {
             Some(offer)

@@ -1,5 +1,5 @@
-//! Tests cluster founding, foreign data and lost disks, on groups that exchange messages directly. The scheduler's
-//! simulation tests cover the same cases with faults.
+//! Tests the founding of a cluster, data from another cluster, and lost disks. The tests use groups that exchange
+//! messages directly. The scheduler's simulation tests cover the same cases with faults.
 
 use consensus::{ArchivedMessage, Config, Effect, Group, IdentityError, Role, Standing};
 use core::time::Duration;

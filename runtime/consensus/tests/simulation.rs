@@ -146,8 +146,8 @@ fn reluctant_node_transfers_leadership_once_another_node_can_lead() {
         let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
         world.run_for(Duration::from_secs(5));
         assert!(!world.shard(NodeId(2), CORE).leads);
-        // The reluctant node and one restarted node form the majority. If the reluctant node wins, it must transfer
-        // leadership.
+        // After the restart, only node 0 and the reluctant node 2 are running. If the reluctant node wins the election,
+        // it must transfer leadership.
         for node in [0, 1] {
             world.kill(NodeId(node));
         }

@@ -1,5 +1,5 @@
-//! Tests leases, streamed snapshots and incremental replay, on groups that exchange messages directly. The simulations of `dht` cover them
-//! with faults.
+//! Tests leases, streamed snapshots and incremental replay, on groups that exchange messages directly. The simulations
+//! of `dht` cover the same features with faults.
 
 use consensus::{ArchivedMessage, Change, Config, Effect, Group, Replay, Role};
 use core::time::Duration;
@@ -24,7 +24,7 @@ struct Network {
 }
 
 impl Network {
-    /// Returns a group of node 0, and two nodes that are not members yet.
+    /// Returns a network of three nodes. Node 0 has founded a group, and the other two nodes are not members yet.
     fn new(seed: u64) -> Self {
         let mut network = Self { now: Instant::ZERO, seed, nodes: Vec::new() };
         network.nodes = (0..3).map(|node| network.start(node, Vec::new())).collect();

@@ -1,8 +1,10 @@
-//! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each of them.
+//! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each read.
 //!
-//! For a fixed time after startup and after each message from a leader, a node neither grants a vote nor starts an election. When a read
-//! index is confirmed, a majority has received a heartbeat since the read began, so each node of that majority withholds its vote. No other
-//! leader can therefore be elected within that fixed time, counted from the start of the read.
+//! A node *withholds its vote* for a fixed time after startup and after each message from a leader: it neither grants a
+//! vote nor starts an election. The leader obtains a lease by starting a read (`Group::read_index`). Once that read is
+//! confirmed, a majority of the nodes has received a heartbeat since the read began, and each of those nodes is
+//! withholding its vote. No other leader can therefore be elected until the fixed time has passed, counted from the
+//! start of the read.
 
 use crate::config::TICKS_PER_HEARTBEAT;
 use crate::group::Group;
@@ -10,10 +12,11 @@ use crate::message::{Body, Message};
 use core::time::Duration;
 
 impl Group {
-    /// Enables leases. All nodes of a group must do so right after they have started, and must use the same election timeout.
+    /// Enables leases. Every node of the group must call this method right after its group has started, and all nodes
+    /// must use the same election timeout.
     ///
-    /// The group is also tuned for a high rate of proposals: followers learn of a commit from the next append or heartbeat, instead of from
-    /// a separate message.
+    /// This method also tunes the group for a high rate of proposals: followers learn of a commit from the next append
+    /// or heartbeat, instead of from a separate message.
     pub fn enable_leases(&mut self) {
         self.votes_withheld_until = Some(self.time.now);
         self.withhold_votes();
@@ -23,11 +26,13 @@ impl Group {
         self.raft().set_batch_append(false);
     }
 
-    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other
-    /// node becomes the leader within this time after the call. The clocks of the nodes may differ in speed by up to a quarter.
+    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the
+    /// same term, no other node becomes the leader within this time after the call. This guarantee holds as long as the
+    /// speeds of the nodes' clocks differ by at most 25 %.
     ///
-    /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step down](Self::step_down) if
-    /// the transfer fails, because the message that tells the successor to start an election may still be in flight.
+    /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step
+    /// down](Self::step_down) if the transfer fails. Resuming the lease would be unsafe, because the message that makes
+    /// the successor start an election may still be in flight.
     #[must_use]
     pub fn lease(&self) -> Duration {
         self.withholding_time() * 3 / 4
@@ -49,7 +54,8 @@ impl Group {
         left.as_nanos().div_ceil(self.tick().as_nanos().max(1)) as usize
     }
 
-    /// Extends the leader's lease if the message is from the leader. Returns false if the message requests a vote that must be withheld.
+    /// Returns false if the message requests a vote that this node must withhold. If the message is a heartbeat or an
+    /// append from the leader, this node also restarts the period in which it withholds its vote.
     pub(crate) fn admits_under_lease(&mut self, message: &Message) -> bool {
         match message.body {
             Body::Heartbeat { .. } | Body::Append { .. } if message.term >= self.term() => {
@@ -63,9 +69,10 @@ impl Group {
         true
     }
 
-    /// Returns how many of the `due` ticks to run. A node that has missed its timer by more than a heartbeat was paused, and the leader's
-    /// messages may be waiting in its sockets. To avoid a needless election, a group with leases then runs only the ticks of one heartbeat
-    /// interval.
+    /// Returns how many of the `due` ticks to run. If the node has missed its timer by more than a heartbeat interval,
+    /// the process was paused, and the leader's messages may be waiting unread in its sockets. Running all ticks could
+    /// then start a needless election, so a group with leases runs only the ticks of one heartbeat interval. A group
+    /// without leases runs at most the ticks of one election timeout.
     pub(crate) fn ticks_to_run(&self, due: u64) -> u64 {
         let heartbeat = u64::from(TICKS_PER_HEARTBEAT);
         match (self.votes_withheld_until, self.ticks_until_due()) {

@@ -1,16 +1,18 @@
 //! Creates (founds) a new cluster, refuses data from other clusters, and replaces members that have lost their disks.
 //!
-//! A node with an empty disk cannot know whether it has voted before. It therefore generates a random member ID, stores
-//! the ID, and keeps sending [`Hello`] messages until it is a voter and knows a leader. There are two possible
-//! outcomes:
+//! A node with an empty disk cannot know whether it has voted before, so it must not act as the member that it may once
+//! have been. It generates a random member ID, stores the ID, and keeps sending [`Hello`] messages until it is a voter
+//! and knows a leader. There are two possible outcomes:
 //!
-//! - **All** nodes report empty disks and the same node list. The node with the lowest number then founds a cluster of exactly these
-//!   member IDs. A majority would not be enough: the remaining nodes could hold the data of an existing cluster.
-//! - A leader answers. It removes the node's previous member ID, adds the new one as a learner, and promotes the learner when it
-//!   has caught up. These are ordinary membership changes, so each needs a majority of the voters that still have their disks.
+//! - **All** nodes report empty disks and the same node list. The node with the lowest number then founds a cluster
+//!   whose voters are exactly the member IDs that the nodes reported. A majority of empty disks would not be enough,
+//!   because the remaining nodes could hold the data of an existing cluster.
+//! - The leader of an existing cluster answers. The leader removes the node's previous member ID, adds the new one as a
+//!   learner, and promotes the learner when it has caught up. These are ordinary membership changes, so each needs a
+//!   majority of the voters that still have their disks.
 //!
-//! The leader takes one step for each `Hello` that it receives. The joining node keeps sending `Hello`, so a new leader
-//! can continue a replacement without any state from the previous leader.
+//! The leader proposes at most one of these changes for each `Hello` that it receives. The joining node keeps sending
+//! `Hello`, so a new leader can continue a replacement without any state from the previous leader.
 
 use crate::config::Config;
 use crate::group::roster::Admission;
@@ -23,22 +25,22 @@ use crate::store::Store;
 use machine::{Instant, LogPosition, NodeId, Seed};
 use std::collections::BTreeMap;
 
-/// The interval between `Hello` messages, in heartbeats, while a node does not vote or has no leader.
+/// While a node is not a voter or knows no leader, it sends a `Hello` to all nodes once in this many heartbeat intervals.
 const HELLO_EVERY_HEARTBEATS: u32 = 2;
 
 /// The state of a group that was made by [`Group::with_identity`].
 pub(crate) struct Membership {
-    /// The nodes that found the cluster, in ascending order.
+    /// The founding nodes of the cluster, in ascending order.
     nodes: Vec<NodeId>,
-    /// The nodes that belong to the cluster now.
+    /// The nodes that currently belong to the cluster.
     roster: BTreeMap<NodeId, Admission>,
-    /// Whether the roster has been set, which implies that the cluster exists.
+    /// Whether the service has called `set_roster`. If it has, the cluster exists, and this node must not found a new one.
     has_roster: bool,
     identity: Identity,
     /// The short form of `identity.cluster`, cached because every message needs it.
     cluster_id: Option<ClusterId>,
-    /// The random number that becomes [`Cluster::token`] if this node founds a cluster, or adds an identity to data
-    /// that has none.
+    /// A random number. It becomes [`Cluster::token`] if this node founds a cluster, or if this node is the first
+    /// founder and its data was written without an identity.
     token: u64,
     durability: Durability,
     /// The contents of the last `Hello` from each configured node that is reachable.
@@ -65,8 +67,8 @@ struct Peer {
     member: MemberId,
     nodes: Vec<NodeId>,
     cluster: Option<ClusterId>,
-    /// The log index that the peer must reach before it is promoted from learner to voter. The index is chosen once,
-    /// because under constant load the peer might never catch up with the moving commit index.
+    /// The log index that the peer must reach before it is promoted from learner to voter. It is set once, to the commit index at that
+    /// moment. Under constant load, the peer might never catch up with a commit index that keeps advancing.
     promote_at: Option<u64>,
 }
 
@@ -131,8 +133,8 @@ impl Membership {
         Some(Cluster { founders, token: self.token })
     }
 
-    /// Returns an error if `peer` has a different cluster or node list from this node, and a majority of the nodes in
-    /// the peer's cluster agree with `peer`. In that case this node is misconfigured, not the peer.
+    /// Returns an error if this node, rather than `peer`, is misconfigured. That is the case if the two nodes differ in
+    /// their cluster or node list, and a majority of the nodes in the peer's cluster agree with the peer.
     fn conflict_with(&self, peer: &Peer) -> Option<IdentityError> {
         let theirs = peer.cluster.filter(|_| self.is_foreign(peer))?;
         let is_of_theirs =
@@ -164,27 +166,28 @@ impl Membership {
 impl Group {
     /// Creates a group that stores its identity with its records and replaces lost disks automatically.
     ///
-    /// `nodes` lists the founders in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
-    /// all of them run with empty disks. A node that starts with an empty disk later gets a new internal member ID, joins as a
-    /// learner, and votes once it has caught up. If the replayed records come from a group made by [`new`](Self::new),
-    /// `nodes` is stored as the cluster's node list.
+    /// `nodes` lists the founders in any order, and the list must stay the same for the life of the cluster. A new
+    /// cluster forms when all founders are running with empty disks. Once the cluster exists, a node that starts with
+    /// an empty disk gets a new internal member ID, joins as a learner, and votes once it has caught up. If the
+    /// replayed records come from a group made by [`new`](Self::new), `nodes` is stored as the cluster's node list.
     ///
-    /// `seed` must be different on every startup. Call [`greet`](Self::greet) when a link comes up, and check
-    /// [`identity_error`](Self::identity_error) after `on_start` and after each message.
+    /// `seed` must be different on every startup, because a new member ID is derived from it. Call
+    /// [`greet`](Self::greet) when a link comes up, and check [`identity_error`](Self::identity_error) after `on_start`
+    /// and after each message.
     ///
     /// # Panics
-    /// Panics if `nodes` lacks `me`, names a node twice, or contains node 65,535.
+    /// Panics if `nodes` lacks `me`, lists a node twice, or contains node 65,535.
     #[must_use]
     pub fn with_identity(me: NodeId, nodes: &[NodeId], config: Config, seed: Seed) -> Self {
         assert!(nodes.contains(&me), "the list of nodes must contain this node");
         Self::with_founders(me, nodes, config, seed)
     }
 
-    /// Like [`with_identity`](Self::with_identity), but `me` need not be among the founding `nodes`. Such a node joins
-    /// once it is in its own [roster](Self::set_roster) and in that of the leader.
+    /// Like [`with_identity`](Self::with_identity), but `me` need not be among the founding `nodes`. A node that is not
+    /// a founder joins once both its own [roster](Self::set_roster) and the leader's roster contain it.
     ///
     /// # Panics
-    /// Panics if `nodes` is empty, names a node twice, or contains node 65,535.
+    /// Panics if `nodes` is empty, lists a node twice, or contains node 65,535.
     #[must_use]
     pub fn with_founders(me: NodeId, nodes: &[NodeId], config: Config, seed: Seed) -> Self {
         let mut group = Self::new(me, nodes, &[], config, seed);
@@ -206,14 +209,14 @@ impl Group {
         group
     }
 
-    /// Returns the reason why this node must not run, if any. The group then logs and sends nothing, and the process
-    /// should exit.
+    /// Returns the reason why this node must not run, if any. If there is such a reason, the group neither logs nor
+    /// sends anything, and the process should exit.
     #[must_use]
     pub fn identity_error(&self) -> Option<&IdentityError> {
         self.membership.as_ref()?.error.as_ref()
     }
 
-    /// Returns the standing of any node, including this one, as far as this node knows it.
+    /// Returns the membership status of `node`, as far as the local node knows it. `node` may be the local node itself.
     #[must_use]
     pub fn standing(&self, node: NodeId) -> Standing {
         let voter_or_joining = |is_voter| if is_voter { Standing::Voter } else { Standing::Joining };
@@ -235,8 +238,8 @@ impl Group {
         })
     }
 
-    /// Exchanges identities with `node`, which updates its [`standing`](Self::standing). Does nothing in a group made by
-    /// [`new`](Self::new).
+    /// Exchanges identities with `node`. The reply updates the [`standing`](Self::standing) that this group reports for
+    /// `node`. Does nothing in a group made by [`new`](Self::new).
     pub fn greet(&mut self, node: NodeId) {
         if let Some(membership) =
             self.membership.as_mut().filter(|it| node != self.me && it.roster.contains_key(&node))
@@ -307,7 +310,7 @@ impl Group {
         }
     }
 
-    /// On the leader, proposes the next change that is needed to make `member` the voter of `node`.
+    /// On the leader, proposes the next change that is needed to make `node` a voter under the member ID `member`.
     fn advance_replacement(&mut self, node: NodeId, member: MemberId) {
         let admission = self.membership.as_ref().and_then(|it| it.roster.get(&node).copied());
         if self.role() != Role::Leader || self.is_voter(member) || admission == Some(Admission::Leaving) {

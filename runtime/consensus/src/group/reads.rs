@@ -1,8 +1,8 @@
 //! Linearizable reads with Raft's read index (Ongaro's thesis, section 6.4).
 //!
-//! The leader confirms its leadership with a majority and then returns its commit index. Once this node has applied
-//! that index, its state may be read. Only one read index request is in flight at a time. Reads that arrive in the
-//! meantime share the next request.
+//! The leader confirms its leadership with a majority and then returns its commit index. Once the local node has
+//! applied all entries up to that index, the local state may be read. Only one read index request is in flight at a
+//! time. Reads that arrive in the meantime share the next request.
 
 use crate::group::ReadId;
 use machine::Instant;
@@ -63,7 +63,8 @@ impl Reads {
         match &mut self.in_flight {
             Some(in_flight) if in_flight.leader == leader && in_flight.retry_at > now => return None,
             Some(in_flight) => {
-                // Retry with a new context. A late response to the old request is ignored, which only costs time.
+                // Retry with a new context. A late response to the old request is then ignored, and its reads wait for
+                // the response to the new request.
                 in_flight.reads.append(&mut self.waiting);
                 (in_flight.context, in_flight.leader, in_flight.retry_at) =
                     (self.next_context, leader, retry_at);
@@ -85,8 +86,7 @@ impl Reads {
         }
     }
 
-    /// Removes and returns the reads that may be served now that all entries up to the index `applied` have been
-    /// applied.
+    /// Removes and returns the reads that may be served. `applied` is the index of the last applied entry.
     pub(crate) fn ready(&mut self, applied: u64) -> Vec<ReadId> {
         let mut ready = Vec::new();
         while let Some((_, reads)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {

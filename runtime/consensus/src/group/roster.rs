@@ -1,8 +1,8 @@
 //! Adds nodes to a group that has an identity, and removes nodes from it.
 //!
-//! The founding nodes identify the cluster for its whole life. The service decides which nodes belong to the cluster
-//! now, replicates that decision in its own entries, and passes it to the group as a roster. A new node then joins in the
-//! same way as a node that has lost its disk: see [`membership`](super::membership).
+//! The founding nodes identify the cluster for its whole life. The current set of nodes is called the roster. The
+//! service decides on the roster, replicates that decision in its own log entries, and passes the roster to the group.
+//! A new node then joins in the same way as a node that has lost its disk: see [`membership`](super::membership).
 
 use crate::group::{Group, Role};
 use crate::members::{ChangeKind, MemberChange};
@@ -21,9 +21,10 @@ pub enum Admission {
 }
 
 impl Group {
-    /// Replaces the nodes that belong to the cluster, which initially are the founders. All other nodes are
-    /// [foreign](crate::Standing::Foreign). A roster implies that the cluster exists, so this node will not found one.
-    /// The roster is not stored. This method does nothing in a group made by [`new`](Self::new).
+    /// Sets the roster, which is the set of nodes that belong to the cluster. Initially, the roster consists of the
+    /// founders. All other nodes are [foreign](crate::Standing::Foreign). Setting a roster implies that the cluster
+    /// exists, so this node will not found a new cluster afterwards. The group does not store the roster, so set it
+    /// again after a restart. This method does nothing in a group made by [`new`](Self::new).
     pub fn set_roster(&mut self, roster: impl IntoIterator<Item = (NodeId, Admission)>) {
         if let Some(membership) = &mut self.membership {
             membership.set_roster(roster.into_iter().collect());

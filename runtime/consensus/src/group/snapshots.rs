@@ -13,7 +13,7 @@ impl Group {
     /// Returns one record that replaces all records that the group has logged so far, and drops old entries from
     /// memory.
     ///
-    /// Call this method after handling all effects. The service must also store its own state as of the index
+    /// Call this method only after handling all effects. The service must also store its own state as of the index
     /// [`applied`](Self::applied). Write the returned record and that state with `Context::write_snapshot`, and commit
     /// the snapshot at the position of the last logged record.
     #[must_use]

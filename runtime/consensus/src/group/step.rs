@@ -1,7 +1,7 @@
 //! Drives the Raft library: runs its ticks and turns each `Ready` into records and effects in a safe order.
 //!
 //! Votes and acknowledgements are held back until their records are durable. A leader sends its entries immediately,
-//! but counts itself towards the majority only once they are durable on its own disk.
+//! but counts itself towards the majority for an entry only once that entry is durable on its own disk.
 
 use crate::config::TICKS_PER_HEARTBEAT;
 use crate::group::{Effect, Group, Role};
@@ -21,20 +21,19 @@ pub(crate) struct Unsynced {
     restored: Option<u64>,
 }
 
-/// The values that were last reported to the caller as effects.
+/// The values that were last reported to the caller as effects. They are used to detect changes.
 #[derive(Default)]
 pub(crate) struct Reported {
     pub(crate) applied: u64,
     role: Option<(Role, Option<NodeId>, u64)>,
     leads: Option<u64>,
-    /// Whether the library has used the offered snapshot.
+    /// Whether the library has started to send the offered snapshot to a follower.
     is_offer_used: bool,
 }
 
 impl Group {
-    /// Runs the ticks that are due. After a long pause of the process, this runs at most the ticks of one election
-    /// timeout. The node can then read the messages that queued up during the pause before a second election timeout
-    /// expires.
+    /// Runs the ticks that are due. After a long pause of the process, this runs at most the ticks of one election timeout. The pause
+    /// therefore causes at most one election timeout before the node reads the messages that have queued up.
     pub(crate) fn catch_up(&mut self, now: Instant) {
         self.time.now = self.time.now.max(now);
         let tick = self.tick().as_nanos().max(1) as u64;
@@ -55,9 +54,9 @@ impl Group {
         }
     }
 
-    /// Replaces the library's random election timeout, which comes from the operating system, with one derived from the
-    /// seed. The value depends only on the seed, the term and the number of timeouts so far, so extra calls are
-    /// harmless.
+    /// Sets an election timeout that is derived from the seed. The library draws its own timeout from the operating
+    /// system's randomness, which would make runs irreproducible. The new timeout depends only on the seed, the term
+    /// and the number of timeouts so far, so extra calls are harmless.
     pub(crate) fn reseed_election_timeout(&mut self) {
         let min_ticks = u64::from(self.config.election_ticks());
         let term = self.raft().raft.term;
@@ -67,8 +66,9 @@ impl Group {
             .derive("try", self.time.timeouts)
             .stream("patience")
             .below(min_ticks);
-        // Add half a heartbeat to the minimum timeout. Other nodes ignore vote requests until the minimum timeout has
-        // passed for them too, so an election at exactly the minimum could be too early.
+        // Add half a heartbeat to the minimum timeout. Another node ignores vote requests until it has itself received
+        // nothing from the leader for the minimum timeout. If this node started an election at exactly the minimum, its
+        // requests could arrive too early and be ignored.
         let ticks = min_ticks + u64::from(TICKS_PER_HEARTBEAT) / 2 + draw;
         let ticks = if self.config.is_reluctant { 3 * ticks } else { ticks };
         self.raft().raft.set_randomized_election_timeout(ticks as usize);
@@ -137,7 +137,8 @@ impl Group {
         let committed = ready.take_committed_entries();
         let (mut deferred, number) = (ready.take_persisted_messages(), ready.number());
         if self.votes_withheld_until.is_some() {
-            // A heartbeat response promises nothing about the disk, so a slow disk need not delay the renewal of a lease.
+            // Send heartbeat responses without waiting for the disk. They acknowledge no entries, and holding them back
+            // would let a slow disk delay the renewal of the leader's lease.
             let is_heartbeat =
                 |message: &mut eraftpb::Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
             self.send_messages(deferred.extract_if(.., is_heartbeat).collect());
@@ -156,9 +157,10 @@ impl Group {
         self.reseed_election_timeout();
     }
 
-    /// Logs the term, the vote and new entries. The commit index alone need not be persisted, because the next leader
-    /// sends it again. The exception is a commit index that covers a membership change. If that commit index were lost,
-    /// the node would revert to the previous voters, which may be unable to elect a leader.
+    /// Logs the term, the vote and new entries. If only the commit index has changed, no record is needed, because
+    /// after a restart the leader sends the commit index again. The exception is a commit index that covers a
+    /// membership change. If that commit index were lost, the node would revert to the previous voters, which may be
+    /// unable to elect a leader.
     fn write_records(
         &mut self,
         ready: &mut Ready,
@@ -254,8 +256,8 @@ impl Group {
         self.raft().advance_apply_to(last);
     }
 
-    /// Returns the id of this node's proposal for a committed entry, if any. Reports `ProposalLost` for proposals with
-    /// a lower index, and for any proposal that has this index but another term.
+    /// Returns the proposal id of the committed entry at `index` and `term`, if this node proposed that entry. Pending proposals with a
+    /// lower index, or with this index but another term, were overwritten and are reported as `ProposalLost`.
     fn resolve_proposals(&mut self, index: u64, term: u64) -> Option<crate::group::ProposalId> {
         let mut ours = None;
         while let Some((at, proposed_term, id)) = self.proposals.pop_front_if(|(at, ..)| *at <= index) {
@@ -272,8 +274,8 @@ impl Group {
         // The library rejects a change that would remove the last voter. Such an entry has no effect.
         if let Ok(state) = self.raft().apply_conf_change(&change.as_raft()) {
             let members = Members::from_raft(&state);
-            // An earlier leader proposed this leader's removal. Step down, because the library would keep leading and
-            // then panic.
+            // A leader can be removed by a change that an earlier leader proposed. It must then step down, because the
+            // library would let it keep leading and would later panic.
             if !self.is_voter(self.id) {
                 self.step_down();
             }

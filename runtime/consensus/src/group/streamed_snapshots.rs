@@ -1,8 +1,9 @@
 //! Snapshots that the service streams itself, because its state is too large for [`Group::offer_snapshot`].
 //!
-//! The leader sends its [`SnapshotPosition`] and its state to each node that [needs a snapshot](Group::needing_snapshots). Meanwhile it
-//! must [keep](Group::trim) the entries after that position. The receiver makes the state durable together with the [record of the
-//! restoration](Group::restoration), and only then calls [`Group::restore_streamed`].
+//! The leader sends its [`SnapshotPosition`] and its state to each node that [needs a
+//! snapshot](Group::needing_snapshots). During the transfer, the leader must not [trim](Group::trim) the entries after
+//! that position. The receiver makes the state durable together with the record that
+//! [`restoration`](Group::restoration) returns, and only then calls [`Group::restore_streamed`].
 
 use crate::group::Group;
 use crate::members::{node_id, raft_id};
@@ -32,15 +33,17 @@ impl Group {
         SnapshotPosition(self.applied_meta().expect("the term of the last applied entry is retained"))
     }
 
-    /// Like [`offer_snapshot`](Self::offer_snapshot), but for the state at an earlier position, so that the service can serialize it in
-    /// steps. If the entries after that position have been dropped in the meantime, `SnapshotWanted` is repeated.
+    /// Like [`offer_snapshot`](Self::offer_snapshot), but `bytes` is the state at an earlier position. This lets the
+    /// service serialize its state in several steps while further entries are applied. If the entries after that
+    /// position have been dropped in the meantime, `SnapshotWanted` is repeated.
     pub fn offer_snapshot_at(&mut self, SnapshotPosition(meta): SnapshotPosition, bytes: Vec<u8>) {
         if meta.index > 0 {
             self.raft().mut_store().offer = Some(Offer { meta, bytes: bytes.into() });
         }
     }
 
-    /// On the leader, returns the members whose next entry is no longer in memory.
+    /// On the leader, returns the members that need a snapshot, because the next entry that they need has been dropped
+    /// from the leader's memory.
     #[must_use]
     pub fn needing_snapshots(&self) -> Vec<NodeId> {
         let Some(node) = self.running_node().filter(|node| node.raft.state == StateRole::Leader) else {
@@ -56,15 +59,16 @@ impl Group {
         nodes
     }
 
-    /// Drops the oldest applied entries until those in memory use at most `bytes_max` bytes. Entries after the index `kept_after` are not
-    /// dropped.
+    /// Drops the oldest applied entries until the remaining entries use at most `bytes_max` bytes. Entries after the
+    /// index `kept_after` are not dropped.
     pub fn trim(&mut self, bytes_max: usize, kept_after: u64) {
         let last = self.applied().min(kept_after);
         self.raft().mut_store().trim_to_size(bytes_max, last);
     }
 
-    /// Returns the record that replaces all of this node's records when it restores a snapshot. Returns `None` if the node must not restore
-    /// the snapshot, because it already has the entries or the position is invalid.
+    /// Returns the record that this node must store when it restores the snapshot at the given position. The record
+    /// replaces all earlier records of the group. Returns `None` if the node must not restore the snapshot, because it
+    /// already has the entries or the position is invalid.
     ///
     /// After storing the record, pass no messages or timer events to the group until you have called
     /// [`restore_streamed`](Self::restore_streamed).
@@ -80,8 +84,9 @@ impl Group {
         })
     }
 
-    /// Continues from a snapshot that `leader` has sent in the current term, and reports this node's new position to the leader. Call this
-    /// method even if [`restoration`](Self::restoration) returned `None`, so that the leader learns that the snapshot is not needed.
+    /// Moves the group to the position of a snapshot that `leader` has sent in the current term, and reports this
+    /// node's new position to the leader. Call this method even if [`restoration`](Self::restoration) returned `None`,
+    /// so that the leader learns that the snapshot is not needed.
     pub fn restore_streamed(&mut self, leader: NodeId, SnapshotPosition(meta): SnapshotPosition) {
         if meta.is_valid() && meta.term <= self.term() {
             self.take_part(raft_id(leader), self.term(), meta, 0, 0, &[]);

@@ -5,10 +5,10 @@ use machine::{Instant, NodeId};
 use raft::{SnapshotStatus, StateRole};
 
 impl Group {
-    /// Stretches heartbeat intervals and election timeouts by a factor, so that an idle group causes fewer wakeups.
+    /// Stretches heartbeat intervals and election timeouts by the factor `times`, so that an idle group causes fewer wakeups.
     ///
     /// With a factor below four, the nodes need not all change the factor at the same time. The heartbeats of a leader
-    /// that has slowed down still arrive within the election timeout of a follower that has not.
+    /// that has slowed down still arrive within the election timeout of a follower that still runs at normal speed.
     pub fn set_slowdown(&mut self, now: Instant, times: u32) {
         if times != self.time.slowdown {
             self.catch_up(now);
@@ -23,8 +23,8 @@ impl Group {
     /// Reports that the link to `node` is down and that messages in flight are lost.
     ///
     /// The kernel closes a dead process's connections immediately, so a failed link often means that `node` has
-    /// crashed. So if `node` was the leader, the local node starts an election sooner, and starts granting votes to
-    /// other nodes. With [leases](Self::enable_leases), it does neither before the leader's lease has ended.
+    /// crashed. If `node` was the leader, the local node therefore starts an election sooner, and starts granting votes
+    /// to other nodes. With [leases](Self::enable_leases), it does neither before the leader's lease has ended.
     pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
         if let Some(membership) = &mut self.membership {
@@ -34,7 +34,8 @@ impl Group {
         let withheld = self.ticks_of_withheld_votes();
         let raft = &mut self.raft().raft;
         if raft.leader_id == id && !raft.promotable() {
-            // A learner has no election timeout, so it would otherwise keep reporting the unreachable node as its leader.
+            // This node is a learner, so it has no election timeout that would clear its leader. Clear the leader here,
+            // or the learner would keep reporting the unreachable node.
             raft.leader_id = raft::INVALID_ID;
         } else if raft.leader_id == id {
             raft.election_elapsed =
@@ -46,8 +47,9 @@ impl Group {
         self.raft().report_unreachable(id);
     }
 
-    /// Reports that `node` is running, but is too busy to send its messages. This postpones an election if `node` is the leader, and keeps
-    /// a leader from stepping down for lack of responses from `node`.
+    /// Reports that `node` is running, but is too busy to send its messages. If `node` is the leader, the local node
+    /// postpones its next election. If the local node is the leader, it counts `node` as active, so that it does not
+    /// step down for lack of responses.
     pub fn on_busy(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
         let Some(id) = self.member_of(node).filter(|id| *id != self.id) else { return };
@@ -77,8 +79,8 @@ impl Group {
         others.into_iter().flatten().min().unwrap_or(never)
     }
 
-    /// Returns the number of ticks until the next tick that has an effect, or `None` if this node needs no ticks because it cannot start an
-    /// election.
+    /// Returns the number of ticks until a heartbeat, a quorum check or an election is due. Returns `None` if this node
+    /// is not a voter and therefore needs no ticks.
     pub(crate) fn ticks_until_due(&self) -> Option<u32> {
         let raft = &self.running_node()?.raft;
         let left = if raft.state == StateRole::Leader {

@@ -1,5 +1,5 @@
-//! Records of format version 1, which named members by their node numbers and had no identity. This format can still be
-//! read, but is no longer written.
+//! Records of format version 1, which refers to members by their node numbers and has no identity record. This format
+//! is only read, never written.
 
 use crate::members::{Change, raft_id};
 use crate::message;

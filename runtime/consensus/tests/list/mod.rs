@@ -4,7 +4,7 @@
 //! - `R 3` reads the list's length, and is answered with `V 3 LENGTH`. The number 3 identifies the request.
 //! - A node that cannot serve a request answers `N LEADER`, and the client retries there.
 //!
-//! Every answer names a position in one total order, which makes the linearizability check exact and cheap.
+//! Every successful answer contains a position in one total order, which makes the linearizability check exact and cheap.
 
 use consensus::{
     ArchivedMessage, Change, Config, Effect, Group, Members, Message, ProposalId, ReadId, Refused,
@@ -36,7 +36,7 @@ pub(crate) struct Settings {
     pub(crate) learners: Vec<NodeId>,
     pub(crate) reluctant: Option<NodeId>,
     pub(crate) group: Config,
-    /// The number of entries in memory above which the node writes a snapshot.
+    /// The node writes a snapshot when it holds more than this many entries in memory.
     pub(crate) keep_over: u64,
     pub(crate) bug: Bug,
 }

@@ -9,7 +9,7 @@ use sim::{Client, Simulation};
 
 /// How long a client waits for an answer before it retries on another node.
 const TIMEOUT: Duration = Duration::from_millis(1500);
-/// The number of attempts before a client gives up. The operation may or may not have taken effect.
+/// The number of attempts before a client gives up. An abandoned operation may or may not have taken effect.
 const TRIES: u32 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
