@@ -1,8 +1,8 @@
-//! The order and timing in which a dial tries the addresses of a name (Happy Eyeballs, RFC 8305).
+//! The order and timing in which a dial (an outgoing connection) tries the addresses of a host name (Happy Eyeballs, RFC 8305).
 //!
-//! An address may refuse at once, or never answer. The next attempt therefore starts when an attempt fails or after a
-//! short delay. Earlier attempts keep running. The first connection that is established wins. The reactor and the
-//! simulator share this policy.
+//! An address may refuse at once, or never answer. The next attempt therefore starts as soon as an attempt fails, or
+//! after a short delay if there is no answer. Earlier attempts keep running. The first connection that is established
+//! wins. The reactor and the simulator share this policy.
 
 use crate::event::DisconnectReason;
 use crate::time::Instant;
@@ -10,10 +10,10 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-/// The longest time that an attempt runs before the next one starts (RFC 8305, section 5).
+/// If an attempt has not ended after this time, the next attempt starts alongside it (RFC 8305, section 5).
 pub const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The attempts of one dial. Their number is bounded by the resolver's answer.
+/// The connection attempts of one dial. There is at most one attempt for each address that the resolver returned.
 #[derive(Debug)]
 pub struct AddressRace {
     untried: VecDeque<SocketAddr>,
@@ -27,8 +27,8 @@ pub struct AddressRace {
 
 impl AddressRace {
     /// Plans an attempt for each address in `found`. If a local address `from` is given, only addresses of its family
-    /// (IPv4 or IPv6) are used. The two address families alternate, beginning with the family of the first address, so
-    /// that a dial is delayed by only one attempt if all addresses of one family are unreachable.
+    /// (IPv4 or IPv6) are used. The two address families alternate, beginning with the family of the first address. If
+    /// one family is entirely unreachable, the dial is therefore delayed by only one attempt.
     #[must_use]
     pub fn new(found: &[SocketAddr], from: Option<SocketAddr>, deadline: Instant) -> Self {
         let mut families = [VecDeque::new(), VecDeque::new()];
@@ -77,8 +77,9 @@ impl AddressRace {
     pub fn attempt_failed(&mut self, reason: DisconnectReason) {
         self.in_flight -= 1;
         self.next_at = Instant::ZERO;
-        // Keep the most informative reason. A machine without IPv6 reports `Unreachable` or a local error for every
-        // IPv6 address, and `Refused` sorts before both.
+        // Keep the most informative reason, which is the one that sorts first. For example, a machine without IPv6
+        // reports `Unreachable` or a local error for every IPv6 address. If an IPv4 address refuses the connection, the
+        // dial should report `Refused` instead.
         self.failure = Some(self.failure.map_or(reason, |earlier| earlier.min(reason)));
     }
 

@@ -1,14 +1,14 @@
 //! Reference-counted bytes that move between cores without being copied.
 //!
-//! A large value that the kernel wrote into a dedicated buffer can go to a table, another core or a socket without
-//! another copy. Small values should be copied instead: below a few KiB, a copy is cheaper than the reference count and
-//! its cache line.
+//! Once the kernel has received a large value into a dedicated buffer, the value can be stored in a table, passed to
+//! another core or sent to a socket without another copy. Small values should be copied instead: below a few KiB, a
+//! copy is cheaper than updating a reference count whose cache line is shared between cores.
 
 use core::fmt;
 use core::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// The size in bytes at or above which sharing a blob is cheaper than copying the value.
+/// A value of at least this many bytes is cheaper to share as a blob than to copy.
 pub const BLOB_MIN: usize = 16 * 1024;
 
 /// A range of shared, immutable bytes. Cloning increments a reference count and never copies the bytes.

@@ -1,5 +1,5 @@
-//! The blob store, which keeps large values on disk, one file each, and reads them on demand. The log cannot serve this
-//! purpose, because it is read only at startup.
+//! The blob store, which keeps each large value in its own file on disk, and reads them on demand. The log cannot serve
+//! this purpose, because it is read only at startup.
 
 use crate::blob::Blob;
 use core::fmt;
@@ -47,11 +47,11 @@ pub enum BlobRequest {
 /// The result of a [`BlobRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobEvent {
-    /// A blob is durable, or could not be stored.
+    /// The result of `Store`. `Ok` means that the blob is durable.
     Stored(BlobKey, Result<(), BlobError>),
-    /// The bytes of a blob.
+    /// The result of `Load`: the bytes of the blob, or an error.
     Loaded(BlobKey, Result<Blob, BlobError>),
-    /// All keys, in sorted order.
+    /// The result of `List`: all keys in sorted order, or an error.
     Listed(Result<Vec<BlobKey>, BlobError>),
 }
 

@@ -41,8 +41,8 @@ impl std::error::Error for WorkError {}
 #[derive(Debug)]
 pub struct BlockingWork<T, R> {
     tags: Slab<T>,
-    /// The number of tags whose closure went to the pool. Any further tag belongs to refused work whose
-    /// [`WorkError::Busy`] has not been delivered yet.
+    /// The number of closures that were passed to the pool and have no result yet. `tags` may have more entries than
+    /// this, because refused work keeps its tag until its [`WorkError::Busy`] has been delivered.
     accepted: usize,
     pending_max: usize,
     ticket: Ticket,
@@ -74,14 +74,15 @@ impl<T, R: Send + 'static> BlockingWork<T, R> {
     /// Sets how many closures may be running or waiting for a thread. The default is 1,024. Further work fails with
     /// [`WorkError::Busy`].
     ///
-    /// Work also fails if it would bring the core's total to [`WORK_PENDING_MAX`], at which the core stops reading.
+    /// Work is also refused if it would bring the number of pending work requests of the whole core to
+    /// [`WORK_PENDING_MAX`]. At that number, the core would stop reading from its connections.
     #[must_use]
     pub fn pending_max(self, pending_max: usize) -> Self {
         Self { pending_max, ..self }
     }
 
     /// Sets the ticket of this instance's `on_work_done` events. The default is `Ticket(0)`. A service with several
-    /// instances gives each its own ticket, and routes the events by it.
+    /// instances must give each instance its own ticket, and pass each event to the instance with the matching ticket.
     #[must_use]
     pub fn ticket(self, ticket: Ticket) -> Self {
         Self { ticket, ..self }
@@ -94,7 +95,7 @@ impl<T, R: Send + 'static> BlockingWork<T, R> {
     }
 
     /// Runs `work` on the pool. Exactly one `on_work_done` event follows, even if the work is refused or panics. A
-    /// refusal does not wait for earlier work.
+    /// refusal is reported without waiting for earlier work to finish.
     pub fn run(&mut self, tag: T, work: impl FnOnce() -> R + Send + 'static, cx: &mut impl Context) {
         let key = self.tags.insert(tag);
         let parcel = move |result| Parcel::new(Outcome::<R>(key, result), size_of::<Outcome<R>>());

@@ -1,24 +1,27 @@
-//! Further options of an [isolated](crate::Limit::Isolated) child. Adding a field to [`Command`] would break existing
-//! services, so each option is an entry of `Command::env`, with a name that no environment variable can have.
+//! Options for an [isolated](crate::Limit::Isolated) child process that are not fields of `Command`. Adding a field to
+//! [`Command`] would break existing services, so each option is an entry of `Command::env`, with a name that no
+//! environment variable can have.
 
 use crate::event::Command;
 use core::time::Duration;
 
-/// The child's working directory, in place of its private directory. A leading `~` means the child's `HOME`.
+/// Sets the child's working directory. Without this option, the child starts in the private directory that is created
+/// for it. A leading `~` means the child's `HOME`.
 pub const DIRECTORY: &str = "==directory";
 
-/// Makes the command's `dir` itself the child's private directory, which then outlasts the child. If children have their
-/// own users, the value is the ID of the user who owns the directory, and the child runs as that user.
+/// Uses the command's `dir` as the child's private directory, instead of creating a temporary directory inside `dir`.
+/// The directory is not removed when the child exits. If the supervisor runs each child as a separate user, the
+/// option's value is the ID of the user who owns the directory, and the child runs as that user.
 pub const PREPARED: &str = "==prepared";
 
 /// Removes the command's `dir`, which was [`PREPARED`] for an earlier child. No child is started.
 pub const DISCARD: &str = "==discard";
 
-/// Makes the child depend on [its core's lease](crate::Context::lease_children). The value is the time from SIGTERM to
-/// SIGKILL after the lease has expired, in milliseconds.
+/// Lets the child run only while [its core's lease](crate::Context::lease_children) is valid. When the lease expires,
+/// the child gets SIGTERM and later SIGKILL. The option's value is the time between the two signals, in milliseconds.
 ///
-/// [`Signal::Terminate`](crate::Signal::Terminate) reaches all descendants of such a child, once. The child's end is
-/// then reported only when all of them have exited or have been killed.
+/// [`Signal::Terminate`](crate::Signal::Terminate) is sent once to every descendant of such a child. After that, the
+/// child's exit is reported only when all its descendants have exited or have been killed.
 pub const LEASE_GRACE: &str = "==lease";
 
 /// The text of the [`Unstarted`](crate::ChildEvent::Unstarted) event of a child that was stopped, or not started,

@@ -19,21 +19,21 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The value for a connection that has ended, and for a context that does not track progress.
+    /// The progress that is reported if the connection has ended, or if the `Context` implementation does not track progress.
     pub const NONE: Self = Self { is_delivered: true, taken: 0, unread: 0 };
 }
 
 /// The interval at which a closing connection is polled.
 ///
-/// This is also the minimum time that the connection lingers after all output is delivered. Without lingering, late
-/// input from the peer would trigger a reset, which discards the data that the peer has not read yet.
+/// This is also the minimum time for which the socket stays open (lingers) after all output is delivered. If the socket were closed at
+/// once, late input from the peer would trigger a reset, which discards the data that the peer has not read yet.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// The maximum number of bytes that are received and discarded after a close. This allows a peer to finish sending its
-/// request before it reads the response. A peer that sends more is reset.
+/// After a close, up to this many bytes of input are received and discarded, so that the peer can finish sending its
+/// request before it reads the response. If the peer sends more, the connection is reset.
 pub const DROPPED_MAX: u64 = 64 << 20;
 
-/// The lowest read rate, in bytes per second, at which a peer is guaranteed to receive all output.
+/// A peer that reads at least this many bytes per second is guaranteed to receive all output.
 const READ_RATE_MIN: u64 = 16 * 1024;
 /// The assumed maximum size, in bytes, of the receive buffer in the peer's kernel.
 const UNREAD_MAX: u64 = 4 << 20;
@@ -110,8 +110,8 @@ impl Closing {
         self.dropped += count as u64;
     }
 
-    /// Decides whether the connection stays open. The connection is reset if the peer has neither read nor sent
-    /// anything for the duration `patience`.
+    /// Decides whether the connection stays open. The connection is reset if the peer has been idle for the duration `patience`. The peer
+    /// is not idle while it sends input, or while it may still be reading the output that it has received.
     pub fn next_step(&mut self, now: Instant, progress: Progress, patience: Duration) -> Next {
         let sends = self.dropped != self.dropped_before;
         let has_progressed = sends || self.reader.taken != progress.taken;

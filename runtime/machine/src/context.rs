@@ -29,10 +29,11 @@ pub trait Context {
 
     /// Returns the monotonic time and the wall-clock time of the current event.
     ///
-    /// In `on_bytes`, the clocks were read after all the delivered bytes had arrived, even if the process was stopped
-    /// in between. A lease that is valid at this time had therefore not expired when the request was sent. Other events
-    /// have no such guarantee: a message from another core may have been sent after the clocks were read. The monotonic
-    /// clock advances while the process is stopped, but not while the machine is suspended.
+    /// In `on_bytes`, the runtime guarantees that it read the clocks after all the delivered bytes had arrived, even if
+    /// the process was stopped (for example by SIGSTOP) at some point. A service can rely on this to check a lease: if
+    /// the lease is valid at the returned time, it had not expired when the client sent its request. Other events have
+    /// no such guarantee. For example, a message from another core may have been sent after the clocks were read. The
+    /// monotonic clock advances while the process is stopped, but not while the machine is suspended.
     fn clocks(&self) -> Now;
 
     /// Returns the monotonic time of the current event.
@@ -82,19 +83,20 @@ pub trait Context {
     /// service with a lot of output should stop at 0 and continue in `on_writable`.
     fn writable_bytes(&self, conn: ConnId) -> usize;
 
-    /// Registers a short heartbeat that another thread writes to `conn` while this core is stuck in a long event, or
-    /// removes it if `heartbeat` is `None`. The simulator ignores this, because its events take no time.
+    /// Registers a short heartbeat message for `conn`. While this core is stuck in a long event, another thread writes
+    /// the heartbeat to `conn`, so that the peer can see that the process is alive. `None` removes the registration.
+    /// The simulator ignores this method, because simulated events take no time.
     ///
     /// A turn is one iteration of the event loop. Once a turn has lasted 50 ms, the heartbeat is written every 50 ms
-    /// until the turn has lasted 30 s. A stopped process writes nothing. The registration takes effect after the first
-    /// turn in which the connection is open and all its output has been sent. It ends with the connection. Write
-    /// nothing else to the connection after registering.
+    /// until the turn has lasted 30 s. No heartbeat is written while the process is stopped, for example by SIGSTOP.
+    /// The registration takes effect after the first turn in which the connection is open and all its output has been
+    /// sent. The registration lasts until the connection ends. Write nothing else to the connection after registering.
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
         let _ = (conn, heartbeat);
     }
 
     /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
-    /// stalled one. It may make a system call, so do not call it for every request.
+    /// stalled one. This method may make a system call, so do not call it for every request.
     fn progress(&self, conn: ConnId) -> Progress {
         let _ = conn;
         Progress::NONE
@@ -108,7 +110,7 @@ pub trait Context {
     }
 
     /// Returns the local address of an accepted connection, or `None` if it is unknown. For a listener on a wildcard
-    /// address, this is the address that the client connected to. It makes a system call.
+    /// address, this is the address that the client connected to. This method makes a system call.
     fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
         let _ = conn;
         None
@@ -127,8 +129,8 @@ pub trait Context {
     }
 
     /// Switches a plain connection between two nodes to the mutual TLS of their cluster. Both ends must call this from
-    /// `on_bytes`, right after they have consumed the last plain byte. The rest of `input` belongs to TLS, and later
-    /// writes are encrypted. `on_close` reports a failed handshake.
+    /// `on_bytes`, right after they have consumed the last unencrypted byte. The rest of `input` is treated as TLS
+    /// data, and later writes are encrypted. `on_close` reports a failed handshake.
     #[doc(hidden)]
     fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
         let _ = (conn, role, input);
@@ -136,8 +138,9 @@ pub trait Context {
     }
 
     /// Moves a plain connection to another core. That core sees a newly accepted connection, with the listener
-    /// `ListenerId::MOVED` and the peer address `from`. Unread input and unsent output are lost, so the peer must be waiting
-    /// for an answer. Returns false if the connection stays on this core, as it always does in the simulator.
+    /// `ListenerId::MOVED` and the peer address `from`. Unread input and unsent output are lost, so move a connection
+    /// only while its peer is waiting for an answer. Returns false if the connection stays on this core, as it always
+    /// does in the simulator.
     #[doc(hidden)]
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
         let _ = (conn, from, to);
@@ -185,15 +188,16 @@ pub trait Context {
     /// fails, or after at most 250 ms. The first connection that is established is used.
     fn dial(&mut self, dial: Dial) -> ConnId;
 
-    /// Like [`dial`](Self::dial), but a TLS handshake offers this application protocol (ALPN), such as `h2`.
-    /// [`tls_session`](Self::tls_session) shows whether the server has selected it. The simulator ignores the protocol.
+    /// Like [`dial`](Self::dial), but if the connection uses TLS, the handshake offers `protocol` as the application
+    /// protocol (ALPN), for example `h2`. [`tls_session`](Self::tls_session) shows whether the server has selected it.
+    /// The simulator ignores the protocol.
     fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
         let _ = protocol;
         self.dial(dial)
     }
 
-    /// Resolves a host name. `on_resolved` receives the ticket, which the service chooses, and either all addresses or
-    /// an error. Results are not cached.
+    /// Resolves a host name. The service chooses `ticket` to identify the request. `on_resolved` receives that ticket,
+    /// together with either all addresses or an error. Results are not cached.
     fn resolve(&mut self, ticket: Ticket, host: &str) {
         let _ = (ticket, host);
     }
@@ -248,14 +252,16 @@ pub trait Context {
         self.send_parts(Peer::Node(node, core), message.borrow(), None);
     }
 
-    /// Sets the address at which this core dials its link to another node, which need not be in the configuration. A
-    /// host name is resolved at each dial, and a link that is up stays up. `None` closes the link and stops dialling.
-    /// The call has no effect outside a cluster, or in the simulator, which links all nodes.
+    /// Sets the address that this core dials to open its link (its connection) to `node`. The node need not be listed
+    /// in the cluster configuration. A host name is resolved at each dial. If the link is already up, it stays up, and
+    /// the new address is used for the next dial. `None` closes the link and stops dialling. The call has no effect
+    /// outside a cluster. It also has no effect in the simulator, where all nodes are always linked.
     fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
         let _ = (node, address);
     }
 
-    /// Moves a value to a core of this node, in order with the messages to that core. `on_parcel` receives it.
+    /// Moves a value to a core of this node, where `on_parcel` receives it. The parcels and messages that this core
+    /// sends to another core arrive in the order in which they were sent.
     ///
     /// # Panics
     /// Panics if the context does not implement this method. The reactor and the simulator implement it.
@@ -263,10 +269,10 @@ pub trait Context {
         panic!("this context cannot send a {parcel:?} to {core:?}");
     }
 
-    /// Like [`send_parcel`](Self::send_parcel), for a change that nobody waits for. With `Service::CAUSAL_DELIVERY`, a
-    /// sleeping receiver is not woken until `LAZY_BYTES_MAX` bytes are queued for it. The receiver still handles the
-    /// parcel before any later input, message or timer. The parcel's size must not be 0, or the queue could grow
-    /// without ever reaching that limit.
+    /// Like [`send_parcel`](Self::send_parcel), for a parcel that need not be handled promptly. If the service sets
+    /// `Service::CAUSAL_DELIVERY`, a sleeping receiver is not woken until `LAZY_BYTES_MAX` bytes are queued for it. The
+    /// receiver still handles the parcel before any later input, message or timer. The parcel's size must not be 0, or
+    /// the queue could grow without ever reaching that limit.
     #[doc(hidden)]
     fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
         self.send_parcel(core, parcel);
@@ -282,7 +288,8 @@ pub trait Context {
         None
     }
 
-    /// Passes a component's call to the core that owns its connection.
+    /// Passes a call of a library component, such as the HTTP server, to the core that owns the connection that the
+    /// call is for.
     #[doc(hidden)]
     fn forward_call(&mut self, call: ForwardedCall) {
         let _ = call;
@@ -297,8 +304,9 @@ pub trait Context {
     }
 
     /// Returns how many more bytes can be sent to `core` before back-pressure applies. Back-pressure only stops the
-    /// reading of sockets, so a service that sends many messages on its own initiative should check this value first.
-    /// When it reaches 0, the service should send the remaining messages later, from a timer.
+    /// reading of sockets, so it does not slow down messages that are sent for other reasons, for example from a timer.
+    /// A service that sends many such messages should check this value first. When the value reaches 0, the service
+    /// should set a timer and send the remaining messages later.
     fn core_queue_free(&self, core: CoreId) -> usize;
 
     /// Schedules `on_timer` after at least the given delay. Replaces any pending timer with the same id.
@@ -322,9 +330,8 @@ pub trait Context {
     /// Adds a part to the current snapshot, starting a new snapshot if none is in progress.
     fn write_snapshot(&mut self, part: &[u8]);
 
-    /// Returns how many more snapshot bytes can be buffered for the disk. A service with a large snapshot should check
-    /// this value before each part. When it reaches 0, the service should write the remaining parts later, from a
-    /// timer.
+    /// Returns how many more snapshot bytes can be buffered for the disk. A service with a large snapshot should check this value before
+    /// each part. When the value reaches 0, the service should set a timer and write the remaining parts later.
     fn snapshot_bytes_free(&self) -> usize;
 
     /// Commits the current snapshot, which replaces all records before `upto`. Once the snapshot is durable,
@@ -336,15 +343,15 @@ pub trait Context {
 
     /// Stores, loads, removes or lists large values in the data directory. `on_blob_store` reports the result.
     ///
-    /// The requests of a core run one at a time, in order. Queued requests keep their bytes in memory, so store the
-    /// next blob only when the previous one is durable.
+    /// The requests of a core run one at a time, in order. Queued requests keep their bytes in memory, so to limit
+    /// memory use, store the next blob only when the previous blob is durable.
     fn blob_store(&mut self, request: BlobRequest) {
         let _ = request;
     }
 
-    /// Runs `work` on a thread of the process's pool, so that it may block or compute for a long time. `on_work_done`
-    /// receives the result on this core, together with `ticket`, which the service chooses. Most services use
-    /// [`BlockingWork`](crate::BlockingWork) instead, which has typed results and reports overload and panics as errors.
+    /// Runs `work` on the process's thread pool, where the closure may block or compute for a long time. `on_work_done` receives the result
+    /// on this core, together with `ticket`, which the service chooses. Most services use [`BlockingWork`](crate::BlockingWork) instead,
+    /// which has typed results and reports overload and panics as errors.
     ///
     /// At most [`WORK_THREADS_MAX`](crate::WORK_THREADS_MAX) closures run at once. Further work waits, and starts in the
     /// order of the requests. Results may arrive in any order. A core stops reading from its connections while
@@ -374,8 +381,8 @@ pub trait Context {
         Waker::noop().clone()
     }
 
-    /// Reports refused work by delivering `result` to `on_work_done`. Unlike this default implementation, the reactor
-    /// and the simulator bypass the thread pool, and do not count the request as pending work.
+    /// Reports refused work by delivering `result` to `on_work_done`. The default implementation sends the result through the thread pool.
+    /// The reactor and the simulator deliver it directly, and do not count the request as pending work.
     #[doc(hidden)]
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
         self.run_blocking(ticket, Work::new(|| result));
@@ -387,9 +394,10 @@ pub trait Context {
     /// Sends a signal to a child's process group. Does nothing if the child has exited.
     fn signal(&mut self, child: ChildId, signal: Signal);
 
-    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless the lease
-    /// is renewed, they are then stopped, even if this process is frozen. Do not use this in a program that supports hot
-    /// upgrades, because the supervisor of an earlier release does not know leases.
+    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless another
+    /// call renews the lease, the supervisor stops those children at that time, even if this process is frozen. Do not
+    /// use this method in a program that supports hot upgrades. A hot upgrade keeps the running supervisor, which may
+    /// be from an earlier release that does not support leases.
     #[doc(hidden)]
     fn lease_children(&mut self, until: Instant) {
         let _ = until;
@@ -424,7 +432,8 @@ pub trait Context {
     fn fail(&mut self, why: &str);
 
     /// Discards this node's memory and starts it again from its stored data, as after `kill -9` and a restart. `why` is
-    /// logged as a warning. The process keeps its id, arguments and environment. If it is shutting down, it exits instead.
+    /// logged as a warning. The process keeps its id, arguments and environment. If the process is shutting down, it
+    /// exits instead of restarting.
     ///
     /// All connections are lost. Unsent output and records that are not yet durable may be lost too. The call returns, and the
     /// cores may receive a few more events before the restart takes effect.

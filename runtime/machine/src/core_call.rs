@@ -1,7 +1,7 @@
 //! Requests and replies between cores.
 //!
-//! The caller's tag travels with the request and returns with the reply. There is no table of pending calls, so a
-//! request that is never answered holds no memory.
+//! The caller attaches a tag that identifies the request. The tag travels with the request and returns with the reply.
+//! There is therefore no table of pending calls, so a request that is never answered holds no memory.
 
 use crate::context::Context;
 use crate::id::Peer;
@@ -34,7 +34,8 @@ pub enum CoreCallEvent<'a, Q: Archive, R: Archive, T> {
     Reply(T, &'a Archived<R>),
 }
 
-/// The sender of a request. Store it to reply in a later event. If it is dropped, the sender gets no reply.
+/// A handle for replying to the sender of a request. Store the handle to reply in a later event. If the handle is
+/// dropped, the sender gets no reply.
 #[derive(Debug)]
 #[must_use = "the sender of the request waits for a reply"]
 pub struct Caller<Q, R, T> {

@@ -98,7 +98,7 @@ pub enum DisconnectReason {
     TimedOut,
     /// The buffered output exceeded `output_max`, because the peer reads too slowly.
     BufferLimit,
-    /// TLS has failed, usually because one side rejected a certificate, or TLS is not configured.
+    /// TLS has failed. The usual causes are that one side rejected a certificate, or that TLS is not configured.
     Untrusted,
     /// This machine has run out of file descriptors, ports or memory.
     Exhausted,
@@ -148,8 +148,8 @@ pub enum StorageEvent {
     /// writes, because they would form an incomplete snapshot.
     SnapshotAborted,
     /// The disk is full. Appended records wait in memory and are retried. The service should refuse writes until the
-    /// next `LogDurable`, which shows that space is available again. If the service appends another 16 MiB instead, its
-    /// core stops reading from all connections until space is available.
+    /// next `LogDurable`, which shows that space is available again. If the service keeps appending and adds another 16
+    /// MiB, its core stops reading from all connections until space is available.
     DiskFull,
     /// The disk failed. Records that were not reported as `LogDurable` may be lost, and nothing more is written until a
     /// restart.
@@ -184,7 +184,8 @@ pub struct Command {
     pub program: Box<str>,
     /// The arguments, excluding the program name.
     pub args: Vec<Box<str>>,
-    /// The environment. Only `PATH`, `HOME` and `LANG` are inherited, unless they are set here.
+    /// The child's environment variables. In addition, the child inherits `PATH`, `HOME` and `LANG`, except for any of
+    /// them that are set here. No other variable is inherited.
     pub env: Vec<(Box<str>, Box<str>)>,
     /// The working directory, or `None` to inherit it.
     pub dir: Option<Box<str>>,
@@ -218,9 +219,10 @@ pub enum Limit {
     /// supports it, the files of other users are hidden too. All of the child's descendants are killed at most a second
     /// after the child exits, even those that left its process group. [`Signal::Kill`] kills them immediately.
     Isolated,
-    /// The child's standard output and standard error go to this program's standard error, unless they are pipes. This
-    /// option is implemented by the process supervisor, which a hot upgrade does not replace. If the running supervisor
-    /// is from a release without this option, the child's output is discarded until this program is restarted.
+    /// Redirects the child's standard output and standard error to this program's standard error. A stream that is
+    /// listed in `Command::pipes` is not redirected. This option is implemented by the process supervisor, which a hot
+    /// upgrade does not replace. If the running supervisor is from a release without this option, the child's output is
+    /// discarded until this program is restarted.
     StandardError,
 }
 
@@ -255,8 +257,8 @@ pub enum ChildEvent {
     },
     /// The child could not be started, for the given reason. No further event follows.
     ///
-    /// After `Started`, this event means that the child exceeded [`Limit::ResidentMemory`] and was killed. That case
-    /// has no variant of its own, because adding one would break services that match this enum exhaustively.
+    /// If this event comes after `Started`, it means that the child exceeded [`Limit::ResidentMemory`] and was killed.
+    /// That case has no variant of its own, because adding one would break services that match this enum exhaustively.
     Unstarted(Box<str>),
     /// The child exited with this status. Its pipes may still hold output, and are closed separately.
     Exited(i32),

@@ -1,10 +1,10 @@
 //! Forwards calls between cores for a library component, such as the HTTP server. If the component is called for a
 //! connection of another core, it forwards the call to its own instance on that core.
 //!
-//! The component cannot use the service's message type. A new kind of event would not work either, because existing
-//! services would not pass it on to the component. Services already pass on timer events, so a call is delivered as an
-//! `on_timer` event with the component's timer id. The call travels through the same queue as the messages between
-//! cores, so it stays in order with them.
+//! The call cannot be sent as a message, because the message type belongs to the service and not to the component. A
+//! new kind of event would not work either, because existing services would not pass it on to the component. Services
+//! already pass on timer events, so a call is delivered as an `on_timer` event with the component's timer id. The call
+//! travels through the same queue as the messages between cores, so it stays in order with them.
 
 use crate::id::{ConnId, TimerId};
 use core::any::Any;

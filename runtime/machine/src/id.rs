@@ -108,15 +108,16 @@ impl fmt::Debug for Key {
 
 /// Identifies an accepted connection, an outgoing connection or a child's pipe. Ids are not reused.
 ///
-/// Ids are unique among the cores of a process, so an id that was sent to another core never matches one of that core's
-/// connections. An id has no meaning in another process.
+/// Ids are unique among the cores of a process, so if an id is sent to another core, it cannot be mistaken for a
+/// connection of that core. An id has no meaning in another process.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub Key);
 
 impl ConnId {
-    /// Returns a small index that is unique among this core's open connections. It is reused after the connection ends.
+    /// Returns a small index that is unique among this core's open connections. Unlike the id, the index is reused
+    /// after the connection ends.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0.index as usize
@@ -156,7 +157,7 @@ impl fmt::Debug for ConnId {
 pub struct ListenerId(pub u32);
 
 impl ListenerId {
-    /// The listener of a connection that another core has passed on with `Context::move_connection`.
+    /// The listener id that `on_open` reports for a connection that another core has moved to this core with `Context::move_connection`.
     #[doc(hidden)]
     pub const MOVED: Self = Self(u32::MAX);
 }

@@ -16,7 +16,8 @@ pub struct Input<'a> {
     source: Source<'a>,
     consumed: usize,
     required: usize,
-    /// The time at which the kernel received the last of these bytes or, if that is unknown, the time of the read.
+    /// The time at which the kernel received the last of these bytes. If that time is unknown, this is the time at
+    /// which the runtime read them.
     pub received_at: Instant,
     /// The time at which this connection's output was last passed to the kernel, if ever.
     pub sent_at: Option<Instant>,
@@ -29,14 +30,14 @@ enum Source<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Creates input from a borrowed buffer, from which `take` copies.
+    /// Creates input from a borrowed buffer. `take` will copy its bytes out of that buffer.
     #[inline]
     #[must_use]
     pub fn lent(bytes: &'a [u8], received_at: Instant, sent_at: Option<Instant>) -> Self {
         Self { source: Source::Borrowed(bytes), consumed: 0, required: 0, received_at, sent_at }
     }
 
-    /// Creates input from a blob, which `take` shares without copying.
+    /// Creates input from a blob. `take` will return a slice of that blob without copying.
     #[must_use]
     pub fn held(blob: &'a Blob, received_at: Instant, sent_at: Option<Instant>) -> Self {
         Self { source: Source::Shared(blob), consumed: 0, required: 0, received_at, sent_at }
@@ -111,8 +112,8 @@ impl<'a> Input<'a> {
         self.required = count;
     }
 
-    /// Consumes the next `count` bytes and returns them as a blob. The bytes are copied unless the input has a
-    /// dedicated buffer.
+    /// Consumes the next `count` bytes and returns them as a blob. The bytes are copied, unless the runtime received
+    /// them into a dedicated buffer because of `require`.
     ///
     /// # Panics
     /// Panics if fewer than `count` bytes are available.

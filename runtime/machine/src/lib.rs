@@ -79,18 +79,19 @@ pub use work::{WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
 
 /// The maximum number of bytes that a service can still receive on a connection after [`Context::pause`].
 ///
-/// These are bytes that the kernel had already delivered. Both the reactor and the simulator respect this bound.
+/// These are bytes that the kernel had already passed to the runtime when the pause took effect. Both the reactor and
+/// the simulator respect this bound.
 pub const READ_SLACK: usize = 256 * 1024;
 
 /// The maximum number of [messages](Context::send) that one event should send.
 ///
-/// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues. The
-/// real runtime does not enforce the limit, and delivers all messages. If exceeding the limit were fatal, a client
-/// could terminate the program by sending many requests at once. A simulation made by `Simulation::new` asserts this
-/// bound.
+/// Back-pressure between cores applies only between events, so it cannot slow down a single event. To send more
+/// messages, split the work into steps, and start each step from a timer. A simulation made by `Simulation::new` panics
+/// if an event exceeds the limit. The real runtime does not enforce the limit and delivers all messages, because a
+/// client could otherwise terminate the program by sending many requests at once.
 pub const FANOUT_MAX: usize = 4096;
 
-/// A parcel that is sent lazily wakes the receiving core only once this many bytes are queued for that core. The bound
-/// limits the work that a sleeping core must do before it can handle a request.
+/// Parcels sent with `Context::send_parcel_lazily` wake the receiving core only once this many bytes are queued for
+/// that core. The bound limits the work that a sleeping core must do before it can handle a request.
 #[doc(hidden)]
 pub const LAZY_BYTES_MAX: usize = 16 * 1024;

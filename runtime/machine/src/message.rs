@@ -13,8 +13,8 @@
 //! | 4..8 | flags: 1 = a blob travels with this message |
 //! | 8..16 | reserved, zero |
 //!
-//! The length excludes the header and the padding. It must be exact, because rkyv locates an archive's root object by
-//! counting back from the archive's end.
+//! The length excludes the header and the padding. The length must be exact, because rkyv locates an archive's root
+//! object by counting back from the archive's end.
 
 use rkyv::api::{access_with_context, serialize_using};
 use rkyv::bytecheck::CheckBytes;
@@ -153,8 +153,8 @@ pub struct Envelope<'a> {
 
 /// A sequence of envelopes, aligned for reading in place.
 ///
-/// The framing is well-formed by construction. The batch has no size limit of its own: the sender stops filling it when
-/// a turn ends or the queue to the receiver is full.
+/// Only this type's methods write the headers and the padding, so both are always valid. The batch has no size limit of
+/// its own: the sender stops filling it when a turn ends or the queue to the receiver is full.
 #[derive(Debug, Default)]
 pub struct Batch {
     bytes: AlignedVec<ALIGN>,

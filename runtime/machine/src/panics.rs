@@ -20,7 +20,8 @@ pub fn catch_panic<R>(f: impl FnOnce() -> R) -> Result<R, String> {
     })
 }
 
-/// Returns whether [`catch_panic`] would catch a panic of this thread.
+/// Returns whether this thread is inside [`catch_panic`], so that a panic would be caught. Always returns false in a
+/// build in which panics abort.
 #[must_use]
 pub fn is_catching_panics() -> bool {
     cfg!(panic = "unwind") && IS_CATCHING.get()

@@ -12,7 +12,8 @@ pub struct Parcel {
 }
 
 impl Parcel {
-    /// Wraps a value. `bytes` counts towards the back-pressure between cores until the parcel is delivered.
+    /// Wraps a value. `bytes` is the amount of memory that the value holds, and counts towards the back-pressure
+    /// between cores until the parcel is delivered.
     #[must_use]
     pub fn new<T: Any + Send>(value: T, bytes: usize) -> Self {
         Self { value: Box::new(value), bytes }

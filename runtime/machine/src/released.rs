@@ -51,7 +51,7 @@ pub mod spent {
 pub mod order {
     pub use super::Order;
 }
-/// The former module of the traits that are now in `service` and `context`.
+/// The former module of the traits `Shard` and `Outbox`. Their successors are in `service` and `context`.
 pub mod shard {
     pub use super::{Outbox, Shard};
 }
@@ -165,8 +165,8 @@ pub enum Order<'a, Config> {
     },
 }
 
-/// Defines [`Shard`] and implements [`Service`] for every shard. The first table lists the methods that were only
-/// renamed, with their default bodies. The second maps the remaining service events to calls of the shard.
+/// Defines [`Shard`] and implements [`Service`] for every shard. The macro takes two tables. The first lists the methods that were only
+/// renamed, with their default bodies. The second maps each remaining `Service` method to the `Shard` method that it calls.
 macro_rules! shard {
     (
         { $($was:ident($($value:ident: $type:ty),*) => $is:ident $body:tt)* }
@@ -318,8 +318,8 @@ shard! {
     }
 }
 
-/// Defines [`Outbox`] and the adapters between it and [`Context`]. The tables list the methods that were only renamed,
-/// with their default bodies: first the queries, then the requests.
+/// Defines [`Outbox`] and the adapters between it and [`Context`]. The macro takes two tables of methods that were only renamed, with their
+/// default bodies. The first table has the `&self` methods, and the second has the `&mut self` methods.
 macro_rules! outbox {
     (
         &self {
@@ -495,8 +495,8 @@ outbox! {
     }
 }
 
-/// Adapts an [`Outbox`] and an event time to a [`Context`], for components that need a context. A method panics if
-/// `Outbox` has no equivalent, but code that was written for an outbox never calls such a method.
+/// Adapts an [`Outbox`] and an event time to a [`Context`], for components that need a context. A `Context` method that has no equivalent
+/// in `Outbox` may panic, but code that was written for an outbox never calls such a method.
 #[derive(Debug)]
 pub struct OutboxContext<'a, O> {
     /// The time of the event.

@@ -1,5 +1,5 @@
-//! Orders deferred replies for all connections of a core. A reply may be produced by another core, a timer or a disk
-//! write.
+//! Keeps the replies of each connection in request order, even if some of them are produced later by another core, a
+//! timer or a disk write.
 
 use crate::context::Context;
 use crate::id::ConnId;
@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 /// Sends the replies of each connection of a core in request order.
 ///
 /// Reserve a slot when a request arrives, and fill it when the reply is ready. The service must pass its
-/// `on_read_closed` and `on_shutdown` events to the methods of the same names here, so that a connection is closed only
-/// after its last reply.
+/// `on_read_closed` and `on_shutdown` events to the methods of this type that have the same names, so that a connection
+/// is closed only after its last reply.
 #[derive(Debug, Default)]
 pub struct Replies {
-    /// Connections with open requests.
+    /// The connections that have unanswered requests.
     open: BTreeMap<ConnId, Open>,
     /// The ticket number at which a newly created reply queue starts. A connection's queue is dropped whenever it has
     /// no pending replies, and is created again for the next request. This counter ensures that the new queue does not

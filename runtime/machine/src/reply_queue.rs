@@ -117,13 +117,14 @@ impl ReplyQueue {
         self.slots.is_empty()
     }
 
-    /// Returns whether all earlier replies have been released, so that parts of this reply are not buffered.
+    /// Returns whether all replies before `ticket` have been released. If so, the pieces of this ticket's reply are
+    /// passed on without being buffered.
     #[must_use]
     pub fn is_first(&self, ticket: Ticket) -> bool {
         ticket.0 == self.first
     }
 
-    /// Returns the number of slots, which hold unanswered requests and the replies buffered behind them.
+    /// Returns the number of slots. A slot holds either an unanswered request, or replies that are buffered behind such a request.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len()
@@ -177,7 +178,8 @@ impl ReplyQueue {
     pub fn complete(&mut self, ticket: Ticket, out: &mut impl FnMut(Piece<'_>)) {
         let Some(slot) = self.slot(ticket) else { return };
         self.slots[slot].answered = true;
-        // The buffered parts of the first incomplete reply are released too, because no earlier reply blocks them.
+        // Release the complete replies at the front. Also release the buffered pieces of the first incomplete reply,
+        // because no earlier reply blocks them.
         while let Some(front) = self.slots.front_mut() {
             self.buffered -= front.parts.release(out);
             if !front.answered {

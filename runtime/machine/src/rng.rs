@@ -1,8 +1,8 @@
 //! Named streams of pseudo-random numbers, all derived from one seed.
 //!
 //! Each stream is named after its purpose, such as "schedule", "network" or "keys". Streams are independent, so drawing
-//! more numbers from one never affects another, and the seed determines the whole run. The generator is not
-//! cryptographically secure.
+//! more numbers from one stream never affects another stream, and the seed determines the whole run. The generator is
+//! not cryptographically secure.
 
 /// A seed from which named random streams are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

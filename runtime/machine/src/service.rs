@@ -34,8 +34,8 @@ pub trait Service: Sized + 'static {
 
     /// Whether the cores of a node need causal delivery, which adds two guarantees:
     ///
-    /// - All messages that a core sends in one turn (one iteration of its event loop) become visible to their receivers
-    ///   at the same moment. This is called publishing, and happens before the turn's writes to connections.
+    /// - All messages that a core sends in one turn (one iteration of its event loop) become visible to their receivers at the same moment.
+    ///   This is called publishing. It happens before the output that the turn wrote to connections is sent.
     /// - Once a message has been published, its receiver handles it before any message or client input that arrives
     ///   later, and before any timer that becomes due later.
     ///
@@ -43,11 +43,11 @@ pub trait Service: Sized + 'static {
     /// may wait briefly for another core to finish publishing.
     const CAUSAL_DELIVERY: bool = false;
 
-    /// Whether a core with many busy clients may ignore wake-ups for up to 150 µs, so that it can then handle their
-    /// input in one batch.
+    /// Whether a core with many busy clients may ignore wake-ups for up to 150 µs, so that it can then handle the input
+    /// of many clients in one batch.
     ///
     /// This saves CPU time when requests are cheap, but adds up to 150 µs at each core that a request visits. The
-    /// setting has no effect if the runtime spins before it sleeps.
+    /// setting has no effect if idle cores are configured to spin before they sleep.
     const COALESCE_WAKEUPS: bool = false;
 
     /// Creates this core's instance. Requests made here, such as for a listener, take effect immediately. However,
@@ -84,9 +84,9 @@ pub trait Service: Sized + 'static {
 
     /// Called when the peer has shut down its write side. The peer can still receive.
     ///
-    /// By default, the connection is closed after all buffered output is sent. This would lose replies that are
-    /// produced later by another core, a timer or a disk write. A service with such replies should close the connection
-    /// after the last one, as [`Replies`](crate::Replies) does.
+    /// By default, the connection is closed after all buffered output is sent. That default loses any reply that is
+    /// produced later by another core, a timer or a disk write. A service with such replies should override this method
+    /// and close the connection after the last reply, as [`Replies`](crate::Replies) does.
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {
         cx.close(conn);
     }
@@ -129,7 +129,7 @@ pub trait Service: Sized + 'static {
     }
 
     /// Called at the end of a turn (one iteration of the event loop), before its messages and writes are flushed. A
-    /// service that batches work for other cores sends it here.
+    /// service that collects work for other cores during the turn should send that work from this method.
     #[inline]
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
@@ -230,7 +230,8 @@ pub trait Service: Sized + 'static {
         cx.export_state(&[]);
     }
 
-    /// Called when the new process of a hot upgrade has failed to start. This process owns the exported state again.
+    /// Called when the new process of a hot upgrade has failed to start. This process continues to serve, and is
+    /// responsible for the exported state again.
     fn on_upgrade_aborted(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// Called with the state that a core of the previous process exported. Before `on_ready`, every core of the new

@@ -1,8 +1,8 @@
 //! The timers of a core, ordered by deadline.
 //!
 //! Most timers, such as idle timeouts and leases, are postponed repeatedly and rarely expire. Postponing therefore
-//! costs only a hash lookup: the heap keeps the entry with the old deadline, and that entry is requeued with the new
-//! deadline when it reaches the top.
+//! costs only a hash lookup: the new deadline is stored in a hash map, and the heap keeps its entry with the old
+//! deadline. When that entry reaches the top of the heap, it is reinserted with the new deadline.
 
 use crate::id::TimerId;
 use crate::time::Instant;
@@ -15,8 +15,8 @@ use std::collections::hash_map::{Entry, HashMap};
 /// simulator agree on the order.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// The timers, earliest first. An entry is live if its time equals its timer's [`Deadline::queued`]. All other
-    /// entries are stale and are skipped.
+    /// The timers, earliest first. An entry is live if its time equals the [`Deadline::queued`] of its timer in `pending`. Other entries
+    /// are stale, because their timer was cancelled or moved to an earlier time, and are skipped.
     heap: BinaryHeap<Reverse<(Instant, TimerId)>>,
     pending: HashMap<TimerId, Deadline, BuildHasherDefault<IdHasher>>,
 }

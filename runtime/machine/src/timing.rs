@@ -1,7 +1,7 @@
 //! Event durations, for services that report slow operations to their users.
 //!
-//! A service never reads a clock, and all events of a turn share one timestamp. The runtime therefore measures the time
-//! between events and reports it to the service.
+//! A service never reads a clock, and all events of a turn share one timestamp. A service therefore cannot time its own
+//! events. The runtime measures their durations instead, and reports them to `on_event_timed`.
 
 use core::time::Duration;
 

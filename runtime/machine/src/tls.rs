@@ -1,5 +1,5 @@
-//! The facts about TLS that a service can see. The runtime performs handshakes and encrypts, so a service reads and
-//! writes plain bytes.
+//! The TLS information that is available to a service. The runtime performs the handshakes and the encryption, so a
+//! service reads and writes plain bytes.
 
 use crate::event::Identity;
 

@@ -5,7 +5,7 @@ use core::fmt;
 
 /// The maximum number of threads that run [`Work`] in one process. Further work waits for a free thread.
 ///
-/// The bound does not depend on the number of CPUs, because work may wait as well as compute.
+/// The bound does not depend on the number of CPUs, because a closure may spend its time waiting rather than computing.
 pub const WORK_THREADS_MAX: usize = 64;
 
 /// A core stops reading from its connections while this many of its work requests are pending. This back-pressure
@@ -13,8 +13,8 @@ pub const WORK_THREADS_MAX: usize = 64;
 /// the service must stay below this limit, or that input would never be read.
 pub const WORK_PENDING_MAX: usize = 4096;
 
-/// A closure for [`Context::run_blocking`](crate::Context::run_blocking). It owns the data that it needs, and returns
-/// them in its result if the service needs them again.
+/// A closure for [`Context::run_blocking`](crate::Context::run_blocking). The closure owns the data that it uses. If
+/// the service needs that data afterwards, the closure must return the data as part of its result.
 pub struct Work(Box<dyn FnOnce() -> Parcel + Send>);
 
 impl Work {

@@ -28,8 +28,8 @@ struct Series<'a> {
     /// All labels, without braces.
     labels: String,
     entry: &'a Entry,
-    /// The totals since startup, if the distribution covers only a recent window. They are exported instead of the
-    /// window's totals.
+    /// If the histogram holds only recent values, these are the count and the sum of all values since startup. They are
+    /// exported instead of the histogram's own count and sum.
     totals: Option<Totals>,
 }
 
