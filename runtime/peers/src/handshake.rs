@@ -1,5 +1,5 @@
-//! The handshake of a link, in which both ends agree on a protocol version and prove that they know the cluster key. It uses the hellos and
-//! proofs of [`wire::cluster_auth`].
+//! The handshake of a link, in which both ends agree on a protocol version and prove that they know the cluster key. Each end sends a hello
+//! message with a random challenge, followed by a proof. [`wire::cluster_auth`] describes these messages.
 
 use core::ops::RangeInclusive;
 use machine::Input;
@@ -23,7 +23,7 @@ pub(crate) struct Handshake {
     theirs: Option<Hello<'static>>,
 }
 
-/// Returns whether `bytes` begin with a hello that names `system`. The rest of the hello need not have arrived.
+/// Returns whether `bytes` begin with a hello whose system name is `system`. The rest of the hello need not have arrived.
 pub(crate) fn is_hello_for(system: &str, bytes: &[u8]) -> bool {
     // Expect an empty system name, which no real hello has. `read_hello` then refuses `bytes` as soon as the name has arrived, and the
     // refusal contains that name.
@@ -32,7 +32,7 @@ pub(crate) fn is_hello_for(system: &str, bytes: &[u8]) -> bool {
 }
 
 impl Handshake {
-    /// Begins a handshake. The dialler's hello is appended to `output`.
+    /// Begins a handshake. If this end is the dialler, its hello is appended to `output`.
     pub(crate) fn begin(
         end: End,
         purpose: Purpose,
@@ -80,7 +80,7 @@ impl Handshake {
     ) -> Result<Option<(u16, bool)>, String> {
         let ours = self.ours;
         if self.theirs.is_none() {
-            // A newer node is accepted here, because that node decides whether it still supports our version.
+            // Accept a hello with any newer version. The newer node is the one that decides whether it still supports our version.
             let theirs = match link::read_hello(input.bytes(), &Hello { version: u16::MAX, ..ours }) {
                 Outcome::Partial { .. } => return Ok(None),
                 Outcome::Fault(refusal) => return Err(refusal.to_string()),

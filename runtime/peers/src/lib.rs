@@ -1,10 +1,10 @@
-//! Authenticated links between nodes whose addresses change while they run.
+//! Authenticated links between nodes, for clusters in which the set of node addresses changes at run time.
 //!
-//! [`Peers`] is a component that one core of a service owns, like `web::HttpServer`. It keeps a link to each address that the service
-//! names, and accepts links from any node that knows the cluster key. A link is an ordinary connection that carries messages in both
-//! directions, in order, until it goes down. It is identified by its `ConnId`, so the service gets back-pressure from
-//! `Context::writable_bytes` and `Service::on_writable`. A link does not identify the other node, so a service usually sends its identity
-//! in the first message.
+//! [`Peers`] is a component that one core of a service owns, like `web::HttpServer`. It keeps a link to each address
+//! that the service passes to `set_addresses`, and accepts links from any node that knows the cluster key. A link is an
+//! ordinary connection that carries messages in both directions, in order, until it goes down. A link is identified by
+//! its `ConnId`, so the service gets back-pressure from `Context::writable_bytes` and `Service::on_writable`. A link
+//! does not identify the other node, so a service usually sends its identity in the first message.
 //!
 //! A link uses the mutual TLS of the cluster if both ends have enabled it with [`Peers::set_tls`].
 
@@ -23,7 +23,7 @@ use wire::link_tls::LinkTls;
 
 /// The interval at which the service must call [`Peers::tick`].
 pub const TICK: Duration = Duration::from_millis(100);
-/// The maximum number of ticks between two dials of an address that has no link.
+/// While an address has no link, it is dialled at least once in this many ticks.
 pub const REDIAL_TICKS: u64 = DIAL_TIMEOUT_TICKS as u64 + REDIAL_TICKS_MAX as u64;
 /// The maximum length of a message in bytes. A longer message ends the link.
 pub const MESSAGE_MAX: usize = 8 << 20;
@@ -31,7 +31,7 @@ pub const MESSAGE_MAX: usize = 8 << 20;
 /// A link is closed after this many ticks without input. The limit is in ticks, because ticks stop while a process is paused. With a limit
 /// on elapsed time, a node that resumes would close links whose input it has not read yet.
 const SILENT_TICKS_MAX: u32 = 20;
-/// An empty message is sent after this many ticks without output.
+/// After this many ticks without output, an empty message is sent to keep the link alive.
 const KEEP_ALIVE_TICKS: u32 = 5;
 /// The wait before an address is dialled again grows by one tick with each failure, up to this number.
 const REDIAL_TICKS_MAX: u32 = 4;
@@ -51,7 +51,7 @@ pub enum Event<'a> {
     },
     /// A message from the other node.
     Message(&'a [u8]),
-    /// The link was closed, because the other end has another key, is not a compatible node, or has violated the protocol.
+    /// The link was closed, because the other end has a different key, is not a compatible node, or has violated the protocol.
     Refused {
         /// The address that was dialled, or the source address of an accepted connection.
         peer: Address,
@@ -67,10 +67,11 @@ pub struct Peers {
     versions: RangeInclusive<u16>,
     key: Key,
     tls: LinkTls,
-    /// A hash state that has absorbed the secret. Each challenge is the hash of the secret and the number of the handshake.
+    /// A SHA-256 hasher to which the secret has already been added. Each challenge is the hash of the secret and the
+    /// number of the handshake.
     challenges: Sha256,
     handshakes: u64,
-    /// The stall message with its length prefix, if there is one.
+    /// The message that was passed to `with_stall_message`, if any, with its length prefix.
     stall_frame: Option<Box<[u8]>>,
     targets: BTreeMap<(Address, Purpose), Target>,
     links: BTreeMap<ConnId, Link>,
@@ -92,15 +93,17 @@ struct Link {
     /// `None` once the link is up.
     handshake: Option<Box<Handshake>>,
     is_encrypted: bool,
-    /// Whether all handshakes have succeeded. With TLS, this is known only once the first decrypted input has arrived.
+    /// Whether the link's handshake, and its TLS handshake if it has one, have succeeded. With TLS, this is known only
+    /// once the first decrypted input has arrived.
     is_established: bool,
     silent_ticks: u32,
     idle_ticks: u32,
 }
 
 impl Peers {
-    /// Creates the component without links. `versions` are the protocol versions that this node speaks; a release can be rolled out node by
-    /// node if its range includes the version of the previous release. `secret` must be unpredictable, and different on every start.
+    /// Creates the component without links. `versions` are the protocol versions that this node supports. A new release
+    /// can be rolled out node by node if its range includes the version of the previous release. The handshake
+    /// challenges are derived from `secret`, so it must be unpredictable, and different on every start.
     #[must_use]
     pub fn new(system: &'static str, versions: RangeInclusive<u16>, key: Key, secret: &[u8; 32]) -> Self {
         let challenges = Sha256::new_with_prefix(secret);
@@ -137,8 +140,9 @@ impl Peers {
         self.links.get(&link).is_some_and(|link| link.is_encrypted)
     }
 
-    /// Gives an accepted connection back to the service, if none of its input has been consumed. Returns its source address. This lets
-    /// another protocol share the link port.
+    /// Gives an accepted connection back to the service and returns its source address, so that another protocol can
+    /// share the link port. If any input of the connection has already been consumed, this component keeps the
+    /// connection and returns `None`.
     pub fn release(&mut self, conn: ConnId) -> Option<Address> {
         if !self.links.get(&conn)?.handshake.as_ref()?.awaits_hello_of_dialler() {
             return None;
@@ -153,7 +157,7 @@ impl Peers {
         handshake::is_hello_for(self.system, bytes)
     }
 
-    /// Returns the links that this node has dialled to addresses that have since been removed.
+    /// Returns the links that this node has dialled, but whose address has since been removed with `set_addresses`.
     #[must_use]
     pub fn unwanted(&self) -> Vec<ConnId> {
         let is_unwanted = |link: &Link| {
@@ -162,7 +166,7 @@ impl Peers {
         self.links.iter().filter(|(_, link)| is_unwanted(link)).map(|(conn, _)| *conn).collect()
     }
 
-    /// Restarts the silence timeout of a link. Call it when the other node is known to be running.
+    /// Restarts the timeout after which a link without input is closed. Call it when the other node is known to be running.
     pub fn keep_alive(&mut self, link: ConnId) {
         self.links.get_mut(&link).into_iter().for_each(|link| link.silent_ticks = 0);
     }
@@ -196,13 +200,14 @@ impl Peers {
         self.links.contains_key(&conn)
     }
 
-    /// Returns the other end's address, and whether this node has dialled it.
+    /// Returns the other end's address, and whether this node dialled the link (true) or accepted it (false).
     #[must_use]
     pub fn address(&self, link: ConnId) -> Option<(&Address, bool)> {
         self.links.get(&link).map(|link| (&link.address, link.end == End::Dialler))
     }
 
-    /// Returns whether an accepted link is waiting for the dialler's proof. A dialler that has another key closes the link at this point.
+    /// Returns whether an accepted link is waiting for the dialler to prove that it knows the key. A dialler with a
+    /// different key closes the link at this point, so a close in this state suggests a key mismatch.
     #[must_use]
     pub fn awaits_proof(&self, link: ConnId) -> bool {
         self.links
@@ -234,7 +239,8 @@ impl Peers {
                     (link.purpose, link.handshake) = (handshake.purpose(), None);
                     link.is_established = !uses_tls;
                     if uses_tls && link.end == End::Acceptor {
-                        // Send an empty message, so that the dialler resets its backoff as soon as the TLS handshake has succeeded.
+                        // Send an empty message. When the dialler has decrypted it, the dialler knows that the TLS
+                        // handshake has succeeded, and resets its redial backoff.
                         cx.write(conn, &0_u32.to_be_bytes());
                     }
                     if link.purpose == Purpose::Messages {
@@ -276,8 +282,8 @@ impl Peers {
         parts.iter().for_each(|part| cx.write(conn, part));
     }
 
-    /// Ends a link, which is dialled again if its address is still wanted. Also call this when the runtime reports that the connection has
-    /// ended, or that the other end has shut down its write side.
+    /// Closes a link. If this node dialled the link and its address has not been removed, the address is dialled again. Also call this when
+    /// the runtime reports that the connection has ended, or that the other end has shut down its write side.
     pub fn close(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(link) = self.links.remove(&conn) else { return };
         cx.abort(conn);
@@ -295,13 +301,14 @@ impl Peers {
         }
     }
 
-    /// Dials addresses that have no link, keeps idle links alive, and closes silent ones. Returns the links that it has closed.
+    /// Dials addresses that have no link, sends keep-alive messages on idle links, and closes links that have received
+    /// nothing for too long. Returns the closed links.
     pub fn tick(&mut self, cx: &mut impl Context) -> Vec<ConnId> {
         let mut silent = Vec::new();
         for conn in self.links.keys().copied().collect::<Vec<_>>() {
             let link = self.links.get_mut(&conn).expect("the link was just listed");
-            // On a link for stall messages, the dialler sends no keep-alive messages. It still receives those of the acceptor, so it
-            // notices when the link fails.
+            // On a link for stall messages, the dialler sends no keep-alive messages. The acceptor therefore has no silence timeout. The
+            // dialler still receives the acceptor's keep-alive messages, so it notices when the link fails.
             let is_for_stalls = link.purpose == Purpose::Stalls;
             link.silent_ticks += u32::from(!(is_for_stalls && link.end == End::Acceptor));
             link.idle_ticks += u32::from(!(is_for_stalls && link.end == End::Dialler));

@@ -26,7 +26,7 @@ struct Config {
 const USUAL: Config =
     Config { key: "the key of the cluster", versions: 1..=1, host: "node1", tls: LinkTls::Off };
 
-/// Sends its number on each new link, and records all events.
+/// A service that sends its node number on each new link, and records all events.
 struct Node {
     peers: Peers,
     events: Vec<String>,
