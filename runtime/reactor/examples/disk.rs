@@ -2,7 +2,7 @@
 //! `runtime/decisions/log.md` and asserts nothing.
 //!
 //! Each method writes 4 KiB groups at ascending offsets and waits until each group is durable, as a core's log does. A
-//! disk's speed varies over time, so every round runs all methods to keep them comparable.
+//! disk's speed varies over time, so every round runs all methods. Compare results only within a round.
 //!
 //! `cargo run --release -p reactor --example disk -- DIRECTORY [ROUNDS]`
 

@@ -1,5 +1,5 @@
 //! The blob store of a core. Writing a few hundred megabytes takes about a second, so the work runs on a separate
-//! thread, which the first request starts.
+//! thread. That thread is started when the first request arrives.
 
 mod files;
 
@@ -59,7 +59,8 @@ impl BlobStore {
 }
 
 impl Drop for BlobStore {
-    /// Joins the thread, so that nothing is written after another process may have taken over the data directory.
+    /// Waits for the thread to finish. Another process may take over the data directory afterwards, and the thread must
+    /// not still be writing by then.
     fn drop(&mut self) {
         if let Some((sender, thread)) = self.thread.take() {
             drop(sender);

@@ -4,10 +4,10 @@
 //! over this link, so they arrive in order. The accepting node forwards each message to its destination core. Messages
 //! in flight are lost when a link fails. The service is notified, and the link is redialled with exponential backoff.
 //!
-//! A network partition produces no error. Links with data in flight are therefore checked every second ([`liveness`]),
-//! and idle links use TCP keep-alive. There is a second hazard when a failed link is replaced. If different cores
-//! accepted the two links, messages from the old link may be read after messages from the new link. Links are numbered
-//! to detect this ([`link_order`]).
+//! A network partition causes no socket error, so a dead link must be detected actively. Links with data in flight are therefore checked
+//! every second ([`liveness`]), and idle links use TCP keep-alive. Another problem arises when a failed link is replaced. If the old link
+//! and the new link were accepted by different cores, messages from the old link may be read after messages from the new link. Links are
+//! numbered so that such late messages can be dropped ([`link_order`]).
 
 mod connect;
 mod encryption;
@@ -53,19 +53,19 @@ pub(crate) struct Links {
     pub(crate) order: LinkOrder,
     /// Whether the timer for [`liveness`] is set.
     is_watched: bool,
-    /// Whether a message to a node that is not configured has been logged.
+    /// Whether the warning about messages to an unconfigured node has been logged. It is logged only once.
     is_unknown_reported: bool,
     tls_support: MemberSupport,
 }
 
 struct DialledLink {
     node: NodeId,
-    /// `None` once the service has dropped the link.
+    /// The address to dial, or `None` once the service has dropped the link with `set_node_address`.
     target: Option<Target>,
     conn: Option<ConnId>,
     is_up: bool,
-    /// Whether the next handshake includes a link number. The number is sometimes omitted, because nodes that run the
-    /// first release refuse a handshake that has one.
+    /// Whether the next handshake includes a link number (see `link_order`). The number is sometimes omitted, because
+    /// nodes that run the first release refuse a handshake that has one.
     is_numbered: bool,
     failures: u32,
     redial_at: Option<Instant>,
@@ -117,7 +117,8 @@ struct Handshake {
     ours: Hello<'static>,
     /// The link's number, if this core dialled it.
     number: Option<u64>,
-    /// The peer's hello and link number, kept until its proof of the key arrives, or until the TLS handshake ends.
+    /// The peer's hello and link number. The accepting side keeps them until the peer's proof of the key arrives, and
+    /// the dialling side keeps the hello until the TLS handshake ends.
     theirs: Option<(Hello<'static>, Option<u64>)>,
 }
 
@@ -150,8 +151,9 @@ impl Links {
         self.config.as_ref().and_then(|config| config.key.as_ref())
     }
 
-    /// Logs a warning the first time that a message is sent to a node that is not configured. The warning refers to the
-    /// library's API, so it is omitted in programs that are configured through command-line options.
+    /// Logs a warning the first time that a message is sent to a node that is not configured. The warning gives advice
+    /// in terms of the library's API. That advice would not help the user of a program that is configured through
+    /// command-line options, so such programs omit the warning.
     #[cold]
     fn warn_if_unknown(&mut self, node: NodeId) {
         let is_known = self.dialled.iter().any(|link| link.node == node);

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The settings of the runtime and its service. [`RuntimeConfig::new`] provides defaults that need no setup of the
 /// host.
 pub struct RuntimeConfig<C> {
-    /// The name of the system, as it is written to files and links.
+    /// The name of the program or service. It is written to the data files, and sent in the handshake with other nodes.
     pub name: &'static str,
     /// The configuration of the service, the same on every core.
     pub config: C,
@@ -24,8 +24,8 @@ pub struct RuntimeConfig<C> {
     /// The CPUs to run on, as numbered by the kernel. Each gets one thread. If empty,
     /// [`default_cores`](crate::default_cores) is used.
     pub cores: Vec<usize>,
-    /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel. If
-    /// `cores` is empty, a thread is unpinned while other threads compete for its CPU.
+    /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel. If this is
+    /// true and `cores` is empty, the runtime temporarily unpins a thread while other threads compete for its CPU.
     pub pinned: bool,
     /// The seed of all random numbers. By default it comes from the operating system.
     pub seed: u64,
@@ -46,10 +46,10 @@ pub struct RuntimeConfig<C> {
     /// Whether SIGUSR2 starts a new process of this program that takes over. State that the service does not export is
     /// lost, so enable this only for services that implement `on_upgrade`.
     pub hot_upgrade: bool,
-    /// Reloads the configuration on SIGHUP or at a service's request. If this is `None` and the program has no
-    /// TLS certificates to reload, SIGHUP terminates it.
+    /// Reloads the configuration on SIGHUP or at a service's request. If this is `None` and the program has no TLS
+    /// certificates to reload, SIGHUP terminates the program.
     pub reload: Option<ReloadFn<C>>,
-    /// The other nodes, for a system that runs on several.
+    /// The cluster configuration, or `None` if the service runs on a single node.
     pub cluster: Option<ClusterConfig>,
     /// Limits on the buffers and queues of each core.
     pub limits: Limits,
@@ -63,11 +63,11 @@ pub struct RuntimeConfig<C> {
     /// `on_shutdown` is not called a second time.
     pub upgrade_timeout: Option<Duration>,
     /// If true, the run fails when a service has not completed its shutdown by the deadline. If false, the service is
-    /// simply stopped, which suits services that wait for their clients to disconnect.
+    /// stopped at the deadline without an error. That suits services that wait for their clients to disconnect.
     pub must_complete: bool,
     /// How long an idle core spins before it sleeps.
     pub spin: Duration,
-    /// An event or a step of a turn that takes longer than this is counted as a stall and causes a warning.
+    /// If one event, or one phase of the event loop, takes longer than this, it is counted as a stall and causes a warning.
     pub stall_threshold: Duration,
     /// Receives warnings. The default prints them to standard error.
     pub warn: fn(&str),
@@ -157,9 +157,8 @@ pub struct Limits {
     /// nothing for this long, the connection is reset. A client that keeps reading at least 16 KiB per second receives
     /// everything.
     pub flush: Duration,
-    /// The idle time after which an accepted connection is probed with TCP keep-alive. If the client answers no probe
-    /// within a second period of the same length, it is disconnected. The minimum is one second, and zero disables the
-    /// probes.
+    /// The idle time after which an accepted connection is probed with TCP keep-alive. If the client then answers no probe for the same
+    /// length of time again, it is disconnected. The minimum is one second, and zero disables the probes.
     pub keepalive: Duration,
     /// The number of receive buffers, a power of two. While all are in use, sockets are not read.
     pub buffers: u16,

@@ -1,7 +1,7 @@
 //! The connections of a core: accepted and dialled sockets, and the pipes of child processes.
 //!
-//! The service is finished with a connection when it closes it, but the kernel may still have requests in flight. The
-//! connection keeps its table slot until the last one completes, so that no memory referenced by a request is freed.
+//! When the service closes a connection, the kernel may still have io_uring requests for that connection in flight. The connection keeps
+//! its table slot until the last request completes, so that no memory that a request refers to is freed.
 
 mod backpressure;
 mod closing;
@@ -45,7 +45,8 @@ pub(crate) struct Connections {
     pub(crate) dirty: Vec<ConnId>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
-    /// Dead connections whose socket goes to another core instead of being closed, each with its peer's address.
+    /// Connections that have ended on this core, and whose socket will be moved to another core instead of being
+    /// closed. The value is the destination core and the peer's address.
     moving: BTreeMap<ConnId, (CoreId, Address)>,
     /// The time at which the current batch of sends was started. The batch's results are collected in `send_results`.
     flushed_at: Instant,
@@ -117,7 +118,8 @@ impl Connections {
         })
     }
 
-    /// Encodes `bytes` for a caller that writes directly to the socket. With TLS, the caller must write the returned records in
+    /// Prepares `bytes` for a caller that writes directly to the socket. On a plain connection, it returns a copy of
+    /// the bytes. With TLS, it returns encrypted records. In that case, the caller must write the returned records in
     /// order, and nothing else may be sent on the connection.
     pub(crate) fn encode_for_socket(&mut self, id: ConnId, bytes: &[u8]) -> Option<Vec<u8>> {
         let Some(tls) = &mut self.usable(id)?.tls else { return Some(bytes.to_vec()) };

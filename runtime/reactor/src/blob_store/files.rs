@@ -10,7 +10,7 @@ use std::path::PathBuf;
 pub(super) struct BlobFiles {
     data: PathBuf,
     folder: PathBuf,
-    /// This core's temporary file. It is renamed to the blob's key once it is complete.
+    /// This core's temporary file. A blob is written to this file first, and the file is then renamed to the blob's key.
     draft: PathBuf,
 }
 

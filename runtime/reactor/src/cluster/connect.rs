@@ -45,8 +45,8 @@ impl<M: Message> CoreContext<M> {
         true
     }
 
-    /// Adds, redirects or drops the link to a node. A dropped link keeps its entry in `dialled`, because
-    /// `Role::Dialled` refers to those entries by index.
+    /// Adds a link to a node, changes the link's address, or drops the link if `address` is `None`. A dropped link
+    /// keeps its entry in `dialled`, because `Role::Dialled` refers to those entries by index.
     pub(crate) fn set_link_address(&mut self, node: NodeId, address: Option<Address>) {
         if self.links.config.is_none() || node == self.shard.node {
             return;
@@ -139,7 +139,8 @@ impl<M: Message> CoreContext<M> {
         let link = &mut self.links.dialled[index];
         link.conn = None;
         let wait = REDIAL_FIRST.saturating_mul(1 << link.failures.min(10)).min(REDIAL_MAX);
-        // An untrusted link is refused until the operator intervenes, so redial it at the maximum interval.
+        // `Untrusted` means that the handshake was refused, for example because of a wrong key. Such a link keeps
+        // failing until the operator intervenes, so redial it at the maximum interval.
         let wait = if reason == DisconnectReason::Untrusted { REDIAL_MAX } else { wait };
         link.failures += 1;
         link.redial_at = Some(self.now.at + wait);

@@ -1,4 +1,4 @@
-//! Switches a link to mutual TLS after its handshake, if both nodes have [offered](wire::link_tls) that.
+//! Switches a link to mutual TLS after the link handshake, if both nodes have [offered TLS](wire::link_tls).
 
 use super::{Handshake, Role};
 use crate::context::CoreContext;
@@ -6,7 +6,7 @@ use machine::{ConnId, Message, Metrics};
 use wire::link_tls::LinkTls;
 
 impl<M> CoreContext<M> {
-    /// Returns the mode for new links.
+    /// Returns the TLS mode for new links.
     pub(super) fn link_tls(&self) -> LinkTls {
         self.links.tls_support.effective(self.handshakes.link_tls())
     }

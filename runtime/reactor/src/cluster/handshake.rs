@@ -1,6 +1,6 @@
-//! The link handshake. Each end sends its system name and node ID. If the cluster has a key, each end then proves that
-//! it knows the key before anything else is read. See [`wire::cluster_auth`] for the messages and why they are
-//! sufficient.
+//! The link handshake. Each end sends a hello message with its system name and node ID. If the cluster has a key, each
+//! end then proves that it knows the key before anything else is read. See [`wire::cluster_auth`] for the messages and
+//! why they are sufficient.
 
 use super::{Handshake, Role, Target};
 use crate::context::CoreContext;
@@ -27,9 +27,9 @@ impl<M: Message> CoreContext<M> {
         Handshake { ours: Hello { system, version, node, core, challenge }, number, theirs: None }
     }
 
-    /// Handles the dialling side. It reads the acceptor's hello. If the cluster has a key, it then verifies the
-    /// acceptor's proof and sends our proof. The link is then up, unless it still needs a TLS handshake. Returns the
-    /// number of bytes consumed.
+    /// Handles the handshake on the dialling side. Reads the acceptor's hello and, if the cluster has a key, verifies
+    /// the acceptor's proof and sends our proof. The link is then up, unless it still needs a TLS handshake. Returns
+    /// the number of bytes consumed.
     pub(super) fn read_acceptor(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Dialled(index, handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (index, ours) = (*index, handshake.ours);
@@ -70,8 +70,8 @@ impl<M: Message> CoreContext<M> {
         Ok(consumed)
     }
 
-    /// Handles the accepting side. It reads and answers the dialler's hello. If the cluster has a key, it then verifies
-    /// the dialler's proof. Returns the number of bytes consumed.
+    /// Handles the handshake on the accepting side. Reads and answers the dialler's hello and, if the cluster has a
+    /// key, verifies the dialler's proof. Returns the number of bytes consumed.
     pub(super) fn read_dialler(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Accepting(handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (ours, known) = (handshake.ours, handshake.theirs);

@@ -1,5 +1,6 @@
-//! Ordering of successive links. The dialling core gives its links increasing numbers. Once the destination core has
-//! received a message over a newer link, it drops messages from older links, so they cannot arrive out of order.
+//! Keeps messages in order when a failed link is replaced by a new link. The dialling core gives its links increasing
+//! numbers. Once the destination core has received a message over a newer link, it drops messages from older links, so
+//! they cannot arrive out of order.
 //!
 //! Numbers are derived from the wall clock, so a restarted process uses higher numbers than its predecessor. If the
 //! clock was set back in between, the new link would look like an old one, and its messages would be dropped. The
@@ -10,9 +11,9 @@ use machine::{DisconnectReason, Instant, Peer, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long older links are still ignored after the newest link's last message. Messages of an old link arrive after
-/// those of a new link only if the core that reads the old link lags behind the other cores. A core rarely lags this
-/// long.
+/// Messages from older links are dropped until the newest link has delivered nothing for this long. Messages of an old
+/// link arrive after those of a new link only if the core that reads the old link lags behind the other cores. A core
+/// rarely lags this long.
 const REMEMBER_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -43,8 +44,8 @@ impl LinkOrder {
 }
 
 /// Whether the next handshake should include a link number. A node that closes the connection during a numbered
-/// handshake may be running the first release, which refuses numbers. In that case attempts alternate between numbered
-/// and unnumbered handshakes.
+/// handshake may be running the first release, which refuses numbers. The next attempt then omits the number, and
+/// further failed attempts alternate between numbered and unnumbered handshakes.
 pub(super) fn is_next_numbered(was_numbered: bool, was_up: bool, ended: DisconnectReason) -> bool {
     was_up || !was_numbered || !matches!(ended, DisconnectReason::Reset | DisconnectReason::Closed)
 }

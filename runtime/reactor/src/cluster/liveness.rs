@@ -1,8 +1,8 @@
 //! Detects links whose peer has disappeared without closing the connection.
 //!
-//! `TCP_USER_TIMEOUT` is unsuitable, because it also counts the time that the peer's window is closed. It would end a
-//! link to a live node whose cores are temporarily not reading. Instead, while data is in flight, we look up the time
-//! of the peer's last acknowledgement once a second.
+//! `TCP_USER_TIMEOUT` is unsuitable, because it also counts the time during which the peer's TCP receive window is full
+//! (closed). That option would end a link to a live node whose cores are temporarily not reading. Instead, while data
+//! is in flight, this module checks once a second how long ago the peer last acknowledged anything.
 
 use crate::connections::tcp_info;
 use crate::context::CoreContext;
@@ -12,8 +12,8 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A link is closed after this many consecutive checks that find no recent acknowledgement. The resulting delay
-/// tolerates a machine that is swapping, but still detects a failure before users give up waiting.
+/// A link is closed after this many consecutive checks that find no recent acknowledgement. The resulting delay is long
+/// enough to tolerate a machine that is swapping, but short enough to detect a failure before users give up waiting.
 const SILENT_MAX: u32 = 3;
 /// The limit that applies instead of `SILENT_MAX` while the peer's TCP window is closed. A live peer then acknowledges
 /// only the kernel's window probes. They are sent at increasing intervals, so a much longer silence is normal.

@@ -2,8 +2,9 @@
 //! paused it, and no connection is read while too much data is queued for another core, the disk or the thread pool.
 //!
 //! A client that half-closes its connection and keeps reading needs care. io_uring adds POLLRDHUP to every poll (see
-//! IO_POLL_UNMASK in Linux's io_uring/poll.c), so after the client's FIN every one-shot poll completes immediately. We
-//! then switch to a multishot poll, which completes once per change.
+//! IO_POLL_UNMASK in Linux's io_uring/poll.c), so after the client's FIN, every one-shot poll for writability completes
+//! immediately, even if the send buffer is still full. Repeating that poll would be a busy loop. The connection
+//! therefore switches to a multishot poll, which completes only when the socket's state changes.
 //!
 //! A connection that is paused or has received a FIN has no receive request that could report an error. Such a
 //! connection is polled for errors instead.
@@ -101,7 +102,8 @@ impl<S: Service> Core<S> {
     pub(crate) fn deliver_resumed(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         match conn.delivery {
-            // The connection was paused and resumed again, and an earlier event has already delivered the input.
+            // The connection was paused and resumed more than once, so several `Resumed` events were queued. An earlier
+            // event has already delivered the input.
             Delivery::Running => return,
             Delivery::Resuming => conn.delivery = Delivery::Running,
             Delivery::Paused => {}

@@ -3,8 +3,8 @@
 //! [`Closing`] makes the decisions, and this module makes the system calls.
 //!
 //! The local kernel may hold a hundred kilobytes or more of output that it has not sent yet, because the peer's window
-//! is full. A reset, or the exit of a container, destroys that data. Output therefore counts as delivered only once it
-//! is acknowledged.
+//! is full. A reset, or the exit of a container, destroys that data. Output therefore counts as delivered only once the
+//! peer has acknowledged it.
 
 use super::connection::{Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
@@ -47,8 +47,8 @@ impl<M> CoreContext<M> {
             conn.write_half = WriteHalf::Closed;
             shut_down_write(conn.raw());
         }
-        // Once both sides have sent a FIN, the kernel can deliver the rest by itself. We cannot rely on that during
-        // shutdown, because the network namespace may disappear with the process.
+        // Once both sides have sent a FIN, the socket can be closed, and the kernel delivers the remaining output by
+        // itself. We cannot rely on that during shutdown, because the network namespace may disappear with the process.
         let kernel_can_finish = conn.read_half != ReadHalf::Open && !self.lifecycle.is_shutting_down();
         if conn.kind == Kind::Pipe || kernel_can_finish {
             return self.kill(id);
@@ -112,14 +112,15 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Ends a disconnected connection and returns the owner to notify, or `None` if the owner has already closed it.
+    /// Ends a connection that `disconnect` has marked as failed, and returns the owner to notify, or `None` if the
+    /// owner has already closed it.
     pub(crate) fn take_disconnected(&mut self, id: ConnId) -> Option<Owner> {
         let owner = self.connections.table.get(id.0).filter(|conn| conn.is_known())?.owner;
         self.kill(id);
         Some(owner)
     }
 
-    /// Ends a connection at once if its owner has not closed it.
+    /// Ends a connection at once. Does nothing if its owner has already closed it, so that a graceful close can finish.
     pub(crate) fn abort_known(&mut self, id: ConnId) {
         if self.connections.table.get(id.0).is_some_and(super::Connection::is_known) {
             self.kill(id);
@@ -127,8 +128,8 @@ impl<M> CoreContext<M> {
     }
 
     /// Starts moving a connection to the core `to`. Returns false if the connection has ended or uses TLS. The socket
-    /// is passed on only when the kernel has completed all its requests, because a pending receive on this core could
-    /// otherwise consume input that is meant for `to`.
+    /// is passed on only when the kernel has completed all pending requests for the socket, because a pending receive
+    /// on this core could otherwise consume input that is meant for `to`.
     pub(crate) fn begin_move(&mut self, id: ConnId, from: &Address, to: CoreId) -> bool {
         let is_movable = self.connections.usable(id).is_some_and(|conn| conn.tls.is_none());
         if is_movable {
@@ -142,8 +143,8 @@ impl<M> CoreContext<M> {
         self.end(id, Ending::GivenUp);
     }
 
-    /// Ends a connection, with a reset unless the close is orderly. Its slot is freed once the kernel has completed all
-    /// its requests.
+    /// Ends a connection, with a reset unless the close is orderly. The connection's slot is freed once the kernel has
+    /// completed all pending requests for it.
     fn end(&mut self, id: ConnId, how: Ending) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         if conn.is_dead() {
