@@ -4,9 +4,10 @@
     _dht_replication_measure.py speed target/release/dht
     _dht_replication_measure.py join target/release/dht [--keys N]
 
-speed  Compares reads on three nodes with reads on a single node, and measures idle nodes. All servers share one CPU,
-       and 50 connections use another. The servers are measured in turn, and each cell shows the ratio of two medians,
-       followed by both. The CPU time of a cluster is the sum over its three processes.
+speed  Compares reads on three nodes with reads on a single node, and measures the CPU usage of idle nodes. For the
+       reads, all servers share one CPU, and a client with 50 connections runs on another CPU. The cluster and the
+       single node are measured in turn. Each cell shows the ratio of their medians, followed by the two medians. The
+       CPU time of a cluster is the sum over its three processes.
 join   Fills three nodes, and then adds a fourth while clients overwrite random keys. Fails if there is an election.
 
 The machine must be otherwise idle. The data are in TMPDIR, which should be on a real disk.
@@ -31,7 +32,7 @@ from _server import resident
 
 SET = "SET key:__rand_int__ xxx"
 GET = "GET key:__rand_int__"
-# The number of requests in one run, by depth.
+# For each pipeline depth, the number of requests in one run.
 REQUESTS = {1: 50_000, 16: 600_000}
 FILL_REQUESTS = 160_000
 IDLE_SECONDS = 5
@@ -51,7 +52,7 @@ class Rates(NamedTuple):
 
 @contextlib.contextmanager
 def on_first_cpu() -> Iterator[None]:
-    """Pins the processes that are started during the block."""
+    """Pins the processes that are started inside the `with` block to the first CPU."""
     os.sched_setaffinity(0, CPUS[:1])
     yield
     os.sched_setaffinity(0, CPUS)

@@ -1,8 +1,12 @@
 """Extracts the commands and their expected output from a Markdown page.
 
-Commands are the lines of an `sh` block, and the lines that start with `$ ` in any other block. A block whose first line
-is a comment with a file name defines that file, as does the output shown for `$ cat FILE`. `<!-- not run: REASON -->`
-before a block skips it, and `<!-- copy of PATH -->` declares it to be a copy of that file in the repository.
+In an `sh` code block, every line is a command. In any other block, only the lines that start with `$ ` are commands.
+
+A page can also define files. If the first line of a block is a comment with a file name, the block is the content of
+that file. Likewise, the output shown for `$ cat FILE` is the content of FILE.
+
+A block is skipped if `<!-- not run: REASON -->` precedes it. The marker `<!-- copy of PATH -->` declares that the next
+block is a copy of the file at PATH in the repository.
 """
 
 from __future__ import annotations
@@ -86,7 +90,10 @@ def shown_files(found: list[Command]) -> dict[str, str]:
 
 
 def matches(shown: str, printed: str) -> bool:
-    """Returns whether `printed` starts with `shown`. Log output may follow if the line has no trailing newline."""
+    """Returns whether the actual line `printed` starts with the line `shown` on the page.
+
+    Only the start is compared, because log output can follow on the same line if the output has no trailing newline.
+    """
     return re.match(r"\s+".join(map(pattern, shown.split())) + r"(?:(?<!\w)|(?!\w))", printed.strip()) is not None
 
 

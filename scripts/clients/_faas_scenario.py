@@ -25,8 +25,9 @@ STAGE_TASKS_MIN = 500
 def square(brakes, stage_tasks, number):
     """Returns the square, the attempt, and a random token that distinguishes this run from any other run of the task.
 
-    The tasks are divided into stages, one for each kill and a final one. A task is slow while its stage has a file in
-    `brakes`. The tasks therefore cannot run out while the cluster recovers, however fast the machine is.
+    The tasks are divided into stages: one for each kill, and a final stage. While the directory `brakes` contains a
+    file named after a task's stage, the task waits for up to half a second. The file is deleted only when the cluster
+    has recovered from the previous stage's kill. This keeps even a fast machine from finishing all tasks too early.
     """
     deadline = time.monotonic() + 0.5
     while os.path.exists(f"{brakes}/{number // stage_tasks}") and time.monotonic() < deadline:
@@ -61,7 +62,7 @@ def kill_during_stage(cluster, kill, stage_tasks, mapping):
 
 
 def in_background(function):
-    """Like an executor, but an interrupted script does not wait for the thread."""
+    """Runs `function` in a thread and returns a future. Unlike an executor's thread, it does not delay the exit."""
     future = concurrent.futures.Future()
 
     def run():
@@ -75,7 +76,11 @@ def in_background(function):
 
 
 def check(cluster, count, results):
-    """A second commit would increase the store's counter, and would replace the token that `map` has returned."""
+    """Checks that each task has exactly one result, and that the result is correct.
+
+    If a task had committed a second result, the store's `completed` counter would be too high, and the stored token
+    would differ from the token that `map` returned.
+    """
     assert [result[0] for result in results] == [number * number for number in range(count)], "a result is wrong"
     for service in cluster.services:
         with ringwise.Client(service.keys["http"]) as client:
@@ -131,7 +136,7 @@ def main():
     options = parse_options()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     folder = Path(tempfile.mkdtemp(prefix="faas-cluster-"))
-    # If root runs the scenario, functions run as other users.
+    # If root runs the scenario, functions run as other users, who must be able to enter this directory.
     folder.chmod(0o711)
     status = 0
     try:

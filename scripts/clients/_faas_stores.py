@@ -1,7 +1,7 @@
-"""Lets the tests of faas run with the store that RINGWISE_FAAS_STORE names: `log`, `redis` or `dht`.
+"""Lets the tests of faas run with the store that is selected by RINGWISE_FAAS_STORE: `log`, `redis` or `dht`.
 
-One server is started for all tests of a process, and each service gets its own key prefix. RINGWISE_REDIS names a program
-to use instead of redis-server. `dht` must be in the same directory as `faas`.
+With `redis` or `dht`, all tests of a process share one server, and each service gets its own key prefix. Set
+RINGWISE_REDIS to use another program instead of redis-server. `dht` must be in the same directory as `faas`.
 """
 
 import atexit
@@ -39,7 +39,8 @@ def server_address(faas):
 def replace_store(store, faas):
     """Returns the value of `--store` to use instead of `store`, for the program `faas`.
 
-    `memory` becomes a new, empty store, and `log:DIR` the same store for the same directory. Other values are kept.
+    `memory` is replaced by a new, empty store. `log:DIR` is replaced by a store that depends only on DIR, so a service
+    that restarts with the same DIR finds its data again. Other values are returned unchanged.
     """
     if STORE == "log" and store == "memory":
         return f"log:{new_folder()}"

@@ -9,12 +9,14 @@ from _namespaces import host, inside
 from _ports import claim
 from _replicas import FIRST_THREE, Cluster, Processes, appending, ask, until
 
-# Shorter gaps between writes are not reported. If a round has no reported gap, this value is used as its result.
+# loadgen does not report gaps between writes that are shorter than this. If it reports no gap for a round, this value
+# is used as the round's result.
 GAP_SECONDS_MIN = 0.003
 LOAD = f"--sentinel mymaster --rate 2k --timeout 100ms --outage {GAP_SECONDS_MIN * 1000:.0f}ms"
 # The fault lasts this much longer than the election, so that the clients find the new leader first.
 LINGER_SECONDS = 0.4
-# A rewrite of the append-only file would run in another process, whose CPU time is not counted.
+# Automatic rewrites of the append-only file are disabled, because they run in a child process, whose CPU time would not
+# be counted.
 VALKEY_OPTIONS = (
     "--appendonly yes --appendfsync always --auto-aof-rewrite-percentage 0 "
     "--repl-diskless-sync-delay 0 --protected-mode no"
@@ -29,7 +31,7 @@ sentinel failover-timeout mymaster {failover_timeout_ms}
 
 
 class Valkey(Processes):
-    """A server and a Sentinel on each machine, with the methods of `Cluster` that a round needs."""
+    """A Valkey server and a Sentinel on each of three machines. `outages` can use it in place of a `Cluster`."""
 
     def __init__(self, program: str, down_after_ms: int = 1000, has_namespaces: bool = False):
         self.program = program
@@ -58,7 +60,7 @@ class Valkey(Processes):
         self.spawn(node, command + ([] if node == self.primary else ["--replicaof", *self.addresses[self.primary]]))
 
     def leader(self, among: list[int]) -> int:
-        """Waits until the Sentinels of these machines agree on one of them."""
+        """Waits until the Sentinels of the machines `among` agree on a primary among those machines, and returns it."""
 
         def find() -> int | None:
             words = ["SENTINEL", "get-master-addr-by-name", "mymaster"]
@@ -82,7 +84,8 @@ class Valkey(Processes):
     def settle(self) -> int:
         def is_settled() -> bool:
             primary = self.leader(FIRST_THREE)
-            # The Sentinels would demote the old primary only after several seconds, in which it would lose more writes.
+            # Demote the old primary at once. The Sentinels would take several seconds to do so. Until then, the old
+            # primary would accept more writes, which would be lost.
             for node in set(FIRST_THREE) - {primary}:
                 if ask(self.addresses[node], "ROLE")[0] == b"master":
                     ask(self.addresses[node], "REPLICAOF", *self.addresses[primary])
@@ -103,7 +106,11 @@ def stopped_by(number: int) -> Callable:
 
 
 def outages(servers: Cluster | Valkey, fault: Callable, rounds: int, loadgen: str) -> tuple[list[float], dict]:
-    """Returns each round's longest gap between acknowledged writes in seconds, sorted, and the report of loadgen."""
+    """Applies `fault` to the leader once per round, while loadgen writes.
+
+    Returns a sorted list and the report of loadgen. For each round, the list has the longest gap between acknowledged
+    writes, in seconds.
+    """
     sentinels = servers.sentinels if isinstance(servers, Valkey) else servers.addresses
     periods = []
     with appending(loadgen, ["{}:{}".format(*address) for address in sentinels.values()], LOAD) as report:

@@ -1,6 +1,7 @@
 """Requests of FCALL and FUNCTION for compare_redis.py.
 
-Redis lists libraries and functions in no particular order, so at most one of each is loaded.
+Redis lists libraries and functions in no particular order, so the requests load at most one library, which has one
+function.
 """
 
 from _request_family import Family

@@ -2,7 +2,8 @@
 
 from _request_family import Family
 
-# Centres of groups of members. They include the edges of the grid, where neighbouring cells wrap around.
+# Members are scattered around these points. Some points lie at the edges of the geohash grid, where neighbouring cells
+# wrap around.
 REGIONS = [(13.4, 38.1), (0, 0), (179.9, -20), (-179.9, 70), (100, 84), (-60, -84)]
 EDGES = [(b"180", b"85.05112878"), (b"-180", b"-85.05112878"), (b"180.001", b"0"), (b"0", b"-86"), (b"inf", b"0")]
 UNITS = {"M": 1, "KM": 1000, "FT": 0.3048, "MI": 1609.34}

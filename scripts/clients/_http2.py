@@ -111,7 +111,7 @@ class ManualReplica:
         self.selector.register(self.listener, selectors.EVENT_READ)
 
     def accept(self):
-        """Returns the next connection that has data, which skips health checks."""
+        """Returns the next connection on which data arrives. Health checks send no data, so they are skipped."""
         while events := self.selector.select(PATIENCE_SECONDS):
             ready = events[0][0].fileobj
             if ready is self.listener:
@@ -132,7 +132,7 @@ class ManualReplica:
         return peer
 
     def respond(self, status=200, rest="Content-Length: 0\r\n\r\n", after=b"\r\n\r\n"):
-        """Answers one HTTP/1.1 request, and returns it in lower case."""
+        """Answers one HTTP/1.1 request, and returns the request in lower case."""
         with self.accept() as connection:
             request = read_until(connection, after)
             connection.sendall(f"HTTP/1.1 {status} X\r\nConnection: close\r\n{rest}".encode())

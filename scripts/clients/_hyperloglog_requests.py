@@ -1,6 +1,7 @@
 """Requests on HyperLogLogs for compare_redis.py.
 
-A HyperLogLog is stored as a string, so its bytes are compared after each episode.
+A HyperLogLog is stored as a string. Its bytes are therefore compared along with all other strings after each episode
+(a sequence of generated requests).
 """
 
 from _request_family import Family
@@ -48,7 +49,7 @@ FAMILY = Family(
         "pfcount": lambda m: m.keys(m.one(1, 4)),
         "pfmerge": lambda m: m.keys(4),
         "pfdebug": lambda m: [m.one(*["ENCODING", "DECODE"] * 3, "TODENSE", "GETREG", "NOSUCH"), m.key()],
-        # The test takes seconds in Redis, so only the arity is compared.
+        # PFSELFTEST takes seconds in Redis, so it is sent with a surplus argument and only the arity error is compared.
         "pfselftest": lambda m: [m.value()],
     },
     create=create,

@@ -33,7 +33,7 @@ class Machine:
         self.program = DHT
         self.processes: dict[str, subprocess.Popen[str]] = {}
         self.addresses: dict[str, str] = {}
-        # Each node has its own address, so that nothing takes its ports while it is down.
+        # Each node has its own IP address, so that no other process takes the node's ports while the node is down.
         self.hosts: dict[str, str] = collections.defaultdict(own_host)
 
     def launch(self, name: str, options: str) -> subprocess.Popen[str]:
@@ -63,7 +63,7 @@ class Machine:
         return f"--key-file key --join {self.addresses[name]}"
 
     def start_three(self) -> None:
-        """Starts the nodes a, b and c. Node a has the key `apples` from before it was replicated."""
+        """Starts the nodes a, b and c. Node a first runs without replication, and stores the key `apples`."""
         self.start("a", "")
         self.client("a").set("apples", 5)
         stop(self.processes["a"])
@@ -101,7 +101,7 @@ class Machine:
             time.sleep(0.05)
 
     def expect_data(self, name: str) -> None:
-        """Checks the node's own copy of the data, by making it the leader."""
+        """Makes the node the leader, so that it reads from its own copy of the data, and checks that copy."""
         self.cluster(name, f"transfer {self.addresses[name]}")
         assert self.client(name).get("apples") == b"5"
 
@@ -129,6 +129,6 @@ def passes(test: Callable[[Machine], None]) -> bool:
 
 
 def run_all(tests: list[Callable[[Machine], None]]) -> None:
-    """Runs the tests concurrently, because they spend most of their time waiting for elections, and exits."""
+    """Runs the tests and exits. They run concurrently, because they spend most of their time waiting for elections."""
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         sys.exit(0 if all(list(pool.map(passes, tests))) else 1)

@@ -1,7 +1,7 @@
-"""Network namespaces that are joined by a bridge, as the machines of a cluster whose links can be cut.
+"""Simulates the machines of a cluster with network namespaces on one bridge, so that a test can cut their connections.
 
-A script first calls `unshared()` of _server.py, so that the bridge is in a namespace of its own. This needs root and
-iproute2. `drop_packets` also needs iptables.
+A script must first call `unshared()` of _server.py, so that the bridge is in a namespace of its own. This module needs
+root and iproute2. `drop_packets` also needs iptables.
 """
 
 import contextlib
@@ -35,7 +35,8 @@ def network(machines: Iterable[int]) -> Iterator[None]:
         ip("link add bridge type bridge")
         stack.callback(ip, "link del dev bridge")
         ip(f"addr add {host(254)}/24 dev bridge")
-        # By default, a bridge takes the lowest address of its ports, which would change when a machine is unplugged.
+        # Give the bridge a fixed MAC address. By default, it takes the lowest MAC address of its ports, which could
+        # change when a machine is unplugged.
         ip("link set dev bridge address 02:00:00:00:00:fe up")
         for machine in machines:
             ip(f"netns add {name(machine)}")
@@ -50,7 +51,7 @@ def network(machines: Iterable[int]) -> Iterator[None]:
 
 
 def set_plugged(machine: int, is_plugged: bool) -> None:
-    """Connects a machine to the bridge, or cuts it off from everything. The machine sees no change in its link."""
+    """Connects a machine to the bridge, or cuts it off from everything. Its network interface stays up either way."""
     ip(f"link set out{machine} {'master bridge' if is_plugged else 'nomaster'}")
 
 

@@ -1,8 +1,9 @@
 """Ports and addresses that stay free for one test, even while its server is down.
 
 The kernel gives ephemeral ports to any process, and our programs pick random ports below 30,240. The ports here lie
-outside both ranges. Concurrent tests claim them with abstract Unix sockets, which the kernel closes when a test exits.
-`free_port` in systems/serve/tests/program/mod.rs makes the same claims.
+outside both ranges. A test claims a port by binding an abstract Unix socket that is named after the port. The kernel
+closes that socket when the test exits.
+`free_port` in systems/serve/tests/program/mod.rs uses the same socket names, so Rust and Python tests do not collide.
 """
 
 import contextlib
@@ -34,6 +35,8 @@ def release(port: int) -> None:
 
 
 def own_host() -> str:
-    """Returns a loopback address that no other test uses. Connections to it come from 127.0.0.1, so they do not occupy
-    its ports either."""
+    """Returns a loopback address that no other test uses.
+
+    Clients do not occupy ports on this address either, because connections to it have the source address 127.0.0.1.
+    """
     return "127.76.{}.{}".format(*divmod(claim(), 256))

@@ -1,6 +1,7 @@
 """Requests of publish/subscribe for compare_redis.py.
 
-These requests have exactly one reply and leave no subscription. compare_pubsub.py compares the others.
+Only requests that get exactly one reply and create no subscription are generated here. compare_pubsub.py covers the
+other requests.
 """
 
 from _request_family import Family

@@ -7,7 +7,10 @@ from collections.abc import Callable
 
 
 class Relay:
-    """Its threads run until the script exits. `rewrite` changes the bytes in both directions."""
+    """A TCP relay whose threads run until the script exits. It applies `rewrite` to the bytes in both directions.
+
+    While `is_holding` is set, new connections are accepted and kept open, but are never forwarded.
+    """
 
     def __init__(self, rewrite: Callable[[bytes], bytes] = bytes):
         self.rewrite = rewrite

@@ -35,7 +35,11 @@ def await_error(replica: Address, text: str) -> None:
 
 
 def contents(address: Address, is_old: bool) -> dict:
-    """Returns all keys and libraries. Redis 6 can only show whether a key has an expiry, and has no libraries."""
+    """Returns all keys and function libraries of a server.
+
+    Set `is_old` for a comparison with Redis 6, which has neither libraries nor PEXPIRETIME. The result then omits the
+    libraries, and only records whether each key has an expiry.
+    """
     found: dict = {}
     with Wire(address) as wire:
         for database in info(address, "keyspace"):
@@ -53,7 +57,11 @@ def contents(address: Address, is_old: bool) -> dict:
 
 
 def check_equal(replica: Address, primary: Address, witness: Address | None = None) -> None:
-    """A key may also equal that of `witness`, a real replica, because Redis does not replicate every detail."""
+    """Checks that the dht at `replica` has the same contents as the Redis at `primary`.
+
+    `witness` is a Redis replica of the same primary. Redis does not replicate every detail, so a key that differs from
+    the primary is accepted if it matches the witness.
+    """
     is_old = isinstance(ask(primary, "PEXPIRETIME", "key"), Error)
     theirs = contents(primary, is_old)
     catch_up(replica, primary)

@@ -1,7 +1,7 @@
 """Runs the nodes of a replicated dht as real processes, and `loadgen append` against them.
 
-Each node listens on its own loopback address, or on its own machine of _namespaces.py. Nodes are identified by the
-number of their machine, which is not the member number that the cluster assigns.
+Each node listens on its own loopback address, or runs in its own network namespace (see _namespaces.py). The test
+chooses the numbers by which this module identifies the nodes. They are not the member numbers that the cluster assigns.
 """
 
 import contextlib
@@ -19,7 +19,7 @@ from _namespaces import host, inside
 from _ports import own_host
 from _resp import Closed, Wire, decoded
 
-# The deadline for any single outcome. Only a failing test waits this long.
+# A test fails if a condition that it waits for is still false after this time.
 WAIT_SECONDS_MAX = 60
 POLL_SECONDS = 0.02
 LOG_LINES_MAX = 25
@@ -161,7 +161,10 @@ class Cluster(Processes):
         return until(find, "a leader")
 
     def settle(self) -> int:
-        """Waits until all members have caught up and the largest odd number of them vote. Returns the leader."""
+        """Waits until all members have caught up and are voters, and returns the leader.
+
+        The number of voters is always odd, so with an even number of members, one member does not vote.
+        """
         committed = self.status_of_leader()["committed"]
 
         def is_settled() -> bool:

@@ -10,9 +10,9 @@ class Family:
     commands: dict[str, Callable]
     # Takes a `Maker` and a key that does not exist. Returns the requests, as lists of words, that create a typical value.
     create: Callable | None = None
-    # `type_name` is the reply of TYPE for such a value. `read` generates the requests that read the whole value. It
-    # takes the key and a connection to the reference server. It returns requests as lists of a command's name and its
-    # arguments.
+    # `type_name` is the reply of TYPE for a value of this family. `read` takes a key and a connection to the reference
+    # server, and returns the requests that read the key's whole value. Each request is a list that holds a command's
+    # name and its arguments.
     type_name: bytes | None = None
     read: Callable | None = None
     # The next four fields are added to the tables of the same names in _requests.py.
@@ -20,9 +20,9 @@ class Family:
     forms: dict[str, str] = dataclasses.field(default_factory=dict)
     alone: list[str] = dataclasses.field(default_factory=list)
     never_spoilt: list[str] = dataclasses.field(default_factory=list)
-    # Further entries of `TABLE` in _allowed.py, each with the commands' names, a function that decides whether a
-    # difference between replies is acceptable, and a reason.
+    # These entries are added to `TABLE` in _allowed.py. Each has three parts: the names of the commands, a function
+    # that decides whether a difference between two replies is acceptable, and the reason for the difference.
     allowed: list[tuple[list[str], Callable, str]] = dataclasses.field(default_factory=list)
-    # Takes a request and the reference's version. Returns false if that version's reply to the request cannot serve as
-    # a reference.
+    # Takes a request and the version of the reference server. Returns false if dht's reply to the request must not be
+    # compared with the reply of that version.
     is_comparable: Callable = lambda request, version: True

@@ -54,9 +54,9 @@ def stream(words):
 
 
 def value(m):
-    """Returns a type and a value."""
+    """Returns the start of a RESTORE payload: the RDB type byte, followed by the encoded value."""
     words = [b"w%d" % number for number in m.random.sample(range(1000), m.one(1, 2, 5, 20))]
-    # These may be empty, have a duplicate, or be too many for a packed collection.
+    # The elements for a plain encoding. The list may be empty, have a duplicate, or be too long for a packed encoding.
     plain = m.one(words, words, words, [], words + words[:1], MANY)
     scores = [0, 1.5, -7, float("inf")] + [float("nan")] * m.chance(0.2)
     numbers = sorted(m.random.sample(range(-500, 500), len(words)))
@@ -96,6 +96,6 @@ def restore(m):
     return [m.key(), times[0], payload(m), *times[1:], *options]
 
 
-# These requests are never corrupted. If ABSTTL were lost, a time in the past would be read as a relative time, and the
-# key would expire a millisecond later.
+# `never_spoilt` keeps the generator from corrupting these requests at random. If a request lost its ABSTTL, a time in
+# the past would be read as a relative time, and the key would expire a millisecond after it was restored.
 FAMILY = Family({"restore": restore}, never_spoilt=["restore"])

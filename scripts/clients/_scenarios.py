@@ -8,8 +8,11 @@ from _server import Server
 
 
 def compare(scenarios, rounds):
-    """Exits with status 1 if a reply differs. `scenarios` has pairs of a function and a scenario. The function takes a
-    server's address, the scenario and the number of the round, and yields each step with its reply."""
+    """Plays each scenario `rounds` times on both servers, and exits with status 1 if a reply differs.
+
+    Each element of `scenarios` is a pair `(run, scenario)`. The function `run` takes a server's address, the scenario
+    and the number of the round. It plays the scenario, and yields each step with its reply.
+    """
     reference = next((each for each in references()[0] if each.version == (7, 4)), None)
     if reference is None:
         print("  SKIPPED: Redis 7.4 is not available")

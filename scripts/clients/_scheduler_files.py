@@ -1,4 +1,7 @@
-"""A cluster of separate scheduler nodes with a client page, run by an ordinary user in one temporary directory."""
+"""Runs a scheduler cluster as an unprivileged user in one temporary directory.
+
+Each node is a separate process. One more process, `scheduler client`, serves the web page.
+"""
 
 import contextlib
 import json
@@ -35,10 +38,10 @@ class Cluster:
         self.ports = [claim() for _ in range(6)]
         self.links = [claim() for _ in range(6)]
         self.processes: dict[int, subprocess.Popen[str]] = {}
-        # The user may be unable to enter the directory of the build.
+        # Copy the program, because the unprivileged user may be unable to enter the build directory.
         self.program = [str(shutil.copy(sys.argv[1], self.home / "scheduler"))]
         if os.getuid() == 0:
-            # Locked memory is limited for each user, so concurrent tests must not share one.
+            # The limit on locked memory applies per user, so concurrent tests must run as different users.
             user = 100_000 + self.ports[PAGE]
             os.chown(self.home, user, user)
             self.program[:0] = ["setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups"]
@@ -107,7 +110,7 @@ class Cluster:
             return bytes(response.read())
 
     def query(self, path: str) -> Any:
-        """Returns the JSON of a route, once the cluster has a leader."""
+        """Returns the JSON response of an API route. Failed requests are retried, as there may be no leader yet."""
         found = []
 
         def has_answered() -> bool:

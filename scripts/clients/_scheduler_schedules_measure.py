@@ -1,6 +1,8 @@
-"""Measures the idle CPU usage of a cluster without and with many schedules. With --due, all of them then occur at once.
+"""Measures the CPU usage of an idle cluster, first without schedules and then with many.
 
-The exit status is 1 if the schedules add 1 % of a CPU or more to all processes together.
+With --due, all schedules are then made due at the same time, to measure how long the runs take to start and to end.
+
+The exit status is 1 if the schedules raise the total CPU usage of the idle processes by 1 % of a CPU or more.
 """
 
 import argparse

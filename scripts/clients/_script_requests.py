@@ -41,7 +41,10 @@ SHAS = [CALL_SHA] * 6 + [CALL_SHA.upper(), b"f" * 40, b"short"]
 
 
 def keys_and_call(m):
-    """The declared keys are the command's first key, no keys, or any keys."""
+    """Returns the number of keys, the declared keys, and the words of a command for the script to call.
+
+    The declared keys are either the command's first key, no keys at all, or random keys.
+    """
     words = m.request_words(m.random.choice(CALLED))
     keys = m.one(words[1:2], words[1:2], [], m.keys())
     return [m.integer() if m.chance(0.04) else b"%d" % len(keys), *keys, *words]
@@ -71,7 +74,8 @@ COMMANDS = {
 
 FAMILY = Family(
     COMMANDS,
-    # The cache of scripts outlives an episode, and episodes alternate between two dht processes.
+    # The script cache survives from one episode (a sequence of requests) to the next. Episodes alternate between two
+    # dht processes, so Redis may have cached a script that the current dht lacks. Always load the script first.
     preceded_by={name: ["script|load", CALL] for name in ("evalsha", "evalsha_ro", "script|exists")},
     # Redis 7.0 has other error messages.
     forms=dict.fromkeys(COMMANDS, "waitaof"),

@@ -9,13 +9,13 @@ WITHOUT_ARGUMENTS = """
 """.split()  # noqa: SIM905
 CONTAINERS = ["acl", "client", "cluster", "config", "function", "latency", "memory", "module", "object", "slowlog"]
 WITH_HELP = ["acl", "client", "cluster", "command", "config", "latency", "memory", "object", "slowlog"]
-# These requests are refused or change nothing. Any other arguments could pause the reference server or make it a
-# replica.
+# These commands must be sent exactly as generated below, so that they are refused or change nothing. With other
+# arguments, they could pause the reference server or make it a replica.
 EXACT = ["acl|setuser", "acl|log", "acl|list", "acl|genpass", "client|pause", "client|tracking", "replicaof", "slaveof"]
 
 ADMINISTRATION = {
     **{name: lambda m: [] for name in [*WITHOUT_ARGUMENTS, *CONTAINERS, *(f"{name}|help" for name in WITH_HELP)]},
-    # These requests change no user. compare_acl.py compares the others.
+    # These ACL requests change no user. compare_acl.py covers the requests that do.
     "acl|deluser": lambda m: [m.one(b"nobody", b"default")],
     "acl|dryrun": lambda m: [m.one(b"nobody", b"default"), m.one("GET", "NOSUCH"), m.key()],
     "acl|genpass": lambda m: [m.one("0", "4097", "abc")],

@@ -4,15 +4,15 @@ from _data_requests import count, counted, only_key, optional
 from _request_family import Family
 from _resp import decoded
 
-# Sizes around the limits of the packed forms, and a size that takes many segments.
+# Sizes around the limits of the packed encodings, and one size at which dht's hash table has many segments.
 LARGE_SIZES = [60, 127, 128, 129, 300, 511, 512, 513, 1500]
 LARGE_SHARE = 0.25
-# The integers at the edges of each width, and words that only look like integers.
+# `EDGES` has the integers at the limits of each integer width. `TEXTS` includes words that only look like integers.
 EDGES = [b"%d" % (sign * 2**bits + step) for bits in (7, 15, 23, 31, 55, 63) for sign in (1, -1) for step in (0, -1)]
 TEXTS = [b"a", b"b", b"", b"\x00\xff\r\n", b"01", b"-0", b"+1", b"m" * 64, b"member:1", b"member:99"]
 # The result of a command such as SUNIONSTORE inherits the order of its source sets. That order is random if Redis
-# stores a source as a hash table. Results are therefore stored only in these keys, so that the order of members can be
-# compared for all other keys.
+# stores a source as a hash table. Results are therefore stored only in the keys listed here, so that the order of
+# members can still be compared for all other keys.
 DESTINATIONS = [b"n", b"{tag}b"]
 
 

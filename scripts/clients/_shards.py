@@ -32,7 +32,10 @@ class ShardedCluster(Cluster):
             self.add(node, next(iter(self.addresses), None), "--shard", name)
 
     def launch(self, node: int, shard: str, *options: object) -> None:
-        """Starts a node, and waits until it serves keys and all nodes know it. The first node joins itself."""
+        """Starts a node, and waits until it serves keys and is known to all other nodes.
+
+        The first node of the cluster is started with its own address in `--join`.
+        """
         self.shards.setdefault(shard, []).append(node)
         self.add(node, next(iter(self.addresses), node), "--shard", shard, *options)
         until(lambda: self.check_running() or self.ask(node, "GET", "absent") is None, f"node {node}")
@@ -69,7 +72,7 @@ class ShardedCluster(Cluster):
             return decoded(wire.ask(*words))
 
     def sharding(self, *words: object, node: int | None = None) -> dict:
-        """Repeats a subcommand on `node`, or on random nodes, until it succeeds, and returns the reply."""
+        """Sends a SHARDING subcommand until it succeeds, and returns the reply. The default is a random node."""
 
         def attempt() -> dict | None:
             self.check_running()
@@ -90,7 +93,7 @@ class ShardedCluster(Cluster):
         until(are_healthy, "all shards to be healthy")
 
     def await_end(self, plan: dict, seconds_max: float = WAIT_SECONDS_MAX) -> dict:
-        """Waits until the operation of a plan has ended, and returns its final status."""
+        """Waits until the operation that carries out `plan` has ended, and returns the operation's final status."""
 
         def ended() -> dict | None:
             last = self.sharding("STATUS")["last_operation"]
@@ -99,7 +102,7 @@ class ShardedCluster(Cluster):
         return until(ended, f"the end of {plan}", seconds_max)
 
     def await_agreement(self) -> None:
-        """Waits until the running nodes have the same map, and each of them sees all leaders and all other nodes."""
+        """Waits until the running nodes have the same slot map, and each sees all leaders and all other nodes."""
 
         def is_complete(status: dict) -> bool:
             members = [member for shard in status["shards"] if shard["leader"] for member in shard["members"]]

@@ -62,8 +62,8 @@ def is_comparable(request, version):
     if b"ALPHA" not in words:
         return True
     if patterns:
-        # Equal weights keep their order only in a list, and only without a limit. The pattern `*` is excluded, because
-        # it can select values that contain NUL bytes.
+        # Elements with equal weights keep their order only if the key is a list and the request has no LIMIT. The
+        # pattern `*` is excluded, because it can select values that contain NUL bytes.
         return key == LIST and b"LIMIT" not in words and b"*" not in patterns
     # Without STORE, Redis compares strings only up to the first NUL byte. Only this family's own keys are known to
     # contain no NUL bytes.
@@ -71,7 +71,7 @@ def is_comparable(request, version):
 
 
 # After Redis has parsed a number that is out of range, SORT fails until another command resets `errno`. This request
-# resets it.
+# resets `errno`, so it is sent before every SORT.
 RESET_ERRNO = ["georadius_ro", b"missing", b"0", b"0", b"0", b"m"]
 
 FAMILY = Family(

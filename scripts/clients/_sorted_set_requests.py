@@ -14,8 +14,8 @@ RARE_SCORES = [b"-0", b"1e19", b"1e23", b"5e-324", b"1.7976931348623157e308", b"
 RARE_SCORES += [b"4611686018427387905", b"12345.6789012", b"1e-7", b"1e309", b"1e-400", b"-nan", b"1\x002", b"\t1"]
 LARGE_SHARE = 0.3
 # The result of a lexicographical range is defined only if all scores are equal. In practice, Redis's result is also
-# deterministic for a set that is stored as a listpack. Each of these keys meets one of the two conditions, and
-# continues to meet it because no request adds members to it.
+# deterministic for a set that is stored as a listpack. Each of the two keys below meets one of these conditions. The
+# generated requests add no members to these keys, so the conditions keep holding.
 EQUAL_SCORES, LISTPACK = b"equal scores", b"listpack"
 
 
@@ -194,7 +194,7 @@ def is_comparable(request, version):
     rest = [word.upper() for word in rest]
     if (name.endswith(("lex", "lexcount")) or b"BYLEX" in rest) and key not in (EQUAL_SCORES, LISTPACK):
         return not any(word.startswith((b"[", b"(")) for word in rest[:2]) and b"LIMIT" not in rest
-    # A negative offset selects nothing from a listpack. For a skip list, Redis 7.4 counts it from the other end.
+    # In Redis 7.4, a negative offset selects nothing from a listpack, but counts from the other end of a skip list.
     offsets = [offset for word, offset in itertools.pairwise(rest) if word == b"LIMIT"]
     return "range" not in name or key == LISTPACK or not any(offset.startswith(b"-") for offset in offsets)
 

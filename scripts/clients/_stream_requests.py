@@ -1,8 +1,9 @@
 """Generates requests on streams for compare_redis.py.
 
-Two servers never agree on the time, so the requests must not depend on it. Entry IDs are given explicitly, unless the
-stream's last ID is in the future and so determines the next ID. A minimum idle time is either zero or far from every
-idle time that occurs. The times in replies are compared with a tolerance.
+Two servers never agree on the time, so the requests must not depend on it. Entry IDs are usually given explicitly. An
+automatic ID is requested only if the stream's last ID is in the future, because the next ID then follows from the last
+one and not from the clock. The min-idle-time argument of a request is either zero or far from the actual idle time of
+every entry. The times in replies are compared with a tolerance.
 """
 
 import re
@@ -200,7 +201,7 @@ def same_but_for_times(theirs, ours, _):
             one, other = flattened(one), flattened(other)
             names = [None, *one]
             if name is None and len(one) in (3, 4) and type(one[-1]) is int:
-                # The time of a pending entry precedes its number of deliveries.
+                # This list describes a pending entry. It ends with an unlabelled time and the number of deliveries.
                 names[len(one) - 2] = b"idle"
             return all(
                 is_same(*each[:2], each[2] if isinstance(each[2], bytes) else None) for each in zip(one, other, names)

@@ -79,7 +79,7 @@ def read_to_end(connection):
 
 
 class ManualClient(contextlib.AbstractContextManager):
-    """A client whose methods return records instead of sending them. The test sends them through `socket`."""
+    """A client whose methods return TLS records instead of sending them. The test sends them through `socket`."""
 
     def __init__(self, at, context):
         self.socket = connect(at)

@@ -47,7 +47,10 @@ class Program(contextlib.ExitStack):
 
 
 class Secrets(contextlib.ExitStack):
-    """A token file, and a certificate in certbot's layout. Its key is world-readable, so only a sandbox protects it."""
+    """A token file, and a certificate in certbot's directory layout.
+
+    The private key is world-readable, so that nothing but a sandbox can keep a process from reading it.
+    """
 
     def __init__(self):
         super().__init__()

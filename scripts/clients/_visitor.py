@@ -1,6 +1,6 @@
 """Checks every route of an application from _applications.py, using common client libraries.
 
-Each function takes the site's URL without a trailing slash. HTTPS requests trust the session's certificate.
+Each function takes the site's URL without a trailing slash. HTTPS requests trust the certificate given to `Visitor`.
 """
 
 import hashlib

@@ -3,8 +3,8 @@
 
     _web_measure.py target/release/loadgen
 
-The server has the first CPU, and loadgen the last. The servers are measured in turn, and each cell is the median of the
-rounds. The machine must be otherwise idle.
+The server runs on the first CPU, and loadgen on the last. The servers are measured in turn, and each cell of the table
+is the median of the rounds. The machine must be otherwise idle.
 """
 
 import argparse
@@ -37,7 +37,7 @@ def load(arguments, port, *options):
 
 
 def measure(arguments, server, options):
-    """Returns the requests per CPU-second, the requests per second and the p99 in milliseconds of a new server."""
+    """Starts a server, and returns its requests per CPU-second, its requests per second and its p99 latency in ms."""
     with Processes() as running:
         port = claim()
         running.spawn(server, ["taskset", "-c", CPUS[0], TARGET / "release" / server, f"127.0.0.1:{port}"])

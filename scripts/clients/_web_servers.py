@@ -1,8 +1,8 @@
 """Runs common web servers on free ports, and counts the requests in their access logs.
 
 `with WebServer("gunicorn sync") as server:` provides `server.url` and, after the load, `server.answered()`. The servers
-handle connections differently: some close after each response, nginx closes after a thousand, and one closes to mark
-the end of the body.
+handle connections differently. Some close the connection after each response, nginx closes it after a thousand
+responses, and the server "until close" closes it to mark the end of the body.
 """
 
 import contextlib

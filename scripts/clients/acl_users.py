@@ -1,4 +1,7 @@
-"""Users of real dht processes: the ACL file, restarts, the other ports, failed logins, and three replicated nodes."""
+"""Tests ACL users with real dht processes.
+
+The tests cover the ACL file, restarts, the ports other than the main one, failed logins, and three replicated nodes.
+"""
 
 import json
 import signal

@@ -1,4 +1,4 @@
-"""Tests that the access log has one line per request, whatever its outcome, and survives rotation.
+"""Tests that the access log has one line per request, whether or not the request succeeds, and survives rotation.
 
 `balancer_access_log.py BALANCER cost` instead measures the cost of logging with wrk. That takes two minutes and needs
 an idle machine.
@@ -21,7 +21,8 @@ from _balancer import Balancer, say, until
 
 GET = b"GET /home HTTP/1.1\r\nHost: a\r\n\r\n"
 AT_ONCE = 20
-# Lines of this length overflow an unread pipe (64 KiB) many times over.
+# One test logs `UNREAD` requests for this path to a pipe that is never read. Their lines are several times larger than
+# the pipe's buffer of 64 KiB.
 LONG_PATH = "/" + "a" * 4000
 UNREAD = 100
 # The standard combined log format, followed by the balancer's own fields.

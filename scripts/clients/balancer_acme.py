@@ -1,4 +1,7 @@
-"""Tests automatic certificates and the redirect to HTTPS against Pebble, in a network namespace without a route out."""
+"""Tests automatic certificates and the redirect to HTTPS.
+
+The certificates come from Pebble, a test ACME server. Everything runs in an isolated network namespace.
+"""
 
 import contextlib
 import email.utils
@@ -19,7 +22,7 @@ ACME = 'acme-email = "admin@shop.example"\nreplicas = 1\n' + demo_replicas()
 SHOP = '[app.shop]\nhost = "shop.example"\n'
 BLOG = '[app.blog]\nhost = "blog.example"\n'
 UNUSUAL = '[app.unusual]\nhost = ["*.wild.example", "127.0.0.1", "own.example"]\n'
-# The number of requests with which Pebble validates a challenge.
+# Pebble sends this many HTTP requests to validate one challenge.
 VALIDATIONS = 3
 
 
@@ -103,7 +106,8 @@ def is_asleep(thread):
 
 def test_renewal_survives_an_outage_and_a_forgotten_account():
     def is_renewed():
-        # An order that was pending in the outage fails once more, so one reload may not be enough.
+        # Reload on every poll. An order that was pending during the outage fails once more, so the retry that the first
+        # reload triggers may not be enough.
         site.reload()
         return site.certificates()["shop.example"]["expires_at"] > time.time() + 3600
 
@@ -113,7 +117,7 @@ def test_renewal_survives_an_outage_and_a_forgotten_account():
             site.reload()
             site.wait_for("valid", "shop.example")
         until(lambda: site.certificates()["shop.example"]["failures"], site.certificates)
-        # This client does not verify, because the old certificate may have expired on a slow machine.
+        # This client does not verify the certificate, because on a slow machine it may already have expired.
         assert ssl.get_server_certificate(("shop.example", 443)) in site.stored("shop.example.pem").read_text()
         with site.pebble():
             until(is_renewed, site.certificates)
@@ -125,12 +129,12 @@ def test_a_reload_retries_a_failing_host_but_a_deploy_does_not():
     site = Site(ACME + SHOP)
     with site.balancer():
         site.wait_for("failed", "shop.example")
-    # After this many failures, the next failure is followed by a delay of several minutes.
+    # Record nine failures, so that the balancer waits for several minutes after the next one.
     progress = site.stored("shop.example.json")
     progress.write_text(json.dumps(json.loads(progress.read_text()) | {"failures": 9, "pause": {"start": 0, "end": 0}}))
     with listen("127.0.0.1", 14000) as listener, site.balancer():
         with listener, listener.accept()[0]:
-            # This reload arrives during an attempt, and must cause another one.
+            # This reload arrives during an attempt to get the certificate, and must cause a further attempt.
             site.reload()
         until(lambda: site.certificates()["shop.example"]["failures"] == 11, site.certificates)
         with site.pebble():
@@ -152,7 +156,7 @@ def test_hot_upgrade_continues_a_pending_order():
         for connection in held:
             with connection:
                 path = connection.recv(4096).split()[1].decode()
-                # The connections are spread over all cores.
+                # Ask on several connections, so that different cores answer. All must give the same answer.
                 [answer] = {get(plain(), path, {"Host": "slow.example"}).text for _ in range(8)}
                 connection.sendall(f"HTTP/1.0 200 OK\r\n\r\n{answer}".encode())
         assert redirect("slow.example", path + "x")
@@ -161,7 +165,7 @@ def test_hot_upgrade_continues_a_pending_order():
 
 
 def test_retry_after_survives_reloads_and_restarts():
-    """Pebble has no rate limits, so the test answers on its port."""
+    """Pebble has no rate limits, so the test itself listens on Pebble's port and responds with status 429."""
     for header in ["7200", email.utils.formatdate(time.time() + 7200, usegmt=True)]:
         site = Site(ACME + SHOP)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -178,7 +182,7 @@ def test_retry_after_survives_reloads_and_restarts():
                 assert site.certificates() == before
 
 
-def test_silent_authority_delays_no_shutdown_and_the_attempt_counts():
+def test_unresponsive_authority_does_not_delay_shutdown_and_the_attempt_counts_as_failed():
     site = Site(ACME + SHOP)
     with listen("127.0.0.1", 14000) as listener:
         with site.balancer():

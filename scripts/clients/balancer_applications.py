@@ -1,6 +1,7 @@
 """Tests unmodified web applications behind a balancer with a one- or two-line configuration.
 
-Every route of each application is checked twice: with two static replicas, and with two that the balancer starts.
+Every route of each application is checked twice: first with two replicas that the test starts and lists by address, and
+then with two replicas that the balancer starts.
 """
 
 import sys

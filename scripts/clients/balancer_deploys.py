@@ -1,6 +1,6 @@
-"""Several applications behind one balancer: routing, configuration errors, deploys, rollbacks, output and restarts.
+"""Tests several applications behind one balancer: routing, configuration errors, deploys, rollbacks, logs and restarts.
 
-With `--full` after the program's path, the campaign performs 50 deploys and rollbacks under load instead of 6.
+With `--full` after the program's path, the last test performs 50 deploys and rollbacks under load instead of 6.
 """
 
 import collections
@@ -75,7 +75,7 @@ SHOP = '[app.shop]\nhost = "shop.example"\n'
 
 
 class Site:
-    """A folder with a configuration file and releases, to one of which the link `current` points."""
+    """A folder with a configuration file and a directory per release. The symlink `current` points to one release."""
 
     def __init__(self, folder):
         self.folder = pathlib.Path(folder)
@@ -133,7 +133,10 @@ def new_site(sections):
 
 @contextlib.contextmanager
 def load(balancer):
-    """Sends POST requests, which the balancer cannot retry, and counts the releases and errors in the responses."""
+    """Sends POST requests, which the balancer cannot retry, for the duration of the block.
+
+    Yields a list that gets one entry per request: the name of the release that answered, or the error.
+    """
     outcomes = []
     done = threading.Event()
 
@@ -325,7 +328,10 @@ def test_hot_upgrade_keeps_the_canary_and_the_output():
 
 
 def perform(site, step, name, versions):
-    """Deploys a release with the behaviour `step`, or rolls back. `versions` is the expected stack of releases."""
+    """Rolls back if `step` is "rollback". Otherwise, deploys a new release whose behaviour is `step`.
+
+    Updates `versions`, the stack of successfully deployed releases. Its last element must be the active release.
+    """
     site.configure(SHOP + "replicas = 2\n" + ('start-timeout = "1s"\n' if step == "hang" else ""))
     if step == "rollback":
         site.run("rollback", "shop")
@@ -342,7 +348,10 @@ def perform(site, step, name, versions):
 
 
 def kill_during_deploy(site, active):
-    """Kills the balancer under load while a new version starts. Until then, `active` must serve every request."""
+    """Kills the balancer under load while a new version starts.
+
+    Until the kill, the release `active` must serve every request.
+    """
     process = site.balancer.process
     site.configure(SHOP + "replicas = 2\n")
     site.release("interrupted", "hang")

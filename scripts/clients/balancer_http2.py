@@ -31,7 +31,7 @@ def curl(*words):
 
 
 def send_until_blocked(connection, unit):
-    """Repeats `unit` until the receiver stops reading, and returns the number of bytes sent."""
+    """Sends the bytes `unit` repeatedly until the receiver stops reading, and returns the number of bytes sent."""
     sent = 0
     while select.select([], [connection], [], 0.3)[1]:
         sent += connection.send(unit[sent % len(unit) :])
@@ -201,10 +201,11 @@ def test_idle_and_slow_connections_are_closed():
         assert client.reader.read() == b""
 
 
-def test_a_request_that_crosses_goaway_is_served():
+def test_a_request_that_races_with_goaway_is_served():
     for cause in signal.SIGTERM, signal.SIGUSR2:
         with proxied("--drain-timeout", "60s") as (client, balancer, replica):
-            # The response waits for the client's window, so the connection stays open although no replica is in use.
+            # This response exceeds the client's flow-control window, so the balancer buffers the rest of it. That keeps
+            # the connection open, although no request to a replica is in flight.
             first = client.request()
             replica.respond(rest="\r\n" + "a" * 70_000)
             until(lambda balancer=balancer: balancer.metric("balancer_in_flight") == 0, "the response is buffered")

@@ -36,8 +36,9 @@ def gunicorn(version):
 
 @contextlib.contextmanager
 def configured(*lines):
-    """Runs a balancer with `lines` as its configuration, in a directory with the application. It logs to the file
-    `log`.
+    """Runs a balancer with `lines` as its configuration.
+
+    The balancer's working directory contains the application and the file `log`, which receives its standard error.
     """
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)

@@ -1,6 +1,6 @@
 """Tests changing the replicas under load, by reloads and by DNS. Also tests clients that disconnect.
 
-Timings are printed, but only large delays fail a test, because other programs share the cores.
+The tests print timings. These vary because other programs share the cores, so only a large delay fails a test.
 """
 
 import contextlib
@@ -73,7 +73,7 @@ def answering(addresses):
 
 
 class Clients:
-    """Threads that alternate GET and POST, each on one connection. `seen` counts the responses per replica."""
+    """Threads that send GET and POST in turn, each on its own connection. `seen` counts the responses per replica."""
 
     def __init__(self, at):
         self.at, self.seen, self.failed = at, Counter(), []
@@ -109,7 +109,7 @@ class Clients:
         connection.close()
 
     def reach_only(self, addresses):
-        """Waits until all of `addresses` have answered again, and no other replica has answered in the meantime."""
+        """Waits for a period in which every replica in `addresses` answers a request and no other replica does."""
 
         def settled():
             before = self.seen.copy()

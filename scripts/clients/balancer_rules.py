@@ -35,7 +35,7 @@ class Mirror(http.server.BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def mirror():
-    """Runs a replica, and yields the line that configures it."""
+    """Runs a replica, and yields the line that adds it to a balancer's configuration."""
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as server:
         server.socket.listen(128)
         threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()

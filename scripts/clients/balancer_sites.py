@@ -1,10 +1,11 @@
-"""Serves Flask, Express and nginx from one file, and visits them with Chromium over HTTPS and HTTP/2.
+"""Serves Flask, Express and nginx with one configuration file, and visits them with Chromium over HTTPS and HTTP/2.
 
-Chromium verifies Pebble's certificates against a trust store of its own. A second argument names a directory for a
-screenshot.
+The certificates come from Pebble, a test ACME server. Chromium verifies them against a trust store that the test
+creates. If a directory is given as the second argument, a screenshot is saved there.
 
 By default, the balancer starts with certificates that are due for renewal, and Pebble is paused until the load runs.
-With `--full`, Pebble issues the first certificates too. They last a minute, and the test waits for their renewal.
+With `--full`, the balancer starts without certificates and gets them from Pebble. They are valid for one minute, and
+the test waits for their renewal.
 """
 
 import collections
@@ -137,7 +138,7 @@ def store_old_certificates(site):
 
 
 def trust_in_chromium(site, *roots):
-    """Gives the next Chromium a new home directory, whose NSS database holds the roots."""
+    """Makes Chromium trust the certificates `roots` from its next start, through an NSS database in a new `HOME`."""
     os.environ["HOME"] = tempfile.mkdtemp(dir=site.folder)
     database = Path.home() / ".pki/nssdb"
     database.mkdir(parents=True)

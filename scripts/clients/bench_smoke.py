@@ -1,4 +1,4 @@
-"""Runs a few rows of scripts/bench, and checks its statistics, comparisons and generated pages."""
+"""Runs a few benchmarks ("rows") of scripts/bench, and checks its statistics, comparisons and generated pages."""
 
 import contextlib
 import dataclasses
@@ -46,7 +46,8 @@ def result(ours, unit=ratios.PER_SECOND):
 def test_rows_are_measured_and_saved():
     names, saved = ["dht-core-get", "balancer-core-tls"], FOLDER / "run.json"
     options = f"--only {','.join(names)} --peers redis,nginx --rounds 1 --no-install"
-    # With a number of requests instead of a duration, the test also passes on a stalled machine.
+    # Each run ends after a number of requests rather than after a short time, so the test also passes if the machine
+    # stalls.
     amount = "-- --requests 5000 --duration 200s --timeout 100s"
     bench("--programs", Path(sys.argv[1]).parent, "--save", saved, *options.split(), *amount.split())
     units = {name: list(row.figures) for name, row in results.load(saved).items()}

@@ -1,9 +1,10 @@
-"""Gives dht and Redis 7.4 the same generated ACL rules, and compares their descriptions and their decisions.
+"""Gives dht and Redis 7.4 the same generated ACL rules, and compares how they list the rules and what they permit.
 
-Each episode changes one user several times. After each change, `ACL DRYRUN` decides requests from the generators of
-compare_redis.py, and the user sends some requests itself: directly, from a script and in a transaction.
+Each episode changes the rules of one user several times. After each change, the test takes requests from the generators
+of compare_redis.py, and checks with `ACL DRYRUN` whether the user may run them. It also logs in as the user and runs
+some requests: directly, from a script and in a transaction.
 
-    RINGWISE_SEEDS=n  episodes 0 to n-1 (default 30); m..n starts at m
+    RINGWISE_SEEDS=n  runs the episodes 0 to n-1 (default 30); m..n runs the episodes m to n-1
 """
 
 import collections
@@ -22,7 +23,7 @@ from compare_redis import QUIET, bounds
 
 CHANGES = 4
 DRY_RUNS = 60
-# dht truncates longer names in its explanations.
+# When dht explains why it denies a request, it truncates key and channel names that are longer than this.
 NAME_BYTES_MAX = 1024
 PATTERNS = [b"k*", b"?", b"[a-m]*", b"[^k]*", b"*a", b"{*", b"?*", b"news", *KEYS]
 HASH = hashlib.sha256(b"one").hexdigest()
@@ -54,7 +55,7 @@ class Pair:
             wire.send(b"".join(map(encoded, requests)))
         replies = [[wire.reply() for wire in self.wires] for _ in requests]
         for words, (theirs, ours) in zip(requests, replies, strict=True):
-            # An error of dht is always UTF-8.
+            # dht replaces invalid UTF-8 in its error messages, so make the same replacement in both replies.
             is_same = theirs.decode(errors="replace") == ours.decode(errors="replace")
             is_same = is_same or (words[:2] == [b"ACL", b"DRYRUN"] and self.may_differ(words[3:], theirs, ours))
             assert is_same, f"{words!r:.600}\n  redis {theirs!r:.900}\n  dht   {ours!r:.900}"
@@ -69,7 +70,8 @@ class Pair:
             return ours.endswith(b"channel\r\n")  # Redis compares patterns only up to a NUL.
         if len(ours) > NAME_BYTES_MAX:
             return decoded(theirs)[:NAME_BYTES_MAX] == decoded(ours)[:NAME_BYTES_MAX]
-        # The servers guess different keys in a malformed request. That is harmless if neither would execute it.
+        # In a malformed request, the servers may disagree about which arguments are keys. That is harmless if both
+        # servers would reject the request anyway.
         [description] = decoded(self.wires[0].ask("COMMAND", "INFO", name))
         is_about_keys = all(reply.endswith((b"+OK\r\n", b" key\r\n")) for reply in (theirs, ours))
         if not is_about_keys or b"movablekeys" not in description[2]:
@@ -84,7 +86,7 @@ class Generator:
         self.random = Random(seed)
         self.names = names
         self.categories = categories
-        # Rules and requests prefer the same few commands, so that they often meet.
+        # Rules and requests prefer the same few commands, so that a rule often applies to a request.
         self.favourites = self.random.sample(names, 12)
 
     def word(self, choices: str) -> bytes:
@@ -135,7 +137,8 @@ def episode(generator: Generator, admin: Pair, user: Pair, outcomes: collections
         user.compare([b"AUTH", b"ann", generator.word("one two")])
         for words in (generator.executed_request() for _ in range(4)):
             user.compare(words, [b"EVAL", CALL, b"0", *words])
-            # dht checks the patterns of SORT when it queues the command, and Redis when it executes it.
+            # SORT is not compared in a transaction. dht checks its patterns when the command is queued, whereas Redis
+            # checks them when the command is executed.
             if not words[0].startswith(b"SORT"):
                 user.compare([b"MULTI"], words, [b"EXEC"])
     admin.replies("HELLO", 2)

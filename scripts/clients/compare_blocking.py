@@ -1,8 +1,14 @@
 """Runs scenarios with several connections against Redis 7.4 and a dht on all cores, and compares the replies byte for byte.
 
-Each step of a scenario begins with the letter of a connection. `a: REQUEST` sends a request and reads its reply. `a& REQUEST` sends a
-request that must block. `a?` reads the reply to that request, `a!` closes the blocked connection, and `a#` reads the INFO fields about
-blocked clients. The keys $x, $y and $z get new names in each round, so that they belong to different cores. $a is the ID of client a.
+Each step of a scenario begins with the letter of a connection, followed by a symbol for the action:
+
+    a: REQUEST  sends a request and reads its reply
+    a& REQUEST  sends a request that must block
+    a?          reads the reply to the request that has blocked
+    a!          closes the blocked connection
+    a#          reads the INFO fields about blocked clients
+
+The keys $x, $y and $z get new names in each round, so that the cores that own them vary. $a is the ID of client a.
 """
 
 import contextlib
@@ -22,21 +28,21 @@ SCENARIOS = [
     "a& BLPOP $x $y 0; b& BRPOP $y $z 100; c& BLPOP $y 0; d#; d: RPUSH $y 1 2; a?; b?; d#; d: LPUSH $y 3 4; c?",
     "a& BLMPOP 0 2 $x $y RIGHT COUNT 2; b& BLMPOP 0 1 $y LEFT COUNT 9; d: RPUSH $y 1 2 3 4 5; a?; b?",
     "a& BZPOPMIN $x $y 0; b& BZPOPMAX $y 0; c& BZMPOP 0 2 $z $y MIN COUNT 5; d: ZADD $y 1 p 2.5 q 3 r 4 s; a?; b?; c?",
-    # A move wakes the waiters of its destination.
+    # Moving an element to another list wakes the clients that wait for that list.
     "a& BLMOVE $x $y LEFT RIGHT 0; b& BRPOPLPUSH $y $z 0; c& BLPOP $z 0; d: RPUSH $x 1 2; a?; b?; c?",
     "d: SET $y text; a& BLMOVE $x $y LEFT LEFT 0; b& BLPOP $x 0; d: RPUSH $x 1; a?; b?",
     "a& BRPOPLPUSH $x $x 0; b& BRPOPLPUSH $x $y 0; d: RPUSH $x 1; a?; b?",
-    # A waiter sees only the final state of a transaction or a script, and only values of its type.
+    # A blocked client sees only the final state of a transaction or a script. A value of another type does not wake it.
     "a& BLPOP $x 0; d: MULTI; d: RPUSH $x 1; d: DEL $x; d: EXEC; d: SET $x text; d#; d: DEL $x; d: RPUSH $x 2; a?",
     "a& BLPOP $x 0; b& BLPOP $y 0; d: MULTI; d: RPUSH $x 1 2; d: LMOVE $x $y LEFT LEFT; d: LLEN $x; d: EXEC; a?; b?",
     "a& BLPOP $x 0; d: EVAL \"redis.call('rpush', ARGV[1], 1, 2) return redis.call('lpop', ARGV[1])\" 0 $x; a?",
     "a& BLPOP $x 0; b& BZPOPMIN $x 0; d: ZADD $x 1 p; b?; d: RPUSH $x 1; a?",
-    # Other commands can create the key.
+    # A client also wakes if its key is created by a command such as RENAME, COPY or SWAPDB.
     "a& BLPOP $x 0; d: RPUSH $y 1 2; d: RENAME $y $x; a?; a& BLPOP $z 0; d: SORT $x STORE $z; a?",
     "a& BZPOPMAX $x 0; d: ZADD $y 1 p 2 q; d: ZUNIONSTORE $x 1 $y; a?; a& BZPOPMIN $z 0; d: COPY $y $z; a?",
     "a& BLPOP $x 0; d: SELECT 1; d: RPUSH $x 1; d#; d: SWAPDB 0 1; a?; a& BLPOP $y 0; d: RPUSH $y 2; d: MOVE $y 0; a?",
     "b: WATCH $y; a& BLMOVE $x $y LEFT LEFT 0; d: RPUSH $x 1; a?; b: MULTI; b: PING; b: EXEC",
-    # Nothing is consumed for a client whose wait has ended.
+    # No element is popped for a client that has disconnected or has been unblocked.
     "a& BLPOP $x $y 0; b& BLPOP $y 0; a!; d: RPUSH $y 1 2; b?; d#",
     "a& BLPOP $x $y 0; d: CLIENT UNBLOCK $a; a?; a& BLMOVE $x $y LEFT LEFT 0; d: CLIENT UNBLOCK $a ERROR; a?; d: RPUSH $x 1",
     # Streams.

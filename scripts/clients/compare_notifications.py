@@ -8,7 +8,7 @@ from _resp import Wire, decoded, encoded
 from _scenarios import compare
 
 ROUNDS = 6
-# The keys $x, $y and $z get new names in each round, so that they belong to different cores.
+# The keys $x, $y and $z get new names in each round, so that the cores that own them vary.
 WRITES = [
     "GET $x; SET $x 1; SET $x 2 NX; SET $x 2 EX 100; SETEX $y 100 1; GETSET $z 1; MSET $x 1 $y 2; MSETNX $x 1; DEL $x $y",
     "INCR $x; DECRBY $x 2; INCRBYFLOAT $x 1.5; APPEND $y a; SETRANGE $z 1 a; SETRANGE $z 1 ''; GETDEL $z; GETDEL $z",
@@ -62,7 +62,7 @@ def messages_until_mark(wire):
 
 
 def pending_messages(wire):
-    """Returns the pushes before the reply to a PING."""
+    """Sends a PING, and returns the push messages that arrive before its reply."""
     wire.send(encoded([b"PING", MARK]))
     return messages_until_mark(wire)
 
@@ -88,15 +88,16 @@ def invalidations(address, scenario, number):
     with contextlib.ExitStack() as stack:
         wires = {name: stack.enter_context(Wire(address)) for name in "abr"}
         wires["b"].ask("FLUSHALL")
-        # Connections a and r use the same RESP version. After a flush, Redis sends r a null that is encoded in the
-        # version of the tracking client, a.
+        # Connections a and r must use the same RESP version. After a flush, Redis sends a null to r, but encodes it in
+        # the RESP version of a, the tracking client.
         for name in "ar":
             wires[name].ask("HELLO", 2 + number % 2 if "$r" in scenario else 3)
         target = decoded(wires["r"].ask("CLIENT", "ID"))
         wires["r"].ask("SUBSCRIBE", "__redis__:invalidate")
         for step in scenario.split("; "):
             reply = wires[step[0]].ask(*words_of(step[2:], number, r=target))
-            # Any other command would end the effect of CLIENT CACHING.
+            # Do not collect messages after these steps. Collecting sends a PING, which would be queued in a
+            # transaction, and would use up CLIENT CACHING, because that only applies to the next command.
             if "CLIENT" in step or "MULTI" in step or reply == b"+QUEUED\r\n":
                 yield step, reply
             else:

@@ -1,4 +1,4 @@
-"""Several connections subscribe, publish and monitor, and receive the same bytes from dht as from Redis 7.4."""
+"""Tests that connections that subscribe, publish and monitor receive the same bytes from dht as from Redis 7.4."""
 
 import contextlib
 import random
@@ -60,7 +60,7 @@ def draw(rng):
 
 
 def episode(address, seed):
-    """Returns each step of an episode, with what each connection has received after it."""
+    """Plays a random sequence of steps. Returns each step with the messages that each connection received after it."""
     rng, steps = random.Random(seed), []
     with contextlib.ExitStack() as stack:
         wires = [stack.enter_context(Wire(address)) for _ in range(4)]

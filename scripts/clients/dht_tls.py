@@ -16,7 +16,8 @@ HERE = pathlib.Path(__file__).resolve().parent
 NODE_MODULES = pathlib.Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
 CA = Authority()
 SERVER = CA.issue("server")
-# A client refuses this certificate if it has been sent to an IP address.
+# This certificate lists no IP address. A client therefore rejects it if dht directs the client to an IP address instead
+# of a host name.
 NAMED = CA.issue("named", names="DNS:localhost")
 CLIENT = CA.issue("client")
 PLAIN = {"protocol": 2, "socket_timeout": 60, "decode_responses": True}
@@ -109,7 +110,7 @@ def test_cluster_clients_get_the_address_for_their_connection():
         assert slot_owners(node.plain) == {("127.0.0.1", node.port)}
 
 
-def test_redis_conf_has_the_meanings_of_redis():
+def test_tls_settings_in_redis_conf_mean_the_same_as_in_redis():
     (port,) = free_ports(1)
     only_tls = ["port 0", f"tls-port {port}"]
     with Node(*redis_conf(*only_tls, f"tls-ca-cert-file {CA.cert}", 'tls-protocols "TLSv1.3"')) as node:

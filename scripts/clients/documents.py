@@ -2,10 +2,12 @@
 
     documents.py PROGRAM [PAGE...]     PROGRAM is any one of the built programs, which must share a directory
 
-Each page gets its own shell, directory and network namespace, so every port is free, nothing outside is reachable, and
-all processes end with the page. A command must print the lines shown below it, in order, or exit with status 0 if none
-are shown. `_document.py` defines which lines are commands. Links must also resolve, and a copy of a file must match the
-file.
+Each page gets its own shell, directory, network namespace and PID namespace. Every port is therefore free, nothing
+outside is reachable, and all processes are killed after the page's last command.
+
+`_document.py` defines which lines are commands. If the page shows output below a command, the command must print those
+lines, in order. Otherwise, it must exit with status 0. In addition, every link must resolve, and a code block that is
+marked as a copy of a file must match that file.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ PROGRAMS = pathlib.Path(sys.argv[1]).resolve().parent
 SECONDS_MAX = 40
 # How long to wait, after a command has exited, for output that it causes in another program.
 LATE_SECONDS_MAX = 10
-# A command within a sentence.
+# Matches a command that a sentence mentions in backticks.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
 # The list of subcommands in the output of `--help`.
 SUBCOMMANDS = re.compile(r"^Commands:\n((?: .*\n)+)", re.MULTILINE)
@@ -91,7 +93,7 @@ class Shell:
         typed = command.without_comment()
         background = typed.endswith("&")
         missing = list(command.shown or (["READY …"] if background else []))
-        # Wait for a killed job to exit, so that the next job gets the same job number.
+        # After `kill %N`, wait for the job to exit, so that bash reuses the number N for the next background job.
         then = typed.replace("kill", "wait") if re.fullmatch(r"kill( %\d)+", typed) else ":"
         text = f"{{ {typed} }} >&{self.background} 2>&1" if background else command.text
         os.write(self.commands, f'{text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
@@ -165,7 +167,7 @@ def manual(command: str) -> str:
 
 
 def innermost_command(command: str, arguments: str) -> str:
-    """Returns the command, extended by the nested subcommands among its arguments."""
+    """Appends the arguments that are nested subcommands. For example, `dht cluster` becomes `dht cluster status`."""
     for word in arguments.split():
         listed = SUBCOMMANDS.search(manual(command))
         if listed and word in re.findall(r"^  (\S+)", listed[1], re.MULTILINE):
@@ -183,7 +185,10 @@ def mentions(text: str) -> Iterator[str]:
 
 
 def stale_copies(text: str) -> Iterator[str]:
-    """Yields an error for each block that differs from its file. Pages copy code from files that tests compile."""
+    """Yields an error for each code block that is marked as a copy of a file but differs from that file.
+
+    Tests compile those files, so a copy that matches its file is known to compile.
+    """
     for file, shown in _document.COPY.findall(text):
         if not (ROOT / file).is_file() or (ROOT / file).read_text() != shown:
             yield f"its copy of {file} differs from that file: paste the file in again"
@@ -197,7 +202,7 @@ def run(path: pathlib.Path) -> list[str]:
     wrong = [f"{name}: {why}" for why in (*mentions(text), *stale_copies(text), *_links.broken(path))]
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
         folder = pathlib.Path(place)
-        folder.chmod(0o755)  # Functions and jobs run as users of their own.
+        folder.chmod(0o755)  # Functions and jobs run as other users, who need access to this directory.
         populate(folder, page.files)
         shell = Shell(folder)
         try:

@@ -1,10 +1,10 @@
 """Kills a server with SIGKILL, again and again, while clients run transactions on keys of several cores.
 
-After each restart, the data must be the result of a prefix of the history: no request is torn, and if a request
-survives, so do all requests that were acknowledged before it was sent. With `sync`, the prefix includes every
-acknowledged request.
+After each restart, the data must be the result of a prefix of the history of requests. This means that no request is
+partly applied. It also means that if a request survives, so do all requests that were acknowledged before it was sent.
+With `--durability sync`, every acknowledged request must survive.
 
-`RINGWISE_KILLS` is the number of kills for each durability. The default is 8, and the full test uses 200.
+`RINGWISE_KILLS` is the number of kills for each durability mode. The default is 8, and the full test uses 200.
 """
 
 import concurrent.futures
@@ -24,13 +24,13 @@ from redis.retry import Retry
 
 KILLS = int(os.environ.get("RINGWISE_KILLS", "8"))
 WRITERS = 6
-# The hash and the list grow to this many items, which is more than their packed forms hold.
+# Each writer's hash and list grow to this many items, which is too many for the packed encodings.
 ITEMS = 200
 COPIES = [f"copy{index}" for index in range(4)]
 STRINGS = ["count", "token0", "token1", "now", "before", "echo", *COPIES]
 # Every fourth transaction also increments a key that all writers share.
 SHARED_EVERY = 4
-# A round is a transaction, a RENAME and an MSET.
+# Each writer repeats a round of this many requests ("steps"): a transaction, a RENAME and an MSET.
 ROUND = 3
 
 
@@ -43,7 +43,7 @@ def rounds_after(steps):
 
 
 def send_step(client, writer, step):
-    """Sends a writer's request with this number, counted from 0, and waits for the reply."""
+    """Sends request number `step` of `writer`, counted from 0, and waits for the reply."""
     prefix = f"{writer}:"
     number = step // ROUND + 1
     if step % ROUND == 1:
@@ -67,7 +67,7 @@ def send_step(client, writer, step):
 
 
 def expected_data(steps):
-    """Returns a writer's data after this many of its requests."""
+    """Returns the data that a writer's keys must hold after its first `steps` requests."""
     if steps == 0:
         return {}
     number = rounds_after(steps)
@@ -88,7 +88,10 @@ def expected_data(steps):
 
 
 def recovered_steps(client, writer):
-    """Returns the number of a writer's requests that the server has kept. Fails if the data match no such number."""
+    """Returns how many of a writer's requests the server has kept.
+
+    Fails if no prefix of the writer's requests would produce the data that the server has.
+    """
     data = {name: client.get(f"{writer}:{name}") for name in STRINGS}
     data |= {name: client.lrange(f"{writer}:{name}", 0, -1) for name in ["inbox", "list"]}
     data["hash"] = client.hgetall(f"{writer}:hash")
@@ -104,7 +107,7 @@ def connect(server):
 
 
 class History:
-    """The requests that the writers have sent and had acknowledged since the server started."""
+    """Records which requests the writers have sent since the server started, and which were acknowledged."""
 
     def __init__(self, steps):
         self.initial = steps
@@ -135,7 +138,7 @@ class History:
 
 @contextlib.contextmanager
 def killed_server(folder, durability):
-    """Starts a server on all CPUs and yields its address."""
+    """Starts a server on all CPUs, yields its address, and kills the server with SIGKILL at the end of the block."""
     options = ["--data", folder, "--durability", durability, "--log-level", "error"]
     options += ["--snapshot-after", "256kb", "--log-segment", "256kb"]
     command = [sys.argv[1], "serve", "--port", "0", *options]

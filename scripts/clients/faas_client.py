@@ -57,14 +57,15 @@ def table(rows):
 def environment():
     """Returns a directory with the built packages in `dist`, and a virtual environment `user` that has the wheel."""
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-client-"))
-    folder.chmod(0o755)  # Slots run as other users, who must be able to read this environment.
+    folder.chmod(0o755)  # Functions run as other users, who must be able to read this environment.
     check(sys.executable, *PIP, "install", "--target", folder / "build", "hatchling")
     words = (sys.executable, "-m", "hatchling", "build", "-d", folder / "dist")
     check(*words, cwd=PACKAGE, env={**os.environ, "PYTHONPATH": str(folder / "build")})
     check(sys.executable, "-m", "venv", folder / "user")
     wheel = next((folder / "dist").glob("*.whl"))
     check(python(folder), *PIP, "install", "--prefer-binary", "--no-compile", wheel, "pytest", "numpy", "pandas")
-    # Compile only the modules that are used. -I overrides PYTHONDONTWRITEBYTECODE.
+    # pip has compiled no bytecode. Importing compiles only the modules that are used. -I makes Python ignore
+    # PYTHONDONTWRITEBYTECODE.
     check(python(folder), "-I", "-c", "import numpy.random, pandas, pytest, ringwise")
     if "--notebook" in sys.argv:
         check(python(folder), *PIP, "install", "nbconvert", "ipykernel", "scikit-learn")
@@ -109,7 +110,7 @@ def test_the_test_suite_of_the_package_passes():
 
 
 def test_the_main_tests_of_the_package_pass_with_shared_stores():
-    """`faas_stores.py --full` runs all tests with each store."""
+    """Runs only a subset of the package's tests. `faas_stores.py --full` runs all of them with each store."""
     for store in () if STORE else ("redis", "dht"):
         pytest("-k", "(test_client or test_data or test_executor) and not older", RINGWISE_FAAS_STORE=store)
 
@@ -138,7 +139,7 @@ def test_an_interpreter():
         assert "28.274333882308138" in out, (out, error)
 
 
-def test_a_line_of_progress_fits_the_terminal():
+def test_the_progress_bar_fits_the_terminal():
     with served() as env:
         text = "import time\nfor _ in client.map(time.sleep, [0.02] * 100, progress=True): pass\n"
         ours, theirs = pty.openpty()

@@ -1,4 +1,4 @@
-"""Tests faas processes around a shared store: roles, credentials, TLS, outages, failovers and the cluster scenario."""
+"""Tests faas processes that share a store: roles, credentials, TLS, outages, failovers, and scripts/faas-cluster."""
 
 import contextlib
 import socket
@@ -119,7 +119,7 @@ def test_roles_run_separately_without_a_data_directory():
 
 
 def relayed_status(dispatcher, path, token, host="localhost"):
-    """Sends a request through the dispatch port, as a worker does for a task."""
+    """Sends an HTTP request to the dispatch port, as a worker does on behalf of a task, and returns the status."""
     head = f"GET {path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n\r\n"
     with socket.create_connection(address(dispatcher.keys["dispatch"]), 60) as relay, relay.makefile("rb") as response:
         relay.sendall(b"RWFW\x01\0\x01\0" + head.encode())

@@ -25,7 +25,10 @@ WAIT_SECONDS = 60
 
 
 class Relay:
-    """Forwards connections to `address`. `sent` counts bytes from that address, and `returned` bytes to it."""
+    """Forwards connections to the service at `address`.
+
+    `sent` counts the bytes that the service sends, and `returned` counts the bytes that the service receives.
+    """
 
     def __init__(self, address, bytes_per_second=None):
         self.address, self.rate = address, bytes_per_second

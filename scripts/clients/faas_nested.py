@@ -1,8 +1,8 @@
-"""Tests tasks that submit tasks, inputs, environment variables and live output, with real workers.
+"""Tests nested tasks (tasks that submit tasks), task inputs, environment variables and live output, with real workers.
 
 Usage: faas_nested.py PATH-OF-FAAS [--full]
 
-With --full, it also reaches the limits on depth and on waiting tasks, which takes hundreds of processes.
+--full also tests the limits on the nesting depth and on the number of waiting tasks, which takes hundreds of processes.
 """
 
 import asyncio
@@ -63,7 +63,7 @@ def fibonacci(client):
 
 
 def slots_of(faas):
-    """Counts the children of the service's zygotes."""
+    """Counts the processes that run tasks ("slots"). They are the children of the service's zygote processes."""
 
     def count(pid):
         try:
@@ -121,7 +121,7 @@ def test_every_way_of_waiting_works_with_one_slot():
             result(client.submit(lambda: client.groups()))
         modules = [f"ringwise.{file.stem}" for file in SOURCE.glob("ringwise/[a-z]*.py")]
         assert result(client.submit(lambda: all(map(importlib.import_module, modules))))
-        # The quick calls make the worker send tasks to its slot in advance.
+        # After many quick calls, the worker sends tasks to its slot in advance. The nested call fib(5) must still work.
         assert sum(fibonacci(client).map([1] * 100 + [5] + [1] * 100, timeout=WAIT_SECONDS_MAX)) == 205
         eventually(lambda: slots_of(faas) == 1)
 
@@ -156,7 +156,7 @@ def test_cancelling_a_task_cancels_its_descendants():
 
 def test_variables_reach_only_their_function():
     def colours():
-        cached = vars(os).setdefault("colour", os.getenv("COLOUR"))  # As a module would when it is imported.
+        cached = vars(os).setdefault("colour", os.getenv("COLOUR"))  # Like a module that reads it on import.
         return cached, subprocess.getoutput("echo $COLOUR")
 
     with one_slot() as (_, client):

@@ -1,4 +1,4 @@
-"""Tests chosen task IDs, groups, pipelines, function settings and list filters through the REST API of faas.
+"""Tests client-chosen task IDs, groups, pipelines, function settings and list filters through the REST API of faas.
 
 The tests use real workers, and pass with every store. With --full, the long chain and the wide fan-in have 100,000 tasks.
 """
@@ -29,7 +29,10 @@ Json = dict[str, Any]
 
 
 class Call(dict[str, Any]):
-    """The body of a call with a new task ID. An argument that is a `Call` becomes an input."""
+    """The request body that submits one task, with a new task ID.
+
+    If an argument is itself a `Call`, that call becomes an input: the new task waits for it and receives its result.
+    """
 
     def __init__(self, function: str, *arguments: object, **fields: object) -> None:
         inputs: list[str] = []
@@ -152,7 +155,7 @@ def test_a_refused_batch_leaves_no_task() -> None:
         assert post(faas, *(Call(f) for _ in range(101))).status_code == 429
         assert faas.get("/tasks").json()["count"] == 0
         submit(faas, *good)
-        # Tasks that wait for inputs count towards the limit, and a full queue still acknowledges a resubmission.
+        # Tasks that wait for inputs count towards --tasks-max. Resubmitting known tasks succeeds even at that limit.
         assert any(post(faas, Call(f, good[0])).status_code == 429 for _ in range(81))
         submit(faas, *good)
 

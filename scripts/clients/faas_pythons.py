@@ -1,4 +1,4 @@
-"""Tests real workers and `faas doctor` with every Python from 3.8 on that is installed.
+"""Tests real workers and `faas doctor` with every installed Python of version 3.8 or later.
 
 faas_pythons.py PROGRAM [PYTHON...]     PYTHON adds other interpreters, such as conda's
 """

@@ -1,7 +1,7 @@
-"""Remote workers keep their tasks while the service restarts or fails over, and take tasks by their labels.
+"""Tests that remote workers keep their tasks while the service restarts or fails over, and that labels select workers.
 
-Each task connects to a socket of the test when it starts, and runs until the test releases it. The number of connections
-is therefore the number of real starts. `--full` adds an outage of three minutes.
+When a task starts, it connects to a socket of the test. It then runs until the test sends it a byte. The number of
+connections therefore shows how often tasks were really started. `--full` adds an outage of three minutes.
 """
 
 import contextlib
@@ -43,7 +43,10 @@ class Rig(contextlib.ExitStack):
         self.port = self.gate.getsockname()[1]
 
     def service(self, store=None):
-        """Starts a service that keeps its ports when it restarts. A shutdown that waits for a task fails the test."""
+        """Starts a service that keeps its ports when it restarts.
+
+        The drain timeout is so long that the test fails if a shutdown waits for a running task.
+        """
         http, dispatch = map(str, free_ports(2))
         options = [
             "--dispatch-port",

@@ -43,7 +43,11 @@ class ManualWorker:
 
 
 def start_proxy(site, target, markers, delay=0):
-    """Relays connections. A reply that contains the first of `markers` is lost with its connection and that marker."""
+    """Starts a proxy for the store at `target`, and returns the proxy's address. Replies are delayed by `delay`.
+
+    When a reply contains `markers[0]`, the proxy drops the reply, closes the connection, and removes that marker from
+    the list.
+    """
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self):
@@ -63,7 +67,10 @@ def start_proxy(site, target, markers, delay=0):
 
 
 def save_point(server):
-    """Returns a function that discards all later writes, like a failover to a replica that lags."""
+    """Copies the store's data, and returns a function that rolls the store back to that copy.
+
+    The rollback simulates a failover to a replica that lags.
+    """
     copy = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('COPY', key, key, 'DB', 1) end"
     server.ask("EVAL", copy, 0)
     return lambda: server.ask("SWAPDB", 0, 1)
@@ -76,7 +83,8 @@ def serve_api(site, server):
 def test_lost_replies_cost_no_task_and_no_attempt():
     with Site() as site:
         server = site.redis()
-        # The first marker is in the reply to the claim, and the second in the reply to the commit.
+        # Drop two replies of the store: the first when the service claims the task, and the second when it commits the
+        # result.
         markers = [b"an argument", b"\r\nended "]
         site.serve_with_worker(f"redis://{start_proxy(site, server.resp, markers)}", "--max-attempts", "1")
         api = serve_api(site, server)

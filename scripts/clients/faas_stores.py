@@ -1,7 +1,7 @@
 """Runs the tests of faas with each store.
 
 faas_stores.py PROGRAM           the REST tests, with Redis and with dht
-faas_stores.py PROGRAM --full    the tests of REST, of real workers and of the client, with the log, Redis and dht
+faas_stores.py PROGRAM --full    the REST, worker and client tests, with the log store, Redis and dht
 """
 
 import os

@@ -1,6 +1,6 @@
-"""Tests the tables about keys on dht's status page, in Chromium and as JSON.
+"""Tests the key statistics on dht's status page, both in Chromium and as JSON.
 
-Given a second argument, the test leaves a screenshot in that directory.
+If a directory is given as the second argument, a screenshot is saved there.
 """
 
 import json

@@ -116,7 +116,8 @@ def test_scheduler():
     with running("scheduler up --workers 1") as keys:
         check(address(keys["client"]), ["/api/v1/jobs"], ["POST /api/v1/jobs", "POST /send_payload"])
         check(addresses(keys["nodes"])[0], ["/api/v1/nodes"], ["POST /api/v1/jobs", "GET /stop"])
-        # A local script that is locked out of the nodes does not lock out the page, which has its own limit.
+        # A local script with a stale token gets 127.0.0.1 locked out of the nodes. The web page must keep working for
+        # other clients, although it reaches the nodes from that address too. The page counts failed logins separately.
         page = address(keys["client"])
         for at in [*addresses(keys["nodes"]), address(keys["log"]), page]:
             statuses = [ask(at, "GET /api/v1/jobs", "stale").status for _ in range(FAILURES_MAX + 1)]

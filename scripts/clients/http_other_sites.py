@@ -1,8 +1,9 @@
 """Tests in Chromium that cross-site requests and DNS rebinding cannot change the state of any program.
 
-A page from another site, whose name resolves to this machine, tries every state-changing route of every program that
-has pages, both under its own host name and by address. Nothing may change. The programs' own pages must load without
-console errors, and their requests must succeed.
+The test opens a page of another site, evil.test, whose name resolves to this machine. That page tries every
+state-changing route of every program that has web pages. It sends each request both to evil.test and to the program's
+IP address. Nothing may change. The programs' own pages must load without console errors, and their requests must
+succeed.
 
 The routes are read from the tables in the programs' sources, so new routes are covered automatically.
 """
@@ -68,8 +69,9 @@ def program(name, *words):
 
 
 def ask(at, path, method="GET", value=None):
-    """Sends a request from outside the browser. Returns the JSON body of a success if it has one, or else the
-    status.
+    """Sends a request from outside the browser.
+
+    Returns the parsed body if the request succeeds and the body is JSON. Otherwise, returns the status.
     """
     body = None if value is None else json.dumps(value).encode()
     fields = {"Content-Type": "application/json"}
@@ -90,7 +92,7 @@ def pickled(value):
 
 
 def withstands(browser, at, routes, state, own, body="{}"):
-    """Checks that no cross-site request to `at` changes `state()`, and that the same-origin request `own` does."""
+    """Checks that no cross-site request to `at` changes `state()`, but that the same-origin request `own` does."""
     before = state()
     port = at.rsplit(":", 1)[1]
     theirs = f"http://evil.test:{port}"

@@ -1,11 +1,11 @@
-"""Tests loadgen against a server with known response times that drops one request in a hundred.
+"""Tests loadgen against a server whose response times are known. The server also drops one request in a hundred.
 
 Other programs on the machine can inflate every figure, so by default the test only checks that no percentile is below
 the known time.
 
-`loadgen_known_times.py LOADGEN quiet` is for an idle machine with one core each for loadgen and the server. All runs
-must then be VALID and accurate to 2 %, at up to 50,000 requests per second. Build both programs for it with
-`cargo build --release --bin loadgen --example known_times`.
+`loadgen_known_times.py LOADGEN quiet` is for an idle machine with one core each for loadgen and the server. In this
+mode, every run must get the verdict VALID and be accurate to 2 %, at up to 50,000 requests per second. Build both
+programs for this mode with `cargo build --release --bin loadgen --example known_times`.
 """
 
 import json
@@ -22,7 +22,8 @@ TIMEOUT_MS = 100
 # p99 is not checked, because it lies on the boundary between answered and dropped requests.
 PERCENTILES = {"p50": 10, "p90": 20, "p95": 40, "p99_9": TIMEOUT_MS}
 TOLERANCE = 0.02
-# Requests per second, connections and seconds. There are more connections than the delays require.
+# The requests per second, the connections and the seconds of each run. Each run has more connections than it needs to
+# sustain its rate at the server's response times.
 RATES = [(10, 10, 30), (1000, 100, 8), (50_000, 2000, 8)]
 WAIT_SECONDS_MAX = 120
 

@@ -14,7 +14,7 @@ from _server import run
 
 WAIT_SECONDS_MAX = 60
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
-# loadgen does not send the headers that curl adds by default.
+# loadgen does not send the headers that curl adds by default, so this command turns them off.
 CURL = ["curl", "-q", "-sS", "--globoff", "--noproxy", "*", "-H", "User-Agent:", "-H", "Accept:", "-H", "Content-Type:"]
 CURL_OPTIONS = {"--method": "-X", "--body": "--data-binary"}
 
@@ -53,12 +53,12 @@ class Server(socketserver.ThreadingTCPServer):
         self.server_close()
 
     def record(self, command, responses=()):
-        """Runs a client. The server sends `responses` first, and 200 after them."""
+        """Runs a client and records its requests. The first requests get `responses`, and later ones get status 200."""
         self.requests, self.responses = [], list(responses)
         return subprocess.run(command, check=False, capture_output=True, encoding="utf-8", timeout=WAIT_SECONDS_MAX)
 
     def loadgen(self, url, *options, responses=(), count=1):
-        """Returns the requests of a run that has no errors."""
+        """Runs loadgen, checks that it reports no errors, and returns the requests that it sent."""
         done = self.record([sys.argv[1], "run", url, "-c", "1", "-n", str(count), "--json", *options], responses)
         assert done.returncode == 0 and json.loads(done.stdout)["errors"] == {}, (url, options, done)
         return self.requests

@@ -1,4 +1,4 @@
-"""Tests loadgen against common web servers. Its request count must match the access log, with no errors.
+"""Tests loadgen against common web servers. It must report no errors, and as many requests as the server has logged.
 
 `loadgen_servers.py LOADGEN rates` also compares loadgen's throughput with that of wrk and hey on the same servers,
 which would reveal slow reconnects.
@@ -14,7 +14,8 @@ from _server import run
 from _web_servers import COMMANDS, WebServer
 
 CONNECTIONS = 8
-REQUESTS = 2500  # on two connections, each of which nginx closes after 1,000 requests
+# The requests are sent on two connections. nginx closes a connection after 1,000 requests, so loadgen must reconnect.
+REQUESTS = 2500
 SECONDS = 2
 ROUNDS = 3
 WAIT_SECONDS_MAX = 120

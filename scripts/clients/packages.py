@@ -78,7 +78,7 @@ def test_a_package_is_installed_removed_and_purged() -> None:
 
 
 if __name__ == "__main__":
-    # The PID namespace ends every process that the test started, including a container that hangs.
+    # Use a PID namespace, so that all processes of the test are killed when it exits, even a container that hangs.
     _server.unshared("--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
     # The package is discarded right away, so use the fastest compression.
     os.environ.update(DPKG_DEB_COMPRESSOR_TYPE="gzip", DPKG_DEB_COMPRESSOR_LEVEL="1")

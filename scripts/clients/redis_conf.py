@@ -29,7 +29,10 @@ def directory():
 
 
 class Dht:
-    """`dht serve` with a redis.conf, in the working directory `home`. `ready` is empty if it refused to start."""
+    """`dht serve` with a redis.conf, in the working directory `home`.
+
+    `ready` has the fields of the READY line. It is empty if dht refused to start.
+    """
 
     def __init__(self, home, conf, *options):
         self.home = home
@@ -138,7 +141,7 @@ def redis_files(home):
 
 
 def run_redis(home, conf, *commands):
-    """Lets Redis run the commands with this configuration, and stops it."""
+    """Starts Redis in `home` with the configuration `conf`, sends it the commands, and stops it."""
     (home / "redis.conf").write_text(conf)
     with subprocess.Popen([installed(), "redis.conf"], cwd=home, stdout=subprocess.DEVNULL) as server:
         try:

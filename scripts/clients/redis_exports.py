@@ -1,4 +1,4 @@
-"""Redis and Valkey must load what dht writes: the payloads of DUMP, exports, and the files of `redis-cli --rdb`.
+"""Tests that Redis and Valkey load dht's DUMP payloads, its exports, and the files that `redis-cli --rdb` downloads.
 
 redis_exports.py DHT
 """
@@ -231,7 +231,8 @@ def test_exports_of_a_server_and_of_its_directory_have_all_keys():
 
 def test_redis_and_valkey_are_exported():
     for index, reference in enumerate(SERVERS):
-        # A server announces the length of the file only if it saves the file first.
+        # Alternate between the two forms of the transfer. Without diskless sync, the server saves the RDB file first
+        # and announces its length. With diskless sync, the server ends the file with a marker instead.
         options = {"repl_diskless_sync": "yes" if index % 2 else "no", "repl_diskless_sync_delay": 0}
         with Redis(reference.program, **options) as source:
             expected = fill(source, reference.version >= (7, 4))

@@ -1,8 +1,11 @@
-"""`dht import` must give the keys that a real server loads from the same files, and report those of unsupported types.
+"""Tests that `dht import` produces the same keys as a Redis or Valkey server that loads the same files.
+
+The import must also report the keys that it skips because dht does not support their types.
 
     redis_files.py DHT [SERVER...]     the servers default to the installed redis-server; also try Redis 8 and Valkey 9
 
-Random commands of every type run on a few keys at a time, so they often replace, rename and expire each other's keys.
+To create the files, the test sends random commands for every data type. The commands work on a small group of keys at a
+time, so they often replace, rename and expire each other's keys.
 """
 
 import collections
@@ -25,7 +28,8 @@ SECONDS_MAX = 120
 DATABASES = range(3)
 GROUPS = 600
 COMMANDS_PER_GROUP = 15
-# An expiry is either far in the future, or this short. A short expiry has passed by the time the keys are compared.
+# A key's time to live is either very long or at most this long. Keys with a short one have expired by the time the
+# contents are compared.
 BRIEF_MS = 300
 UNSUPPORTED = (b"array", b"vectorset")
 # The command that reads a whole value, by type.
@@ -37,9 +41,12 @@ READ = {
     b"stream": ["XRANGE", "-", "+"],
 }
 
-# A word in lower case stands for a random argument. A server rejects the commands that it does not have. Each BITFIELD
-# begins with a write that succeeds, because otherwise Redis could create the key without writing the command to its
-# log. SORT with BY and ALPHA is left out, because equal weights leave a set in the order of its hash table.
+# In these templates, `Workload.argument` replaces lower-case words such as `key` and `text` with random values. Some
+# commands exist only in newer servers. The other servers reject them, which does no harm.
+#
+# Each BITFIELD begins with a write that succeeds, because otherwise Redis could create the key without writing the
+# command to its log. SORT is never given both BY and ALPHA, because set members with equal weights would then stay in
+# the unpredictable order of the set's hash table.
 STRING_COMMANDS = """
 SET key text; SET key number; SET key text NX; SET key text XX GET; SET key number KEEPTTL; SET key text PX span;
 SET key number IFEQ number; SET key number IFNE number KEEPTTL; SET key text IFDNE 0000000000000000; SETNX key number;
@@ -180,7 +187,7 @@ def comparable(wire, kind, key, value):
 
 
 def contents(server):
-    """Returns each key with its type, value and expiry, and the number of keys whose type dht does not have."""
+    """Returns a map from each key to its type, value and expiry, and the number of keys of types that dht lacks."""
     values, unsupported = {}, 0
     with connect(server) as wire:
         for database in DATABASES:
@@ -235,8 +242,8 @@ def check_import(path, loaded, data=b""):
     summary = messages.splitlines()[-1]
     assert f"imported {len(imported)} keys" in summary and ";" not in summary, messages
     assert "does not contain" not in messages, messages
-    # The import may report more keys than the server has, because it also counts an array or a vector set that later
-    # commands in the log have emptied.
+    # The import may report more skipped keys than the server has keys of unsupported types. It also counts an array or
+    # a vector set that later commands in the log have emptied.
     left_out = sum(map(int, re.findall(r"(\d+) (?:arrays|values of)", summary)))
     assert left_out >= unsupported and status == (5 if left_out else 0), messages
     wrong = {key: (imported.get(key), values.get(key)) for key in {*values, *imported}}

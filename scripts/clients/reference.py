@@ -1,4 +1,6 @@
-"""Generates docs/options.md, docs/metrics.md and docs/dht-commands.md from `manual`, `/metrics` and `COMMAND`.
+"""Generates docs/options.md, docs/metrics.md and docs/dht-commands.md.
+
+The options come from each program's `manual` subcommand, the metrics from `/metrics`, and the commands from `COMMAND`.
 
     reference.py PROGRAM             checks that the pages are up to date
     reference.py PROGRAM --write     regenerates the pages
@@ -53,14 +55,18 @@ GROUPS = {
     "pubsub": "Pub/sub",
 }
 ACCESS = {b"readonly": "read", b"write": "write", b"admin": "admin"}
-# The balancer has some metrics only if its file has a section.
+# The balancer exports some metrics only if its configuration file has an [app.NAME] section.
 APPS = 'state-directory = "state"\n[app.demo]\nreplica-command = "python3 -m http.server {port} --bind {host}"\n'
 SECONDS_MAX = 30
 
 
 @dataclasses.dataclass
 class Serving:
-    """How to start a program. `ports` are the READY keys of its metrics ports. `last` is the last metric to appear."""
+    """How to start a program and read its metrics.
+
+    `ports` lists the fields of the READY line that hold the addresses of `/metrics`. `last` is the metric that appears
+    last after the start. Once it is present, the list of metrics is complete.
+    """
 
     program: str
     words: str
@@ -125,7 +131,7 @@ def heading(programs: tuple[str, ...]) -> str:
 def exported(serving: Serving) -> str:
     """Starts the program and returns its `/metrics` page, once all metrics have appeared."""
     command = [FOLDER / serving.program, *serving.words.split(), "--log-level", "error"]
-    # The metric for the expiry exists only if there is a certificate.
+    # Enable TLS, because the metric for the certificate's expiry exists only if there is a certificate.
     authority = Authority()
     command += ["--tls-port", "0", *authority.issue("server").server_options()]
     with tempfile.TemporaryDirectory() as folder:

@@ -1,4 +1,4 @@
-"""REPLICAOF against the installed redis-server: roles, resynchronization, errors, crashes, and a replicated shard."""
+"""Tests dht as a replica of the installed redis-server: roles, resyncs, errors, crashes, and a three-node cluster."""
 
 import contextlib
 import socket
@@ -33,7 +33,10 @@ def promote(address: Address) -> bytes:
 
 @contextlib.contextmanager
 def scripted_primary(replica: Address) -> Iterator[socket.socket]:
-    """Lets dht follow a socket, which has sent all of a snapshot except for RDB_END."""
+    """Makes the dht at `replica` follow a fake primary, and yields the primary's end of the connection.
+
+    At that point, the primary has sent a whole snapshot except for its last bytes, `RDB_END`.
+    """
     with socket.create_server(("127.0.0.1", claim())) as listener:
         listener.settimeout(WAIT_SECONDS_MAX)
         assert ask(replica, "REPLICAOF", *listener.getsockname()) == b"OK"
@@ -93,7 +96,8 @@ def test_only_the_primary_expires_keys_and_promotion_applies_whole_transactions(
         for _ in range(50):
             link.sendall(stream("MULTI", "INCR a", "INCR b", "EXEC") * 200)
             assert len(set(decoded(client.ask("MGET", "a", "b")))) == 1
-        # A promotion applies only the bytes that have arrived, so none may queue behind a full TCP window.
+        # A promotion applies only the bytes that dht has received. Let dht catch up first, so that the next bytes are
+        # not held back by a full TCP window.
         until(lambda: ask(dht.resp, "GET", "b") == b"10000", "the transactions")
         link.sendall(stream("MULTI", "INCR a", "INCR b", "EXEC") * 200 + stream("MULTI", "INCR a"))
         assert promote(dht.resp) == b"OK"
@@ -105,7 +109,8 @@ def test_lost_link_and_failover_of_the_source_need_no_snapshot() -> None:
     with primary() as first, primary() as second, Server() as dht, Wire(first.resp) as source:
         follow(second.resp, first.resp)
         ask_all(source, [["SELECT", 2], ["INCR", "n"], ["WAIT", 1, WAIT_MS]])
-        # A replica passes its primary's stream on, so only the snapshot names the selected database.
+        # `second` forwards the stream of `first` unchanged, and inserts no SELECT for a new replica. dht must therefore
+        # learn from the snapshot that database 2 is selected.
         follow(dht.resp, second.resp)
         source.ask("INCR", "n")
         ask(second.resp, "CLIENT", "KILL", "TYPE", "replica")
@@ -185,7 +190,7 @@ def test_copy_that_awaits_a_new_snapshot_is_not_promoted() -> None:
         ask(dht.resp, "REPLICAOF", *redis.resp)
         until(lambda: info(dht.resp)["replicaof_full_syncs"] == "2", "the announcement")
         reply = promote(dht.resp)
-        # FLUSHALL ends the process that writes the snapshot.
+        # FLUSHALL kills Redis's child process, which is still writing the deliberately slow snapshot.
         ask(redis.resp, "FLUSHALL")
         assert b"REPLICATION PROMOTE" in reply
 
@@ -238,7 +243,8 @@ def test_new_leader_carries_on() -> None:
         until(lambda: through_any("REPLICAOF", "NO", "ONE") == b"OK", "the promotion")
         until(lambda: through_any("MGET", *(f"n{number}" for number in range(7))) == [b"500"] * 7, "the counters")
         until(lambda: through_any("SET", "a", 1) == b"OK", "a write")
-        # A leader creates the second shard only after it has seen the version of every member.
+        # Restart the killed node, because a leader creates the second shard only after every member has reported its
+        # version.
         [killed] = set(cluster.members) - set(cluster.processes)
         cluster.start(killed)
         cluster.add(4, cluster.leader(), "--shard", "second")

@@ -1,4 +1,6 @@
-"""A dht that follows each version of Redis and Valkey has equal contents after the random requests of compare_redis.py.
+"""Tests dht as a replica of each version of Redis and Valkey.
+
+The primary receives random requests from the generators of compare_redis.py. dht must then have the same contents.
 
     replicaof_contents.py DHT [--full] [SERVER...]
 
@@ -20,7 +22,7 @@ from _server import Server, run
 IS_FULL = "--full" in sys.argv
 ROUNDS = 34 if IS_FULL else 1
 REQUESTS_PER_FAMILY = 60
-# These commands would take over the connection, or do not exist inside a transaction.
+# These commands would take over the connection, or are not allowed inside a transaction.
 EXCLUDED = ("subscribe", "sync", "replconf", "monitor", "script|debug")
 # Some versions of Redis overflow or crash if these commands have a number near the limits of 64 bits.
 OVERFLOWING = ("bitfield", "decrby", "lset", "setrange")
@@ -32,7 +34,11 @@ def is_defined(request: _requests.Request, version: tuple) -> bool:
 
 
 def write_randomly(primary: Address, seed: str, family: str, known: set[str], version: tuple) -> list:
-    """Sends requests in transactions, where no command blocks. Redis 7 replicates a single write without MULTI."""
+    """Sends random requests to the primary, and returns them.
+
+    Each request gets a transaction of its own, so that it cannot block. The test still covers writes outside
+    transactions, because Redis 7 replicates a transaction with a single write as a plain command.
+    """
     source = random.Random(seed)
     names = [name for name in _requests.DATA if _requests.FORMS.get(name, name).split("|")[0] in known]
     names = [name for name in names if not any(word in name for word in EXCLUDED)]
@@ -60,7 +66,8 @@ def check_server(program: str, is_diskless: bool) -> None:
             for index, family in enumerate(_requests.FAMILIES):
                 seed = f"{family} {number}"
                 sent = write_randomly(redis.resp, seed, family, known, version)
-                # In each round, the keys of another family arrive in a snapshot.
+                # Once per round, force a full sync, so that dht receives the keys in a snapshot rather than as
+                # commands. Each round does this for a different family of commands.
                 if index == number % len(_requests.FAMILIES):
                     assert ask(dht.resp, "REPLICAOF", "NO", "ONE") == b"OK"
                     follow(dht.resp, redis.resp)

@@ -6,7 +6,8 @@
 Each node has a network namespace and a small tmpfs of its own, so the script needs root, iproute2 and iptables. It
 fails if an acknowledged write is lost, the history is not strictly serializable, a node panics or exits, the cluster
 does not recover, or the nodes end with different data. The seed determines the schedule, but not the timing of the
-processes. A killed process keeps what it has passed to the kernel, so power failures are left to the simulations.
+processes. Data that a process has written but not yet synced survives a kill, so this script cannot imitate a power
+failure. The simulations cover that case.
 """
 
 import argparse
@@ -32,17 +33,18 @@ COUNTS = {"kills": (6, 200), "partitions": (4, 100), "pauses": (2, 50), "full_di
 OPTIONS = ["--log-segment", "256kb", "--snapshot-after", "1mb", "--replication-backlog", "1mb"]
 DISK_SIZE = "256m"
 FILLER = b"x" * 300_000
-# The share of kills during which more than the backlog is written, so that the node needs a snapshot when it returns.
+# After this fraction of the kills of a single node, the script writes more data than the replication backlog holds. The
+# killed node then needs a snapshot when it returns.
 SNAPSHOT_SHARE = 0.15
 # Each fault lasts for a random time up to one of these limits. Some faults are thus shorter than the election timeout
 # and some longer, and a few outlast the time after which a silent link is closed.
 HOLD_SECONDS_MAX = [0.3, 1, 1, 3]
-# The share of faults after which the next one begins before the cluster has recovered.
+# After this fraction of the faults, the next fault begins without waiting for the cluster to recover.
 OVERLAP_SHARE = 0.3
 
 
 class Campaign:
-    """Each fault is a method, which returns when it has removed the cause of the fault."""
+    """Injects the faults. Each kind of fault has a method, which causes the fault, waits, and removes the cause."""
 
     def __init__(self, cluster: Cluster, seed: int, joins: int):
         self.cluster = cluster
@@ -106,7 +108,7 @@ class Campaign:
         leader, *followers = self.leader_and_followers()
         who, node = self.random.choices([("the leader", leader), ("a follower", followers[0])], weights=[2, 1])[0]
         others = [other for other in [leader, *followers] if other != node]
-        # For each shape: the senders whose packets each machine drops.
+        # Each kind of partition maps a machine to the senders whose packets that machine drops.
         shapes = {
             f"partition around {who}": {node: others} | {other: [node] for other in others},
             f"one-way partition to {who}": {node: others},
@@ -129,7 +131,8 @@ class Campaign:
         ballasts = [self.cluster.data(node) / "ballast" for node in nodes]
 
         def has_taken_effect() -> bool:
-            # A snapshot may have freed some space, and the log needs none until its segment is full.
+            # Fill the disks again on every poll, because a snapshot may have freed some space. Also keep writing to the
+            # node, because its log needs no new space until the current segment is full.
             for ballast in ballasts:
                 with contextlib.suppress(OSError), ballast.open("ab", buffering=0) as file:
                     while True:

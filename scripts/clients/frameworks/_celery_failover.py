@@ -1,4 +1,4 @@
-"""The Celery application of failover.py. As a script, it is the producer."""
+"""The Celery application of failover.py. When run as a script, this file is the producer that submits the jobs."""
 
 import os
 import sys
@@ -9,8 +9,8 @@ from kombu.transport import redis
 
 JOB_SECONDS = 0.005
 
-# If the server dies during an acknowledgement, kombu 5.7.0 can crash the worker while it returns jobs through the
-# closed connection. Without that step, the jobs return after the visibility timeout.
+# If the server dies during an acknowledgement, kombu 5.7.0 tries to requeue the unacknowledged jobs over the closed
+# connection, which can crash the worker. Disable that step. The jobs are still requeued after the visibility timeout.
 redis.QoS.restore_at_shutdown = False
 
 app = Celery("_celery_failover", broker=[f"sentinel://{each}" for each in os.environ["SENTINELS"].split(",")])

@@ -17,7 +17,7 @@ import redis
 from _faas_processes import children
 
 URL = f"redis://{os.environ['RESP']}"
-# The deadline for any single outcome. Only a failing test waits this long.
+# A test fails if it has to wait longer than this for any one condition or result.
 WAIT_SECONDS_MAX = 90
 POLL_SECONDS = 0.1
 LOG_LINES_MAX = 40
@@ -51,7 +51,7 @@ def worker(*command: str) -> Iterator[subprocess.Popen]:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             process.wait()
-    # Until the server has noticed the closed connections, it could hand the next job to the dead worker.
+    # Wait until the server has noticed the closed connections. Otherwise it could hand the next job to the dead worker.
     wait_until(lambda: client.info("clients")["blocked_clients"] == 0)
 
 

@@ -1,9 +1,10 @@
-"""Replaces a Redis 8 that serves Celery under load, by the procedure of docs/dht-replicaof.md.
+"""Moves a busy Celery application from Redis 8 to dht, following the procedure in docs/dht-replicaof.md.
 
     celery_cutover.py [--full]
 
-RESP names the dht, and a relay stands for the host name that the clients use. The contents must be equal at the
-cut-over, and every job must have its result in dht. --full submits 3,000 jobs in each phase instead of 100.
+The environment variable RESP holds the address of dht. The clients connect through a relay, which simulates a host name
+that first points to Redis and then to dht. Both servers must have the same contents at the cut-over, and in the end dht
+must have the result of every job. --full submits 3,000 jobs in each phase instead of 100.
 """
 
 import functools

@@ -48,7 +48,7 @@ def test_job_of_killed_worker_is_redelivered():
     with worker(*WORKER):
         result = hang_once.delay()
         wait_for_hang()
-    # A worker looks for overdue jobs when it starts, and rarely after that.
+    # A worker looks for overdue jobs when it starts, and rarely after that, so let the job become overdue first.
     time.sleep(VISIBILITY_SECONDS + 1)
     with worker(*WORKER):
         assert result.get(WAIT_SECONDS_MAX) == "recovered"

@@ -15,7 +15,8 @@ from django.conf import settings
 from django.core.management import call_command
 
 WORKER = [sys.executable, __file__, "worker"]
-# The layer blocks for 5 seconds at a time, which is also the default socket timeout of redis-py 8.
+# The channel layer blocks for 5 seconds at a time, which is also the default socket timeout of redis-py 8. The timeout
+# is disabled, so that it cannot interrupt those calls.
 CONFIG = {"hosts": [{"address": URL, "socket_timeout": None}]}
 
 settings.configure(
@@ -60,7 +61,7 @@ async def check_chat(consumer):
         await member.send_input({"type": "websocket.connect"})
         assert (await member.receive_output(WAIT_SECONDS_MAX))["type"] == "websocket.accept"
     if consumer is PubSubChat:
-        # The layer does not wait for the confirmation of SUBSCRIBE.
+        # The channel layer does not wait for the confirmation of SUBSCRIBE, so wait here until the subscription exists.
         await asyncio.to_thread(wait_until, lambda: client.pubsub_channels("*room"))
     for number in NUMBERS:
         await members[0].send_input({"type": "websocket.receive", "text": str(number)})

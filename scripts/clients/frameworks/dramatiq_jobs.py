@@ -1,4 +1,7 @@
-"""Dramatiq, with dht as its broker, result store and rate limiter. Its broker script uses undeclared keys."""
+"""Dramatiq, with dht as its broker, result store and rate limiter.
+
+Dramatiq's Lua script accesses keys that it does not declare in KEYS.
+"""
 
 import sys
 

@@ -3,11 +3,12 @@
 
     failover.py target/release/dht [--jobs 10000] [--kills 5] [--framework NAME]
 
-Each framework has a producer and a worker, which find the leader through the addresses in SENTINELS. The producer
+Each framework has a producer and a worker, which find the leader through the addresses in $SENTINELS. The producer
 submits a job for each number on its standard input, and repeats a submission that fails. A job appends its number to
-the file in FINISHED, so the record of finished jobs does not depend on the server under test.
+the file $FINISHED, so the record of finished jobs does not depend on the server under test.
 
-No job may be lost. Celery and the open-source Sidekiq take a job with BRPOP, so --job-queues names their lists.
+No job may be lost. Celery and the open-source Sidekiq take a job with BRPOP, so a job would be lost if the leader died
+after the pop but before the reply. To prevent that, dht is started with --job-queues for their lists.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Huey, with priorities, which use BZPOPMIN."""
+"""Huey with its priority queue, from which workers take jobs with BZPOPMIN."""
 
 import sys
 
@@ -52,5 +52,5 @@ def test_queued_jobs_survive_killed_worker():
 
 
 if __name__ == "__main__":
-    # Huey names a task after its module, so the tests must import this file under the same name as the worker.
+    # Huey names a task after its module, so import this file under the module name that the worker uses.
     run(__import__("huey_jobs"))

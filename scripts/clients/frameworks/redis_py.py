@@ -1,4 +1,4 @@
-"""The features of redis-py that applications coordinate with: locks, transactions, pub/sub and client-side caching."""
+"""Tests the coordination features of redis-py: locks, transactions, pub/sub and client-side caching."""
 
 import concurrent.futures
 import sys

@@ -1,6 +1,7 @@
-//! Tests dht with the unmodified `redis` crate, in standalone and cluster mode. _beside.py sets RESP and CORES.
+//! Tests dht with the unmodified `redis` crate, in standalone and cluster mode. `_beside.py` starts dht and passes its address in
+//! the environment variable `RESP`.
 //!
-//! The cluster client is given only the shared port, and must discover the port of each core by itself.
+//! The cluster client is given only the port that all cores share, and must discover each core's own port by itself.
 
 #![forbid(unsafe_code)]
 
@@ -29,7 +30,7 @@ fn main() -> ExitCode {
             Ok(()) => println!("  {name}: held"),
             Err(error) => {
                 failed += 1;
-                // A pipeline's error lists all of its requests.
+                // Truncate the message, because the error of a pipeline lists all of its requests.
                 println!("  {name}: FAILED: {:.500}", error.to_string());
             }
         }
